@@ -381,9 +381,9 @@ impl Agent {
         lacked && whole
     }
 
-    /// Reruns the resources that use `purge` when the last missing export has been added to the
-    /// graph. Pass the result of [`Self::completes`] as `just_now`. Call this only after the engine
-    /// has received the graph.
+    /// Reruns the resources that use `purge` if the graph has just become complete. Pass the result
+    /// of [`Self::completes`] as `just_now`. A complete graph lacks no collected export. Call this
+    /// only after the engine has received the graph.
     async fn completed(&mut self, just_now: bool) {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {

@@ -66,8 +66,8 @@ impl Agent {
         self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
     }
 
-    /// Reports to the task that follows deploys whether all resources have run. The task waits for
-    /// this report, and then checks that a new deploy has not broken the connection to the store.
+    /// Reports whether all resources have run. The background task for deploys waits for this
+    /// report, and then checks that a new deploy has not broken the connection to the store.
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();

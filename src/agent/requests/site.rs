@@ -488,8 +488,8 @@ impl SiteRequests {
             // keep its exports. Comparing with a fresh read of the key would miss an agent that
             // started after the snapshot.
             let guard = match online.get(presence.as_str()).copied() {
-                // The host is online but decommissioned, or `purge` would have skipped it. Other
-                // hosts ignore its exports, so removing them is safe.
+                // `purge` selects an online host only if the host is decommissioned. Other hosts
+                // ignore its exports, so removing them is safe.
                 Some(revision) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };

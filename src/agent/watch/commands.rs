@@ -36,9 +36,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The minimum time for which a restarted command must run before its last error is cleared.
 /// Printing a line clears the error sooner.
 ///
-/// If the pause before the restart was longer, the command must run for that long instead. This
-/// keeps the error of a repeatedly failing command visible. For example, a command that always
-/// fails after 3 s no longer clears its error once the pause has grown to 4 s.
+/// The command must also run for at least as long as the pause before its restart. This keeps the
+/// error of a repeatedly failing command visible. For example, a command that always fails after
+/// 3 s no longer clears its error once the pause has grown to 4 s.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long to keep reading output after the command has ended. The time is limited, because a

@@ -177,8 +177,8 @@ impl PathRegistry {
     /// Watches an absolute, normalized path for `id`. After every call, the caller must run the
     /// commands of [`PathRegistry::next_command`].
     ///
-    /// The path replaces any earlier path of `id`. If that frees an inotify watch, returns the IDs
-    /// that were waiting for one because of the kernel's limit.
+    /// The path replaces any earlier path of `id`. This may free an inotify watch, and the kernel
+    /// limits their number. If a watch was freed, returns the IDs that were waiting for one.
     pub(super) fn add(&mut self, id: u64, path: Arc<Path>, scope: Scope) -> BTreeSet<u64> {
         let retried = self.remove(id);
         let want = Want { path, scope, found: None };
@@ -403,9 +403,9 @@ impl PathRegistry {
         Some(WatchCommand::List { dir, follow })
     }
 
-    /// Whether a path passed to [`PathRegistry::add`] needs this directory. For `/a/b`, that is
-    /// true of `/` and `/a`, and also of `/a/b` unless the scope is `Scope::Entry`. Returns false
-    /// for a directory that was only found by listing a watched tree.
+    /// Whether a path passed to [`PathRegistry::add`] needs this directory. For example, the path
+    /// `/a/b` needs `/` and `/a`. It also needs `/a/b` itself, unless its scope is `Scope::Entry`.
+    /// Returns false for a directory that was only found by listing a watched tree.
     fn is_requested(&self, path: &Path) -> bool {
         self.dirs.get(path).is_some_and(|dir| dir.requests > 0)
     }
