@@ -20,9 +20,14 @@ Examples:
   quorate host decommission web9 --undo
                                         put web9 back into service
 
-Any host can change any label, until you run `quorate cluster auth enable`. Graph files can use \
-labels in these ways: `hosts: {labels: {role: web}}`, `to: {labels: ...}`, `where: {host_labels: \
-...}`, `{{ me.labels.role }}`.
+Any host can change any label, until you run `quorate cluster auth enable`.
+
+Labels in a graph file:
+  hosts: {labels: {role: web}}       apply a resource only on web hosts
+  to: {labels: {role: web}}          export a resource only to web hosts
+  where: {host_labels: {role: web}}  collect only exports from web hosts
+  {{ me.labels.role }}               use this host's label in a template
+
 The label quorate/vote controls which hosts can vote: a host with quorate/vote=no loses its \
 vote. If any host has quorate/vote=yes, only hosts with that label get a vote.";
 

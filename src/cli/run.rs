@@ -21,7 +21,7 @@ the host leaves the cluster.
 
 QUORATE_LOG filters the log, for example `quorate=debug` or `warn,quorate::agent=trace`. With \
 --log-format json, the agent adds the fields `resource`, `kind` and `run` while it applies a \
-resource. The number in `run` changes with each attempt.
+resource. The field `run` is a number that changes each time the resource is applied.
 
 Examples:
   quorate run yaml site.yaml

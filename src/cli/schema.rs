@@ -6,14 +6,14 @@ use std::process::ExitCode;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate schema --output ~/.config/quorate.schema.json
+  quorate schema --output quorate.json
 
-Then start each graph file with this line:
-  # yaml-language-server: $schema=~/.config/quorate.schema.json
+Save the schema next to your graph files. To use it in an editor, put this comment on the first \
+line of each graph file:
+  # yaml-language-server: $schema=quorate.json
 
 Text editors use the schema for autocompletion, and to check names and types. `quorate check` \
-finds more mistakes: \
-duplicate names, edges to missing resources, cycles, and invalid values of fields.";
+finds more mistakes: duplicate names, edges to missing resources, cycles, and invalid values of fields.";
 
 /// Arguments of `schema`.
 #[derive(clap::Args)]

@@ -29,7 +29,7 @@ use crate::ui::Ui;
 #[command(after_help = "Examples:
   cargo test --lib                      the agent's unit tests (one minute)
   cargo xtask test --filter cli         one kind of tests
-  cargo test --test life joining        matching tests in tests/life
+  cargo test --test life joining        tests in tests/life with `joining` in their name
   cargo xtask book verify --chapter meta
                                         one chapter of the book
   cargo xtask test                      all tests

@@ -26,7 +26,7 @@ authentication, etcd identifies each host by the name in its certificate.
 
 The export policy (`quorate exports policy`) defines what each host may export. Dangerous resource \
 kinds, such as `exec`, need an `allow` rule in the policy. When you enable authentication, each \
-host automatically publishes its exports again under its verified name.
+host automatically publishes its exports again, so that etcd can verify who wrote them.
 
 The command `enable` also creates a certificate for etcdctl. This certificate is stored in the \
 state directory, and expires together with the host's certificate. To renew the certificate for \

@@ -16,12 +16,11 @@ Examples:
   quorate cluster roll            restart agents, for example after an upgrade
   quorate cluster roll --dry-run  only print the order of the restarts
 
-The agents of unhealthy hosts restart first, and the leader's agent restarts last. Before each \
-restart, all members must be up and \
-in \
-sync for --pause seconds. The cluster must also be able to keep its quorum while one voter is \
-down. A restarted \
-agent keeps its process ID and its arguments.";
+If a host's etcd is not working, its agent restarts first, without waiting. The other agents \
+follow one at a time, and the leader's agent comes last. Before each of these restarts, the \
+command waits until all members have been up and in sync for --pause seconds. The cluster must \
+also be able to keep its quorum while one voter is down. A restarted agent keeps its process ID \
+and its arguments.";
 
 /// How often to poll the cluster. Polling is needed because there is no event that signals when the
 /// members are healthy and in sync with the leader.

@@ -11,7 +11,7 @@ Examples:
   quorate cluster status  show all hosts and members
   quorate cluster status --json |
       jq -r '.cluster.hosts[] | select(.why != []) | .host, .why[]'
-                          show why hosts keep their current roles
+                          show why a host is not added or removed
 
 If the cluster has no quorum, the command shows the last state that the agent knows.
 

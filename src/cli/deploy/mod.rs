@@ -76,10 +76,12 @@ Exit codes:
 const STATUS_HELP: &str = "\
 Examples:
   quorate deploy status          show the current state of each host
-  quorate deploy status --check  also report problems in the exit code
+  quorate deploy status --check  also fail if a host has not converged
 
 JSON output:
-  {\"v\": 1, \"newest\": {\"id\", \"record\"}, \"hosts\": [{\"host\", \"state\", \"text\"}]}
+  v       version of the format: 1
+  newest  the newest deploy: its number (`id`) and details (`record`)
+  hosts   one entry for each host, with the keys `host`, `state` and `text`
 
 Values of `state`:
   converged  the host has applied its deploy without failures

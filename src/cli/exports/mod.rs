@@ -89,9 +89,9 @@ enum Verb {
     /// Remove the exports of offline hosts from the store
     #[command(after_help = format!(
         "Examples:\n  quorate exports purge --gone --dry-run\n  quorate exports purge --from \
-         web9\n\nOther hosts normally keep the resources that they collected from these exports. \
-         There are two exceptions. A collect rule that has `gone: remove` deletes its resources. A \
-         directory that has `purge: true` loses the collected files.\n\n{EXIT_CODES}"
+         web9\n\nOther hosts normally keep the files that they collected from these exports. A \
+         host deletes them only if its collect rule has `gone: remove`, or if it manages their \
+         directory with `purge: true`.\n\n{EXIT_CODES}"
     ))]
     Purge {
         /// Remove the exports that `quorate exports list` shows as `gone` or `decommissioned`

@@ -124,8 +124,10 @@ pub(crate) enum Verb {
     Ls,
     /// Remove old images, and any clusters that were left behind when a command was killed
     Gc {
-        /// Minimum age for removing a cluster that may still be in use, for example by another
-        /// machine
+        /// Remove a temporary or unfinished cluster of unknown origin once it is this old
+        ///
+        /// The origin is unknown if the cluster was created on another machine, in a container, or
+        /// before the last reboot.
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed
@@ -391,7 +393,7 @@ pub(crate) enum CutVerb {
         #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=100))]
         pct: Option<u32>,
         /// Drop only packets from these nodes
-        #[arg(long, value_name = "H", visible_alias = "from")]
+        #[arg(long = "from", value_name = "H", alias = "to")]
         to: Vec<String>,
         #[command(flatten)]
         lasting: Lasting,

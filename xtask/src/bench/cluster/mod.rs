@@ -28,7 +28,7 @@ use crate::processes::hosts::{Host, Programs, form, script};
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Options {
-    /// With `cluster` or `collect`: measure only these rows, for example `A1,A7`
+    /// Run only these measurements (rows) of `bench cluster` or `bench collect`, such as `A1,A7`
     ///
     /// Rows marked with * run only if you name them.
     ///

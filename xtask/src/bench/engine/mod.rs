@@ -47,7 +47,7 @@ pub(super) struct Options {
     /// 100,1000,10000]
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS")]
     sizes: Vec<usize>,
-    /// With `engine`: run CFEngine, Puppet and Salt at every size, even if that takes minutes
+    /// With `engine`: also run CFEngine, Puppet and Salt on large graphs, which takes minutes
     #[arg(long)]
     all_peers: bool,
     /// With `engine`: skip the comparison with CFEngine, Puppet and Salt
