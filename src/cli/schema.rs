@@ -13,7 +13,8 @@ line of each graph file:
   # yaml-language-server: $schema=quorate.json
 
 Text editors use the schema for autocompletion, and to check names and types. `quorate check` \
-finds more mistakes: duplicate names, edges to missing resources, cycles, and invalid values of fields.";
+finds more mistakes: duplicate names, edges to missing resources, cycles, and invalid \
+values of fields.";
 
 /// Arguments of `schema`.
 #[derive(clap::Args)]

@@ -102,7 +102,10 @@ impl Storage {
         };
         let read = serde_json::from_slice::<Running>(&bytes).ok();
         read.filter(|one| one.v == VERSION).unwrap_or_else(|| {
-            tracing::warn!(path = %path.display(), "ignoring a damaged file that says which deploy this host runs");
+            tracing::warn!(
+                path = %path.display(),
+                "ignoring a damaged file that says which deploy this host runs"
+            );
             none
         })
     }
