@@ -79,8 +79,9 @@ fn running_survivor_recovers_and_lost_hosts_rejoin() {
 fn stopped_host_recovers_unless_a_quorum_is_possible() {
     let mut hosts = hosts(3, 3);
     put(&hosts[0], "a", "kept");
-    // Add a dummy write after `a`, because a recovery may lose the newest write. etcd records on
-    // disk that a write is committed only when it saves the next write.
+    // Add a dummy write after `a`, because a recovery may lose the newest write. etcd does not
+    // immediately record on disk that a write is committed. It saves that information together with
+    // the next write.
     put(&hosts[0], "last", "may go");
     hosts[0].kill();
     let said = hosts[0].cluster(&["recover", "--lost-quorum"]);

@@ -93,9 +93,9 @@ fn restarted_agent_withdraws_no_export() {
     assert_eq!(cluster.since("h3", "web"), since, "nothing happened there");
 }
 
-/// `rollback` must not trust an old report. The test freezes h2 after it has reported deploy 1,
-/// sends it deploy 2, and rolls back to deploy 1. The old report makes the rollback look complete,
-/// although h2 could have applied deploy 2 in the meantime.
+/// `rollback` must not trust an old report. First, h2 reports that it has applied deploy 1. The
+/// test then freezes h2, sends deploy 2 to h2, and rolls back to deploy 1. The old report makes the
+/// rollback look complete, although h2 could have applied deploy 2 in the meantime.
 #[test]
 fn rollback_waits_for_a_host_that_has_not_reported() {
     let cluster = Cluster::before_second_deploy();

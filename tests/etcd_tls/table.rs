@@ -143,9 +143,9 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
 
 /// Whether the host `name` can get the CA key by pretending to run an etcd member.
 ///
-/// The store records which host runs each member. This function forges the record of `one`'s
-/// member, so that it names the host `name`. It then requests the CA key with that host's
-/// credentials.
+/// The store records which host runs each member. This function forges such a record: the record
+/// claims that the host `name` runs the member that really belongs to the agent `one`. The function
+/// then requests the CA key with the credentials of the host `name`.
 async fn gets_key(one: &ClusterHandle, (first, host): (&Site, &Site), name: &str) -> bool {
     let id = show_id(one.state.identity().member.expect("a member"));
     let claim = one.store.range(&format!("/quorate/1/host/{name}")).await.expect("an answer");

@@ -22,8 +22,8 @@ use super::etcd::Etcd;
 pub(crate) const TICK: u64 = 100;
 /// The simulated time at which faults stop, in milliseconds.
 const TROUBLE: u64 = 300_000;
-/// End of the simulation. It is long enough after the last fault for all timers and temporary bans
-/// to expire.
+/// The time at which the simulation ends, in milliseconds. The last five minutes have no new
+/// faults, so that all timers and retry delays can expire.
 const END: u64 = 600_000;
 /// The cluster ID that all simulated members report.
 pub(crate) const CLUSTER: u64 = 7;

@@ -251,7 +251,8 @@ impl Agent {
         self.until(seconds, |status| status["role"] == role)
     }
 
-    /// Waits until the agent is blocked, with a reason that matches `reason`.
+    /// Waits until the agent's status shows the role `blocked` and a reason that matches `reason`.
+    /// This role means that the agent has a problem that a person must solve.
     pub(crate) fn blocked(&self, seconds: u64, reason: &str) {
         self.until(seconds, |status| {
             let said = status["reason"].as_str().unwrap_or_default();

@@ -105,8 +105,9 @@ fn unknown_key(kind: &Kind, key: &str, span: Span, sink: &mut Findings) {
     sink.add_with_hint(found, || suggest(key, names, "known keys"));
 }
 
-/// Whether `recv` is allowed for this field. If the field determines the resource's path, reports
-/// an error and returns false.
+/// Whether `recv` is allowed for this field. A field that holds the resource's path, or a part of
+/// it, cannot use `recv`: the agent needs all paths before any resource runs. For such a field,
+/// reports an error and returns false.
 fn stays(kind: &Kind, field: &FieldDef, key: &Key, sink: &mut Findings) -> bool {
     if !kind.places().contains(&field.name) {
         return true;

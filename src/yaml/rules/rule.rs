@@ -439,8 +439,9 @@ impl<'a> Reader<'a> {
         Some(Wait { quiet, max })
     }
 
-    /// Checks the rule as a whole. Reports keys that exclude each other. Also reports a missing
-    /// `allow: [power]`, which kinds such as `exec` require.
+    /// Checks the rule as a whole. Reports keys that exclude each other. Some kinds, such as
+    /// `exec`, can take control of the host. A rule for such a kind must permit this by listing the
+    /// keyword `power` under `allow`. Reports an error if that keyword is missing.
     fn whole(&mut self, rule: &FullRule, entries: &[Entry]) {
         let has =
             |name: &str| entries.iter().any(|one| &*one.key.text == name && !one.value.is_null());

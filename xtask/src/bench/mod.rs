@@ -36,7 +36,7 @@ pub(crate) struct Args {
     rounds: Option<u32>,
     #[command(flatten)]
     cluster: cluster::Options,
-    /// With `engine`
+    /// The options of `cargo xtask bench engine`
     #[command(flatten)]
     engine: engine::Options,
     #[command(flatten)]

@@ -58,8 +58,8 @@ pub(crate) fn run(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     }
     let out = args.folder(library)?;
     // The build deletes the contents of `out`, so reject a folder that may hold the user's files.
-    // Skip this check for the default folder, to which only the toolkit writes. After an
-    // interrupted build, the check could wrongly reject that folder.
+    // Skip this check for the default folder, to which only the toolkit writes. Otherwise, the
+    // check could mistake the remains of an interrupted build for the user's files.
     if out != library.work().join("html") && !replaceable(&out) {
         let text = format!(
             "{} contains files other than built pages, and the build would delete them. Choose a \

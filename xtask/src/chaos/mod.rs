@@ -62,7 +62,7 @@ const VERB: Duration = Duration::from_secs(150);
 const TOKEN: Duration = Duration::from_secs(10);
 /// `cargo xtask cluster` exits with this code if it cannot inject a fault on this machine.
 const NO_EFFECT: i32 = Exit::NO_EFFECT as i32;
-/// The desired size of the clusters.
+/// The number of voters that each cluster should have.
 const VOTERS: &str = "3";
 
 /// The arguments of `cargo xtask chaos`.
@@ -351,8 +351,9 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     Ok(Outcome { ops, verdict, refused, versions, elections, converged, spread, misled })
 }
 
-/// Creates a temporary directory to deploy. Returns its guard and its path as a string. If `--tls`
-/// is off, returns `None`: clusters without TLS use local graph files instead of deploys.
+/// Creates a temporary directory to deploy. Returns the `TempDir`, which deletes the directory when
+/// dropped, and the directory's path. If `--tls` is off, returns `None`: clusters without TLS use
+/// local graph files instead of deploys.
 fn directory(
     text: &str,
     number: u32,

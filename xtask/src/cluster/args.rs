@@ -519,7 +519,7 @@ pub(crate) struct Partition {
     /// Nodes on the other side [default: all other nodes]
     #[arg(long, value_name = "B")]
     pub(crate) from: Option<String>,
-    /// Drop only packets from A to B
+    /// Block only the packets from the first side (argument A) to the other side (`--from`)
     #[arg(long)]
     pub(crate) one_way: bool,
     #[command(flatten)]

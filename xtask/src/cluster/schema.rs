@@ -144,7 +144,7 @@ fn whole(properties: &[(&str, Value)]) -> Value {
 }
 
 /// Returns the schema of a JSON object with a list under the key `name`. The object also has a
-/// `cluster` key, except in the list of all clusters.
+/// `cluster` key. The exception is the output of `cluster ls`, which covers all clusters.
 fn list(name: &str, items: &Value) -> Value {
     let mut properties = vec![(name, array(items))];
     if name != "clusters" {

@@ -15,8 +15,8 @@ use super::Process;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 /// Time between two requests for an agent's status.
 const ASK_EVERY: Duration = Duration::from_millis(5);
-/// The pause between the two signals that stop an agent at once. With a shorter pause, the kernel
-/// may merge them into one.
+/// To stop an agent immediately, the toolkit sends it two signals. This is the pause between them.
+/// With a shorter pause, the kernel may merge the two signals into one.
 const SIGNAL_GAP: Duration = Duration::from_millis(200);
 
 /// An agent. Dropping it kills the process.

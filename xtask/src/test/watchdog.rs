@@ -92,8 +92,9 @@ fn target(pid: &str, fd: i32) -> Option<PathBuf> {
     fs::read_link(format!("/proc/{pid}/fd/{fd}")).ok()
 }
 
-/// Finds the processes whose environment variable [`MARK`] has the value `mark`. Kills those whose
-/// pid `select` accepts. Returns the command lines of the killed processes.
+/// Finds the processes whose environment variable [`MARK`] has the value `mark`. Calls `select`
+/// with the pid of each such process, and kills the process if the result is true. Returns the
+/// command lines of the killed processes.
 fn kill_marked(mark: &str, select: impl Fn(&str) -> bool) -> Vec<String> {
     let variable = format!("{MARK}={mark}");
     let kill_if_marked = |entry: fs::DirEntry| {

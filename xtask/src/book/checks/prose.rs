@@ -72,8 +72,9 @@ impl Programs {
             return None;
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
-            // Some command has this flag, but the page does not mention that command. Report this,
-            // because the page may mean another command, whose flag has since been renamed.
+            // The flag exists, but none of the commands on this page has it. Report it anyway,
+            // because the page may be outdated. For example, the page's command may have renamed
+            // the flag, while an unrelated command still uses the old name.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"

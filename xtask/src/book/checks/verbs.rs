@@ -141,9 +141,9 @@ impl Verbs {
         self.flags.keys().map(String::as_str).chain(below).collect()
     }
 
-    /// Returns the parent commands of the subcommand `verb`, which can be at any depth. For
-    /// `snapshot restore`, the result is `["cluster"]`. The word `next` (here `restore`) must be a
-    /// subcommand or flag of `verb`.
+    /// Returns the parent commands of the subcommand `verb`, which can be at any depth. The word
+    /// `next` must be a subcommand or flag of `verb`. For example, if `verb` is `snapshot` and
+    /// `next` is `restore`, the result is `["cluster"]`.
     pub(crate) fn above(&self, verb: &str, next: &str) -> Option<Vec<&str>> {
         let takes = |one: &Verbs| one.below.contains_key(next) || one.flags.contains_key(next);
         if self.below.get(verb).is_some_and(takes) {

@@ -1,6 +1,7 @@
 //! Draws a timeline that shows when each resource reached its current state. Each node has its own
-//! row, called a lane. The timeline also shows an event for each visible `host` block (a code block
-//! that runs outside the nodes).
+//! row, called a lane. The timeline also shows events. An event marks the start of a code block
+//! that runs on the reader's machine instead of on a node. Blocks that are hidden from readers get
+//! no event.
 //!
 //! The picture shows the times of the recorded run. When a new run is compared with the recording,
 //! the times may differ. Only the nodes, resources, states and events must match.

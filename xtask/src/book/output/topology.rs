@@ -185,8 +185,8 @@ pub(crate) fn svg(lines: &[String], caption: &str) -> String {
     }
     for (index, node) in nodes.iter().enumerate() {
         let (x, y) = place(index);
-        // Put the role label above the nodes in the upper half of the picture, and below the
-        // others. This keeps it clear of the lines between the nodes.
+        // If the node is in the upper half of the picture, put its role label above it. Otherwise,
+        // put the label below it. This keeps the label clear of the lines between the nodes.
         let side = if y <= CENTRE + 1.0 { -1.0 } else { 1.0 };
         let mut class = String::from("node");
         let (more, role) = match (node.state, node.leader) {

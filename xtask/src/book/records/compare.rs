@@ -33,8 +33,8 @@ pub(crate) struct Drift {
     /// The name of the block or file.
     pub(crate) label: String,
     /// A short description of the mismatch, such as "has no record". It is printed after `label`.
-    /// For a block that has just failed, it says where the block ran, how it ended and how long it
-    /// took.
+    /// If a block failed in the current run, the description says where the block ran, how it ended
+    /// and how long it took.
     pub(crate) what: String,
     /// The difference, line by line.
     pub(crate) diff: Vec<String>,

@@ -247,8 +247,8 @@ fn forty_changes_are_reported_with_file_and_line() {
     let marked = regex::Regex::new(r"\[[A-Z]+[0-9]*\]").expect("an expression");
     let holds = |spot: &Spot<'_>| {
         marked.find(&spot.got()[spot.line]).is_some_and(|found| {
-            // Use only lines whose first `[` opens a placeholder. The function `rule` edits that
-            // bracket, and turns `[ID1]` into `[OTHERID1]`.
+            // Use only lines whose first `[` opens a placeholder. `rule()` inserts `OTHER` after
+            // the first `[`, so that `[ID1]` becomes `[OTHERID1]`.
             spot.got()[spot.line].find('[') == Some(found.start())
         })
     };

@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn parallel_results_keep_the_order_of_pages() {
-        // Each job waits for another one, so this test would never end with one job at a time.
+        // Each job waits until a second job is running. If the jobs did not run in parallel, this
+        // test would hang.
         let together = Barrier::new(2);
         let work = |page: &u32| {
             together.wait();

@@ -302,8 +302,9 @@ impl Author<'_> {
 }
 
 /// Returns the index of the first block that has changed since the recording. A block also counts
-/// as changed if it shows a changed file, or if it follows an added, edited or removed block. If
-/// nothing has changed, returns the number of blocks.
+/// as changed if it shows a changed file. Some changes leave no changed entry in `chapter.blocks`:
+/// a block was removed, or a code block without attributes was added or edited. The next block then
+/// counts as changed. If nothing has changed, returns the number of blocks.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
     let same = chapter.fences.iter().zip(&record.fences);
     let same = same.take_while(|(now, then)| now.digest == **then).count();

@@ -159,8 +159,8 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Sets the network faults of `node` to its entries in `all`. Any other fault of the node is
-    /// removed.
+    /// Applies network faults to `node`. The list `all` may include faults of other nodes, which
+    /// are skipped. If `node` currently has a fault that is not in the list, that fault is removed.
     pub(crate) async fn wear_out(&self, node: u8, all: &[Wear], tools: &str) -> anyhow::Result<()> {
         let Some(container) = self.node(node) else { return Ok(()) };
         if !matches!(container.state, State::Running | State::Paused) {

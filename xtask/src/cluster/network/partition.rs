@@ -323,7 +323,8 @@ pub(crate) async fn bridge(
     scene.cut(pairs, manner, &[sides], (stop, ui)).await
 }
 
-/// Prints one line for each pair of separated groups, such as `h3 from h1, h2, unplugged`.
+/// Prints one line for each pair of separated groups. For example, `cut h3 from h1, h2` means that
+/// h3 is cut off from h1 and h2. The line may end with the method and the duration of the cut.
 pub(crate) fn say(sides: &[(Vec<u8>, Vec<u8>)], manner: CutOptions, ui: &Ui) {
     let list = |numbers: &[u8]| {
         let names: Vec<String> = numbers.iter().map(|n| names::node(*n)).collect();

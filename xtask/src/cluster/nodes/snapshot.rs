@@ -153,8 +153,8 @@ async fn begin(
     let manner = UpOptions { files: BTreeMap::new(), ..manner.clone() };
     up::up(engine, wanted, &manner, stop, ui).await?;
     match wanted.nodes {
-        // `up` returns without waiting if it has no node to create. That is the case in a one-node
-        // cluster, so wait for the restored node here.
+        // `up` returns without waiting if it has no node to create. In a one-node cluster, the only
+        // node was already created before the restore. So wait for that node here.
         1 => up::wait_for(engine, wanted, &manner, (stop, ui)).await,
         _ => Ok(()),
     }

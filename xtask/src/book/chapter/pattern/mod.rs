@@ -298,8 +298,9 @@ fn token<'a>(rest: &'a str, regex: &mut String) -> Result<&'a str, String> {
     Ok(chars.as_str())
 }
 
-/// The regular expression for a placeholder without a number, such as `[ID]`. It does not match
-/// `[ID1]`, because numbered placeholders are compared as plain text.
+/// The regular expression that finds a placeholder without a number, such as `[ID]`, in a chapter's
+/// expected line. Such a placeholder accepts any number in the output: `[ID1]`, `[ID2]` and so on.
+/// An expected `[ID1]` is plain text, and accepts only `[ID1]`.
 fn class() -> &'static Regex {
     static CLASS: OnceLock<Regex> = OnceLock::new();
     CLASS.get_or_init(|| Regex::new(r"^\[([A-Z]+)\]").expect("a constant that compiles"))
