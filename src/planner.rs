@@ -58,9 +58,9 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
     pub(crate) graph: Arc<Graph>,
-    /// False if a problem, such as a conflict, keeps an export out of the graph, and this host may
-    /// have applied that export earlier. The agent must then not purge unmanaged files, because
-    /// they may belong to that export.
+    /// False if a problem, such as a conflict, blocks an export that this host may have applied
+    /// earlier. While this flag is false, the agent must not purge unmanaged files, because they
+    /// may belong to the blocked export.
     pub(crate) is_whole: bool,
     /// True if the planner updated the previous graph instead of compiling a new one. In that case,
     /// only the fields and meta parameters of collected resources can have changed. The graph file

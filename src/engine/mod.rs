@@ -84,7 +84,8 @@ pub struct Engine {
     /// Set when a routine check, such as a poll, has made a change or ended in a new error.
     check_found_work: bool,
     mode: Mode,
-    /// No more resources are expected from other hosts.
+    /// False while resources from other hosts have yet to arrive. The engine cannot converge until
+    /// this flag is true.
     complete: bool,
     convergence: ConvergenceTimer,
     /// Refreshes that were still pending before the agent restarted. Each pair holds the notifying

@@ -54,9 +54,10 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // The watch event that triggered this run skipped the rate limit, because the engine
-            // assumed that the previous run had caused it. But this run found work or failed, so
-            // another program must have caused the event. Count it against the rate limit now.
+            // A watch event triggered this run. The engine exempted the event from the rate limit,
+            // assuming that the event only reported the resource's own change. If the assumption
+            // were right, this run would have found nothing to do. The run found work or failed
+            // instead, so count the event against the rate limit now.
             bucket.take_in_advance(now);
         }
         match end.result {

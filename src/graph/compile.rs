@@ -150,8 +150,11 @@ pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
 }
 
 /// The declared edges whose ends are both in the graph. An edge is left out while one of its
-/// resources has not been collected yet. Edges with the same ends are merged into one edge. The
-/// merged edge gets the first name found among them. It has `notify` set if any of them does.
+/// resources has not been collected yet.
+///
+/// Edges with the same ends are duplicates, and are merged into one edge. The merged edge has
+/// `notify` set if any duplicate does. An edge can have an optional `name`. The merged edge takes
+/// its name from the first duplicate that has a name.
 fn declared_edges(
     stated: &[EdgeSpec],
     vertices: &BTreeMap<ResourceId, Arc<Vertex>>,

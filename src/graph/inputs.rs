@@ -23,9 +23,9 @@ impl ResourceSpec {
         for field in relative_inputs(kind, &self.fields) {
             let Some(value) = self.fields.get(field) else { continue };
             let path = match self.publishes(field) {
-                // Other hosts may be unable to use the relative path in this export. With `@@`,
-                // that is only a warning: this host does not apply the resource, and a collect rule
-                // can still replace the path.
+                // A relative path in an export is normally an error, because other hosts may lack
+                // the file. Report only a warning if this host exports the resource without
+                // applying it (`@@`). A collect rule can still replace the path.
                 true if self.export.as_ref().is_some_and(|export| export.hidden) => {
                     let message =
                         format!("{}: the exported field `{field}` is a relative path", self.id);

@@ -221,8 +221,8 @@ impl Program {
         Cow::Owned(program)
     }
 
-    /// Finds this host's name with different capitalisation in the `hosts` lists, such as `Web1`
-    /// for the host `web1`.
+    /// Searches the `hosts` lists for a name that differs from this host's name only in
+    /// capitalisation. For example, returns `Web1` if this host is `web1`.
     pub fn name_in_other_case(&self, host: &ThisHost) -> Option<&str> {
         let rules = self.collect.iter().filter_map(|one| match one {
             CollectRule::Full(rule) => rule.hosts.as_ref(),

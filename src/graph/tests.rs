@@ -357,9 +357,9 @@ async fn remember_runs(graph: &Graph) -> [bool; 3] {
     let (cx, refresh) = (context(), Context { refresh: true, ..context() });
     let [message, password] = [resource("msg").run(&cx).await, resource("password").run(&cx).await];
     cx.outbox.take();
-    // Check whether the `exec` resource has run its command before. This run has no refresh, so
-    // `refreshonly` skips the command. The resource then sends its default value for `stdout`, but
-    // only if the command has never run.
+    // Find out whether the `exec` resource remembers running its command. Run the resource without
+    // a refresh, so that `refreshonly` skips the command. If the resource remembers no earlier run,
+    // it sends its default value for `stdout`, and `fallback` is true.
     let command = resource("exec");
     command.run(&cx).await.unwrap();
     let fallback = cx.outbox.take().contains_key("stdout");

@@ -82,8 +82,9 @@ pub(super) fn replace_if<'a>(
         let (temporary, mut file) = Temporary::file(way.dir(), Mode::from_bits_truncate(first))?;
         match &old {
             Some(old) => carry(old, &file)?,
-            // If only the umask has changed the permissions, set them to exactly `mode`. Any other
-            // permissions come from the directory's default ACL, and are kept.
+            // The new file was created with `mode`, but the umask may have cleared some bits. If
+            // the file has exactly the permissions that the umask allows, restore the full `mode`.
+            // Otherwise, the permissions come from the directory's default ACL, so keep them.
             None if file.metadata()?.mode() & MODE_MASK == mode & !umask() => {
                 file.set_permissions(Permissions::from_mode(mode))?;
             }

@@ -90,8 +90,9 @@ struct ThreadState {
     turns: DirectoryTurns,
 }
 
-/// A directory handle that is cached from one resource run to the next. It is reused only for the
-/// same path and the same confinement (the field `within`).
+/// A directory handle that is cached from one resource run to the next. It is reused only if `path`
+/// and `within` are both unchanged. The field `within` names the directory that the resource must
+/// stay inside.
 #[derive(Debug)]
 struct Kept {
     path: PathBuf,

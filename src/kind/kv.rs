@@ -76,9 +76,11 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
     Some(format!("the key `{key}`{own}"))
 }
 
-/// Describes what this `kv` does to its key, so that conflicts with other resources can be found. A
-/// `kv` with `skiplessthan` never counts as a conflict, because it accepts any greater value in the
-/// store (except on a refresh).
+/// Describes what this `kv` does to its key, so that conflicts with other resources can be found.
+///
+/// A `kv` with `skiplessthan` never counts as a conflict. Such a `kv` skips the write if its own
+/// value is less than the stored value, so it tolerates other writers. Only a refresh forces the
+/// write.
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     match str_field(fields, "value") {
         _ if flag(fields, "skiplessthan") => Vec::new(),
@@ -168,9 +170,9 @@ enum Tried {
     /// The write may still have taken effect. Suppose the store applies it, but the answer is lost.
     /// The client sends the write again, and the store rejects this duplicate.
     ///
-    /// So if the write was sent more than once, this variant holds a success message, such as
-    /// "value set". If the next attempt finds the key already correct, the run reports this
-    /// message.
+    /// The `Option` is `Some` if the write was sent more than once, because the first request may
+    /// have succeeded. The string describes the write, for example "value set". If the next attempt
+    /// finds the key already correct, the run reports a change with this description.
     Refused(Option<String>),
 }
 

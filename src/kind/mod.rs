@@ -168,8 +168,9 @@ impl Kind {
     }
 
     /// The fields that say where a resource acts, such as `path`. These fields cannot be set with
-    /// `recv`, because received values arrive too late. The agent needs the fields before any
-    /// resource runs, to derive access rights and automatic edges.
+    /// `recv`, because the agent needs all paths before any resource runs. It uses the paths to add
+    /// automatic edges, and to check that a collected resource stays inside the directory that its
+    /// collect rule allows.
     pub fn places(&self) -> &'static [&'static str] {
         self.places
     }
@@ -416,10 +417,10 @@ impl PathsInGraph {
         PathsInGraph { sure, ..self }
     }
 
-    /// Whether `purge` can be sure that a file is unmanaged if the graph does not list it. Returns
-    /// false if the graph might lack files that this host collected earlier (see
-    /// [`PathsInGraph::as_sure`]). In that case, `purge` spares the files that it found on its
-    /// first run, and removes only files that appear later.
+    /// Whether `purge` may treat every file that is not in the graph as unmanaged. Returns false if
+    /// the graph might lack files that this host collected earlier (see [`PathsInGraph::as_sure`]).
+    /// In that case, `purge` spares the files that it found on its first run, and removes only
+    /// files that appear later.
     pub fn is_sure(&self) -> bool {
         self.sure
     }

@@ -10,8 +10,11 @@ use async_trait::async_trait;
 use super::{Context, Outcome, Resource, Watch};
 use crate::ident::ResourceId;
 
-/// Creates the substitute for a resource whose `recv` value has not arrived yet. The resource's
-/// field `field` waits for the value named `key` from the resource `from`.
+/// Creates the substitute for a resource whose `recv` value has not arrived yet.
+///
+/// - `field` is the field that will receive the value.
+/// - `from` is the sending resource.
+/// - `key` is the sender's name for the value, such as `stdout`.
 pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> {
     let why = format!(
         "`{field}` comes from {from}, which has not sent `{key}` yet; check that resource, or set \

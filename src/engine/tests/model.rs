@@ -91,8 +91,8 @@ pub(super) struct ModelVertex {
     pub(super) spec: Vertex,
     pub(super) watch: Option<Result<(), String>>,
     running: Option<Running>,
-    /// When the vertex was last triggered. The vertex must run if this is later than the field
-    /// `checked`, which is the start time of the last completed run.
+    /// When the vertex was last triggered. The vertex must run if it was triggered after the start
+    /// of its last completed run (`reason > checked`).
     pub(super) reason: u64,
     pub(super) checked: u64,
     pub(super) refreshes: BTreeMap<ResourceId, u64>,

@@ -111,7 +111,8 @@ struct Plan {
     edges: BTreeMap<(usize, usize), Link>,
 }
 
-/// The purpose of an edge.
+/// The type of an edge in a test graph. Every edge orders two vertices. A `Notify` edge also sends
+/// a refresh, and a `Receive` edge also passes a value.
 #[derive(Clone, Copy)]
 enum Link {
     Order,

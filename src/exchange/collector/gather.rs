@@ -83,10 +83,10 @@ fn one(
         })
 }
 
-/// Checks the `allow` list of a rule with `gather`, which makes one resource from many exports. If
-/// that resource has a dangerous kind such as `exec`, the list must contain `power`. Such a rule
-/// also needs `unauthenticated` if any of the exports comes from a host that is not authenticated.
-/// The same requirements apply to rules without `gather`.
+/// Checks the permissions of a rule with `gather`, which makes one resource from many exports. If
+/// that resource has a dangerous kind such as `exec`, the rule needs `allow: [power]`. Such a rule
+/// needs `allow: [power, unauthenticated]` if any of the exports comes from a host that is not
+/// authenticated. The same requirements apply to rules without `gather`.
 fn consents(
     context: &Context<'_>,
     rule: &CompiledRule,

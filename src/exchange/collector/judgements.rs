@@ -1,5 +1,6 @@
 //! Evaluates the rules for each export and caches the result (the verdict). An export is evaluated
-//! again only if the export, the rules or the site settings change.
+//! again only after a change to the export, to the rules, or to cluster-wide settings such as host
+//! labels and the export policy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

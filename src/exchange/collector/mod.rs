@@ -102,8 +102,8 @@ pub struct KnownExports {
 }
 
 impl Default for KnownExports {
-    /// By default, the list of exports is treated as possibly incomplete, like a saved copy. An
-    /// export that is missing from such a list does not count as withdrawn.
+    /// By default, the list of exports is treated as possibly incomplete. An export that is missing
+    /// from the list therefore does not count as withdrawn.
     fn default() -> Self {
         KnownExports { now: false, once: true }
     }
@@ -384,8 +384,8 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // Add these exports only after `removal::remove`, because any entry in `held` can block a
-        // removal. An export that is encrypted for other hosts must not block a removal.
+        // An export that is encrypted for other hosts must not block a removal. Any entry in `held`
+        // can block a removal, so add such exports to `held` only after `removal::remove` has run.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

@@ -96,8 +96,8 @@ fn of_rule<'a>(rule: &'a FullRule, resources: &'a [Collected]) -> Vec<EdgeSpec> 
 }
 
 /// The number of edges that the rule would add. For example, a rule that collects 10 resources and
-/// orders them before 3 others adds 30 edges. Both numbers can grow when hosts export more
-/// resources.
+/// orders them before 3 others adds 30 edges. Those other resources may be collected too, so the
+/// number of edges can grow quadratically with the number of exports.
 fn count(rule: &FullRule, resources: &[Collected]) -> usize {
     let others: usize = references(rule).map(|one| behind(one, resources).len()).sum();
     made_by(&rule.id, resources).len().saturating_mul(others)
@@ -136,8 +136,9 @@ fn way(after: &Followers, from: &ResourceId, to: &ResourceId) -> Option<Vec<Reso
                 last = before;
             }
             way.reverse();
-            // A new edge from `to` to `from` would turn this path into a cycle. Move `to` to the
-            // front, so that the reported cycle begins with that edge.
+            // The caller reports this path as a cycle. For example, the path is `[a, b, c]`, and
+            // the caller wants to add the edge `c -> a`. Return `[c, a, b]`, so that the reported
+            // cycle begins with the new edge.
             way.rotate_right(1);
             return Some(way);
         }

@@ -163,9 +163,9 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
-    // The export of this resource may still exist. If this host has rejected it, it is in `held`.
-    // Search by kind and exporting host, not by name: a rule can rename exports, so editing the
-    // rule can change the name.
+    // This resource's export may have been rejected by this host rather than withdrawn. Rejected
+    // exports are listed in `held`. Search that list by kind and exporting host, not by name: a
+    // rule can rename exports, so editing the rule can change the name.
     let its = |held: &&HeldExport| {
         held.id.kind() == one.id.kind() && held.from.iter().any(|host| one.from.contains(host))
     };

@@ -83,8 +83,9 @@ pub enum PresenceState {
 ///
 /// The parameter `written` is the revision at which this process last published exports, or 0 if it
 /// has not published yet. It helps to detect a second agent that runs on a copy of this agent's
-/// state directory. That agent has the same identity, so it is noticed only when it publishes after
-/// `written`. Detection starts once this process has published.
+/// state directory. Both agents have the same identity. This process therefore notices the second
+/// agent only if that agent has published more recently than this process. Detection starts once
+/// this process has published.
 pub fn standing(
     me: &AgentInstance,
     present: Option<&Present>,

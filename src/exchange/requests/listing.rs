@@ -133,8 +133,10 @@ fn records_prefix(channel: Option<&str>, kind: Option<&str>) -> String {
 struct Hosts {
     sessions: BTreeMap<HostName, String>,
     present: BTreeMap<HostName, Option<String>>,
-    /// The export lifetimes that have not run out, as pairs of host and seconds. For example,
-    /// `(web1, 60)` covers the exports that stay valid for 60 seconds after web1's agent stops.
+    /// An export can have a lifetime: it stays valid for that many seconds after its host goes
+    /// offline. The store has one expiring key per host and lifetime. This set lists the keys that
+    /// still exist. For example, `(web1, 60)` means that web1's exports with a lifetime of 60
+    /// seconds are still valid.
     kept: BTreeSet<(HostName, u64)>,
     said: BTreeMap<HostName, HostRecord>,
 }

@@ -13,9 +13,11 @@ use crate::exchange::records::{keys, record};
 use crate::ident::HostName;
 use crate::store::{Compare, Entry, Op};
 
-/// Returns the digests of the bodies that must survive a purge, because remaining exports of `host`
-/// use them. A body holds the fields of a large export, outside the export's record. The parameter
-/// `gone` holds the keys of the purged records.
+/// Finds the separately stored data that a purge must keep.
+///
+/// A large export stores its fields outside its record, in a "body". This function returns the
+/// digests of the bodies that the remaining exports of `host` use. The parameter `gone` holds the
+/// keys of the purged records.
 pub fn bodies(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> BTreeSet<String> {
     let left = left(parts, host, gone);
     left.filter_map(|(address, entry)| record::decode(&address.kind, &entry.value).body)

@@ -57,8 +57,9 @@ pub(super) struct Host {
     /// Maps each generation to its number of records. A generation is a version number of the
     /// host's export set.
     generations: BTreeMap<u64, usize>,
-    /// The exports that have changed in [`Self::records`], but have not been copied to
-    /// [`Self::settled`] yet.
+    /// The addresses of the exports that have changed in the store, but whose changes are not in
+    /// use yet. The changes take effect together, once all of the host's latest records have
+    /// arrived.
     dirty: BTreeSet<Address>,
     /// The host's exports that are currently in use. They are replaced only when all records of a
     /// newer version have arrived.

@@ -60,8 +60,8 @@ impl<'a> Material<'a> {
     ///
     /// - A copy gets the permissions of its source.
     /// - A new file made of fragments gets the permissions that all fragments share.
-    /// - An existing file made of fragments keeps its mode, minus the read permissions that any
-    ///   fragment lacks (see [`narrowed`]).
+    /// - An existing file made of fragments keeps a read permission only if all fragments have that
+    ///   permission too. The rest of its mode is unchanged (see [`narrowed`]).
     pub(super) fn mode(&self, observed: &Observed) -> Option<u32> {
         match self {
             Material::Any | Material::Bytes(_) => None,

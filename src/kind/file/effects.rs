@@ -102,8 +102,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         // - The source of a copy did not have the expected size (`unsteady`).
         // - This attempt used a cached directory handle (`kept`), which may be out of date.
         //
-        // Check the path again to see whether it has changed. Do not cache the directory handle
-        // here, so that the retry opens the directory itself.
+        // Check the path again to see whether it has changed. This check bypasses the cache of
+        // directory handles, which was cleared above. The cache thus stays empty, and the next
+        // attempt opens a fresh handle.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {

@@ -73,8 +73,8 @@ impl Mirror<'_> {
         } else {
             lexically_below(self.path, job.managed.paths())
         };
-        // A file here may belong to an export that has not arrived yet. So do not purge until this
-        // host has read the exports of all other hosts. This resource then runs again.
+        // A file here may belong to an export that has not arrived yet. So skip the purge while
+        // exports are missing. Once all exports have arrived, the agent runs this resource again.
         let purge = self.purge && job.managed.is_whole();
         let mut terms =
             Terms { purge, force: self.force, ids: self.ids, others, ..Terms::default() };

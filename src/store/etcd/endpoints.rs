@@ -79,7 +79,8 @@ impl Bound {
 struct Inner {
     urls: Vec<String>,
     /// The URLs that the agent was started with. Every search for a working member also tries these
-    /// URLs. The voters that this host knows may all have been replaced while it was offline.
+    /// URLs, because the list `urls` can be out of date. For example, the cluster may have replaced
+    /// all its voters while this host was offline.
     initial: Vec<String>,
     expected: Option<u64>,
     active: Option<Bound>,

@@ -152,8 +152,8 @@ impl<'a> Cut<'a> {
     /// Returns the [`Shift`] that converts positions in the parsed excerpt to positions in the
     /// whole file. The excerpt consists of `self.context`, `self.text` and `self.end`.
     ///
-    /// `before` is the first resource of the range in the old text. Its line number shows where the
-    /// range starts in the file.
+    /// `before` is the first resource in the excerpt, as it was parsed before the edit. Its line
+    /// number is used to compute the line at which `self.text` starts in the file.
     fn to_the_whole(&self, old: &str, before: &ResourceSpec) -> Shift {
         let name = before.span;
         let above = breaks(&old[self.old.start..name.start.max(self.old.start)]);

@@ -101,7 +101,7 @@ fn waiting_rule_applies_endless_changes_after_max() {
         }
     }
     // The rule waits at most 3 s, because `max` defaults to ten times `quiet`. The first change
-    // arrives at 200 ms, so the wait ends at 3200 ms. Each step takes 200 ms, so that is step 16.
+    // arrives at 200 ms, so the wait ends at 3200 ms. Step 16 runs at that time (16 * 200 ms).
     assert_eq!(taken, ["/0", "/16", "/32"]);
 }
 

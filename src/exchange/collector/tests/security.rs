@@ -102,8 +102,8 @@ fn powerful_kind_needs_authenticated_exporter() {
         channels: all(),
     }]);
     assert_eq!(ids(&site.run()), ["exec[x]"]);
-    // The export was written at revision 1. So it counts as authenticated only if etcd
-    // authentication began at revision 1 or earlier. `proved` is the revision at which it began.
+    // `proved` is the revision at which etcd authentication was enabled. The export was written at
+    // revision 1, so it counts as authenticated only if `proved` is at most 1.
     site.hosts.clear();
     for (proved, wanted) in [(None, 0), (Some(2), 0), (Some(1), 1)] {
         site.proved = proved;

@@ -63,9 +63,9 @@ pub struct StoredExports {
     /// Large fields are stored outside their record, as a body that is split into pieces. Maps the
     /// digest of each body to the indexes of the pieces that are in the store.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
-    /// The export lifetimes, in seconds, that have not run out. For example, an export with a
-    /// lifetime of 60 stays valid for 60 seconds after its host goes offline. The store tracks each
-    /// lifetime with an expiring key.
+    /// An export can have a lifetime: it stays valid for that many seconds after its host goes
+    /// offline. The store has one expiring key for each lifetime that this host uses. This set
+    /// holds the lifetimes, in seconds, whose keys still exist.
     pub lifetimes: BTreeSet<u64>,
 }
 

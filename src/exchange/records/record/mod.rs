@@ -161,8 +161,11 @@ pub fn encode(kind: &str, record: &Record) -> Vec<u8> {
     written(kind, record, None)
 }
 
-/// Like [`encode`], but encodes the fields separately from the record. Returns the encoded record,
-/// the [`Body`] with which the record refers to the fields, and the encoded fields.
+/// Like [`encode`], but encodes the fields separately from the record. Returns three values:
+///
+/// 1. The encoded record, without the fields.
+/// 2. A [`Body`], which holds the digest and the size of the encoded fields.
+/// 3. The encoded fields.
 pub fn encode_apart(kind: &str, record: &Record) -> (Vec<u8>, Body, Vec<u8>) {
     let bytes = json(&wire_fields(&record.fields));
     let body = Body { digest: sha256(&bytes), size: bytes.len() };
