@@ -217,9 +217,9 @@ impl Agent {
         if self.graph_file.revert(before) {
             self.desired.planner = remembered;
             if was_planned {
-                // The planner detects a new `Program` by its address. `revert` may have parsed the
-                // old file again, so the same program may have a new address. Give the planner that
-                // address.
+                // The planner must not treat the restored program as a change. It compares programs
+                // by their memory address, and `revert` may have parsed the old file into a new
+                // `Program`. So give the planner the current address.
                 self.desired.planner.is_now(self.graph_file.program());
             }
             self.note_certainty();
@@ -381,9 +381,11 @@ impl Agent {
         lacked && whole
     }
 
-    /// Reruns the resources that use `purge` if the graph has just become complete. Pass the result
-    /// of [`Self::completes`] as `just_now`. A complete graph lacks no collected export. Call this
-    /// only after the engine has received the graph.
+    /// Reruns the resources that use `purge` if the graph has just become complete. The graph is
+    /// complete when it includes every export that matches a collect rule.
+    ///
+    /// Pass the result of [`Self::completes`] as `just_now`. Call this method only after the engine
+    /// has received the graph.
     async fn completed(&mut self, just_now: bool) {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {

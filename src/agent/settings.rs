@@ -149,8 +149,9 @@ impl Surroundings {
     /// Outside systemd, the directory is named after the host, so that several agents can share a
     /// machine without any flags.
     ///
-    /// A systemd service normally uses `$STATE_DIRECTORY`. It uses `$STATE_DIRECTORY/HOST` if only
-    /// that subdirectory has state, left there by a manually started agent.
+    /// A systemd service normally uses `$STATE_DIRECTORY`. But a manually started agent may have
+    /// left its state in `$STATE_DIRECTORY/HOST`. The service then uses that subdirectory, unless
+    /// `$STATE_DIRECTORY` has state of its own.
     pub fn state_dir(&self, host: &HostName) -> PathBuf {
         let Some(folder) = &self.state_directory else {
             return self.state_root().join(host.as_str());

@@ -32,8 +32,9 @@ const WAITS_MAX: usize = 100;
 pub struct Scene {
     /// The export policy and the host labels.
     pub site: Arc<Site>,
-    /// The exports that are published now. The preview ignores the published exports of the hosts
-    /// in [`Self::hosts`]. It computes their exports from their graph files instead.
+    /// The exports that are published now. The preview uses them only for exporting hosts that are
+    /// not in [`Self::hosts`]. For the hosts in that map, it computes the exports from their graph
+    /// files.
     pub exports: Exports,
     /// For each host, its parsed graph file before and after the deploy.
     pub hosts: BTreeMap<HostName, Programs>,

@@ -58,11 +58,11 @@ const HARMLESS: [&str; 53] = [
     "within",
 ];
 
-/// Resource kinds that are safe as headings in a graph file, such as `timer:`.
+/// Resource kinds whose YAML key in a graph file, such as `timer:`, does not start a secret.
 ///
-/// Logs normally hide everything below a YAML key that is not in [`HARMLESS`]. That would hide all
-/// resources of these kinds, so their headings are exempt. Other kinds, such as `file`, are already
-/// in [`HARMLESS`].
+/// Logs normally hide everything below a YAML key that is not in [`HARMLESS`]. The keys in `KINDS`
+/// are exempt from that rule. Otherwise, logs would hide all resources of these kinds. Other kinds,
+/// such as `file`, are already in [`HARMLESS`].
 const KINDS: [&str; 8] = ["gzip", "msg", "password", "print", "tar", "test", "timer", "value"];
 
 /// How far back, in bytes, to search for the YAML keys under which a line is nested.
@@ -88,7 +88,7 @@ pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<us
 
 /// Whether the line may be part of a secret value that starts further up. The function walks up
 /// through the YAML keys that enclose the line, using their indentation. The line is safe to show
-/// only if each of these keys is in [`HARMLESS`] or is a heading from [`KINDS`].
+/// only if each of these keys is in [`HARMLESS`] or is a resource kind from [`KINDS`].
 ///
 /// `is_text` means that the line has no `key:` of its own. The nearest key above such a line must
 /// be in [`HARMLESS`].

@@ -181,8 +181,9 @@ impl Follower {
         };
         (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
         // Only a deploy that is newer than the one saved on disk gets a trial (a check that the
-        // host still reaches its cluster). A failed trial restores the saved deploy. After an
-        // operator's rollback from deploy 5 to deploy 4, that would bring deploy 5 back.
+        // host still reaches its cluster). A failed trial restores the saved deploy. Suppose that
+        // an operator rolls back from deploy 5 to deploy 4. If deploy 4 got a trial and failed it,
+        // the host would return to deploy 5 and so undo the rollback.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
         let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {

@@ -12,8 +12,11 @@ use crate::exchange::roster::interest::Interest;
 use crate::graph::Program;
 
 /// How long the agent waits for more exports to arrive from the store. The wait begins when the
-/// agent starts, loads a new graph file, or reconnects to the store. During the wait, the host can
-/// read its own exports back and learn which hosts are authenticated.
+/// agent starts, loads a new graph file, or reconnects to the store.
+///
+/// The wait gives the host time to read its own exports back from the store. The host also needs
+/// time to learn which exporting hosts are authenticated, because collect rules can reject exports
+/// from unauthenticated hosts.
 const SETTLING: Duration = Duration::from_secs(5);
 
 /// Tracks whether the graph may still lack exports that this host has not read from the store yet.

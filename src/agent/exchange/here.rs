@@ -126,7 +126,7 @@ impl Exchange {
 
     /// Publishes the exports in `own`. An export that is tied to a local resource is delayed until
     /// that resource starts to run. The callback `had_its_turn` says whether a resource has already
-    /// started. Report later starts with [`Exchange::turns_came`].
+    /// started. If a resource starts later, the caller must call [`Exchange::turns_came`].
     pub(in crate::agent) fn publish(
         &mut self,
         mut own: Vec<WantedExport>,

@@ -474,9 +474,9 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // Treat all exports written so far as the work of earlier agents. If another process writes
-        // this host's exports after this revision, `standing` concludes that a second agent is
-        // running with a copy of this state directory.
+        // Remember the revision at which this host's exports were last written. Writes up to that
+        // revision count as the work of earlier agents. A later write by another process means that
+        // a second agent is running with a copy of this state directory.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the calls of `lease` and `commit`. The next step gets a new
@@ -581,9 +581,9 @@ impl Publisher {
         if let Some(last) = txns.last_mut() {
             last.then.extend(presence);
         }
-        // The transactions in `garbage` delete unused data, and run last. Each requires that this
-        // host's presence key is unchanged (`guard`). If this commit writes that key, they would
-        // fail, so skip them.
+        // Skip the `garbage` transactions, which delete unused data, if this commit writes the
+        // host's presence key. They would fail, because they run last and require an unchanged
+        // presence key (`guard`).
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
             txn.when.push(guard.clone());

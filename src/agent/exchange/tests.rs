@@ -276,8 +276,8 @@ async fn export_changed_during_a_wake_up_is_published() {
         sleep(Duration::from_millis(50)).await;
         one.publish.send_modify(|wanted| {
             one.convergence.send_replace(None);
-            // This closure holds the channel's lock, and the publisher soon waits for that lock.
-            // No event reports that it waits.
+            // This closure holds the lock of `one.publish`. Sleep to give the publisher time to
+            // block on that lock. The test has no way to detect when the publisher has blocked.
             std::thread::sleep(Duration::from_millis(50));
             *wanted = Some(vec![published("a", round)]);
         });

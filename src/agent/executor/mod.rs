@@ -419,8 +419,8 @@ impl Executor {
         }
     }
 
-    /// Sets the watches of these vertices in batches. No run starts until all watches are set.
-    /// Starting runs earlier would need more memory: 9 MiB more with ten thousand files.
+    /// Sets the watches of these vertices in batches. No run starts until all watches are set. This
+    /// order saves memory: 9 MiB with ten thousand files.
     async fn arm_all(&mut self, vertices: &[VertexId]) -> Vec<Event> {
         let mut events = Vec::with_capacity(vertices.len());
         for some in vertices.chunks(BATCH) {

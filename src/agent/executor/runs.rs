@@ -182,7 +182,7 @@ impl Runs {
         self.pool.hand_over();
     }
 
-    /// Aborts all runs. Their child processes are killed when their guards are dropped.
+    /// Aborts all runs. An aborted run kills its child processes when it is dropped.
     pub(crate) async fn kill(&mut self) {
         self.pool.clear();
         self.queue = RunQueue::default();

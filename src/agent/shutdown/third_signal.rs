@@ -55,8 +55,8 @@ mod tests {
     #[tokio::test]
     async fn third_signal_ends_an_agent_that_hangs() {
         let signals = Signals::new().unwrap();
-        // Use `echo` to wait for each signal before sending the next. Otherwise, two signals could
-        // be merged and count as one.
+        // A second listener lets the test wait for each signal to arrive before it sends the next.
+        // Otherwise, two signals could be merged and count as one.
         let mut echo = Signals::new().unwrap();
         let listening = tokio::spawn(killed(signals));
         for _ in 0..2 {

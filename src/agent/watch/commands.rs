@@ -37,8 +37,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Printing a line clears the error sooner.
 ///
 /// The command must also run for at least as long as the pause before its restart. This keeps the
-/// error of a repeatedly failing command visible. For example, a command that always fails after
-/// 3 s no longer clears its error once the pause has grown to 4 s.
+/// error of a repeatedly failing command visible. For example, after a pause of 4 s, the command
+/// must run for 4 s to clear its error. If it fails again after 3 s, the error stays.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long to keep reading output after the command has ended. The time is limited, because a

@@ -457,8 +457,8 @@ impl PathRegistry {
             match self.refused(path) {
                 None => deepest = None,
                 // Suppose the path is `/a/b/f`, and `/a` is unreadable. If `/a/b` can be watched,
-                // that watch still sees changes to `f`. So this error is provisional: the `None`
-                // arm above clears it when the loop reaches a deeper directory that is watched.
+                // that watch still sees changes to `f`. So do not return the error for `/a` yet. It
+                // is discarded if a deeper directory such as `/a/b` turns out to be watched.
                 Some(Refusal::Denied) => deepest = Some(WatchError::of(path, &Refusal::Denied)),
                 Some(Refusal::Missing) => {}
                 Some(refusal) => return Some(WatchError::of(path, refusal)),

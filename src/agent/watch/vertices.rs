@@ -260,8 +260,8 @@ impl Watches {
     /// Returns a handle that stops a vertex from triggering itself.
     ///
     /// The vertex uses the handle to announce that it will rename a file to the path that it
-    /// manages (its first watched path). The file watcher then sends that watch no event for the
-    /// rename.
+    /// manages (its first watched path). The rename then causes no event for the vertex's watch on
+    /// that path.
     pub(crate) fn mover(&self, vertex: &VertexId) -> MoveAnnouncer {
         let first = self.vertex_watches.get(vertex).and_then(|vertex_watches| vertex_watches.first);
         first.map_or_else(MoveAnnouncer::default, |id| self.file_watcher.mover(id.get()))

@@ -207,8 +207,9 @@ fn compare(
         found.add(&host, part, templates.iter());
         match changes {
             Ok(changes) => drop(checked.changes.insert(host, changes)),
-            // Skip a mistake whose position in the file already has an error. Otherwise, a missing
-            // input file would be reported twice.
+            // `part.findings` holds the errors that were found earlier. Do not report a second
+            // error at the same position in the file. Otherwise, a missing input file would be
+            // reported twice.
             Err(mistakes) => {
                 let known = |one: &&Diagnostic| {
                     part.findings.iter().any(|other| other.is_error() && other.span == one.span)

@@ -20,10 +20,10 @@ use crate::store::Store;
 pub(super) struct Connection {
     #[command(flatten)]
     which: Which,
-    /// Client URLs of the cluster, for a machine without an agent
     // Do not declare that `--seeds` conflicts with `--hostname` or `--prefix`. Environment
     // variables can set those two options. clap would then report a conflict with an option that
     // the user never typed.
+    /// Client URLs of the cluster, for a machine without an agent
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     seeds: Vec<String>,
     /// File with a token from `quorate cluster token --deployer`; needed only once, to get a

@@ -80,8 +80,9 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
     // `proved` is the revision at which etcd authentication was enabled. Only exports written after
-    // it count as authenticated. Hosts rewrite their older exports, and the caller wants to predict
-    // the state after that. So use revision 0, which makes all exports count.
+    // it count as authenticated. But once authentication is enabled, each host writes its older
+    // exports again, so that they count too. The caller needs a prediction for the time when all
+    // hosts have done so. So use revision 0, which makes all exports count.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }

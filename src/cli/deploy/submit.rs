@@ -98,8 +98,8 @@ struct Applied {
 }
 
 impl Applied {
-    /// Returns the command's exit code, based on the states of the hosts. The command also fails if
-    /// a host has converged on an older deploy, which means that somebody has rolled this deploy
+    /// Returns the command's exit code. The command fails if any host had a problem. It also fails
+    /// if a host has converged on an older deploy, which means that somebody has rolled this deploy
     /// back.
     fn exit_code(&self) -> u8 {
         let is_undone = |state| matches!(state, &HostState::Converged(id) if id < Some(self.id));

@@ -44,7 +44,7 @@ enum Verb {
         /// Show only the exports of HOST
         #[arg(long, value_name = "HOST")]
         from: Option<String>,
-        /// Show only exports to this channel
+        /// Show only exports in this channel
         #[arg(long)]
         channel: Option<String>,
         /// Show only exports of this kind

@@ -40,8 +40,8 @@ impl Version {
     }
 
     /// Whether an etcd of this version can join a cluster. `oldest` is the lowest etcd version in
-    /// that cluster. Joining works if `oldest` can be upgraded directly to this version (see
-    /// [`Version::step_before`]).
+    /// that cluster. The rule for joining is the same as for upgrading: etcd must support a direct
+    /// upgrade from version `oldest` to version `self` (see [`Version::step_before`]).
     pub fn may_join(self, oldest: Version) -> bool {
         self.step_before(oldest).is_none()
     }

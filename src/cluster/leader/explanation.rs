@@ -80,8 +80,8 @@ impl Explanation {
     /// Returns `true` if no host is in the middle of joining.
     ///
     /// A learner counts as joining until it has caught up and is ready. A ready learner counts as
-    /// joined, because it may stay a learner for a long time. If its promotion were due, the
-    /// controller would not have written this explanation.
+    /// joined, because it may stay a learner for a long time. No promotion is pending, because the
+    /// controller writes an explanation only when it has no change to make.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

@@ -352,8 +352,8 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
     // The host could not cancel its join, because the store did not answer. It has restarted etcd
-    // instead, and that attempt must not count as a failed join. Now let the join time out again.
-    // The host must wait only 5 s, which is the delay after a first failure.
+    // instead. The join was not cancelled, so it must not count as a failed join yet. Now let the
+    // join time out again. The host must wait only 5 s, which is the delay after a first failure.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());

@@ -501,7 +501,7 @@ pub struct OrderRecord {
 /// The record under the key `history/SEQ`: a finished membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryRecord {
-    /// The ticket.
+    /// The membership change, as it was recorded while it was in progress.
     pub change: ChangeRecord,
     /// How the membership change ended: `done` if it was made, or `called off` if it was cancelled.
     pub outcome: String,

@@ -92,8 +92,9 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Creates a pool. Threads start when jobs arrive.
     ///
     /// Each thread calls `new_cache` to create its own cache, for example of open directory
-    /// handles. A thread replaces its cache before it runs a job that was submitted after the cache
-    /// was created. So each job sees every change that happened before it was submitted.
+    /// handles. A job never uses a cache that was created before the job was submitted: the thread
+    /// creates a new cache instead. So each job sees every change that happened before its
+    /// submission.
     pub(crate) fn new(new_cache: impl Fn() -> S + Send + Sync + 'static) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let state = State {

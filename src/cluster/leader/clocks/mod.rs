@@ -1,6 +1,7 @@
-//! Measures how long each member has been unreachable or ready, and the age of records such as
-//! planned absences. The controller uses these durations to decide whether a voter is dead, and
-//! whether a learner is ready or has taken too long.
+//! Measures how long each member has been unreachable or ready. Also measures the age of records in
+//! the store, such as a host's announcement of planned downtime. The controller uses these
+//! durations to decide whether a voter is dead, and whether a learner is ready or has taken too
+//! long.
 //!
 //! The times come from the monotonic clock of this host. Times from other hosts are never used, so
 //! a new controller starts to measure from zero.

@@ -30,8 +30,8 @@ pub struct Voter {
     /// and the same leader and term as this host. Its log is not far behind.
     pub up: bool,
     /// Whether the voter has been unreachable for too long. The limit is `--dead-after`, or ten
-    /// times as long if the voter's agent still runs. A planned absence extends the limit. A dead
-    /// voter is never `up`.
+    /// times as long if the voter's agent still runs. The limit is extended by planned downtime,
+    /// for example after `quorate cluster maintenance`. A dead voter is never `up`.
     pub dead: bool,
     /// The voter has asked to leave, or must leave. It must leave if its host has lost its etcd
     /// data, was decommissioned, or has the label `quorate/vote=no`.

@@ -73,7 +73,8 @@ pub(super) enum Stage {
     /// expected cluster ID and the expected member ID.
     Starting {
         since: Duration,
-        /// When the state machine last checked whether to report "waiting for quorum".
+        /// The time of the last check for a missing quorum. That check can report "waiting for
+        /// quorum".
         judged: Duration,
     },
     Accepting {

@@ -251,8 +251,8 @@ impl Running {
     /// Sends a signal to the child, if it still runs.
     pub(crate) fn signal(&self, signal: Signal) {
         // `try_send` fails if the channel is closed or full, and both cases are harmless. A closed
-        // channel means that the child has exited. A full channel means that the agent is repeating
-        // a signal, since the channel has room for every kind of signal that the agent sends.
+        // channel means that the child has exited. The channel fills up only if the agent repeats
+        // signals: it has four slots, and the agent sends only SIGTERM and SIGKILL.
         self.orders.try_send(signal).ok();
     }
 

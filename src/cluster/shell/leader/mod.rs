@@ -205,9 +205,10 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
                 tokio::time::sleep(GATHER).await;
             }
         };
-        // The controller cannot act until this host has claimed its name. So also wake up when the
-        // channel `claim` reports the claim. The store's watch reports it too, but too early:
-        // `claim` is still empty then, and the loop would go back to sleep.
+        // The controller cannot act until this host has claimed its name, so also wake up when
+        // `signals.claim` changes. The watch on the store is not enough. The agent first writes its
+        // claim to the store, and only then sets `signals.claim`. The watch can wake this loop
+        // between those two steps, and the loop would go back to sleep.
         let news = async {
             tokio::select! {
                 () = woken => {}

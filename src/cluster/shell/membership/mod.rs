@@ -32,8 +32,8 @@ use crate::cluster::startup::Start;
 struct EventWithWords {
     event: Event,
     words: Option<String>,
-    /// Set only if the event reports that the agent has written its offer to run etcd. The value is
-    /// the claim to the host name that the agent held during that write.
+    /// Set only if the event reports that the agent has written its offer to run etcd. The offer
+    /// expires together with the agent's claim to its host name. This field holds that claim.
     claim: Option<NameClaim>,
 }
 

@@ -1,6 +1,8 @@
-//! Updates the member list when this member's peer URLs have changed. A failed update is harmless,
-//! since this member's outgoing connections still work. No update is made if this member is a
-//! learner: etcd does not update a learner's URLs correctly.
+//! Updates the member list when this member's peer URLs have changed. No update is made if this
+//! member is a learner: etcd does not update a learner's URLs correctly.
+//!
+//! A failed update is harmless. The other members then have outdated URLs for this member, but it
+//! can still exchange messages with them over the connections that it opens itself.
 
 use crate::cluster::shell::Context;
 use crate::cluster::shell::etcd::rpc::Member;

@@ -59,10 +59,10 @@ async fn order(
         at: now_seconds(),
     };
     match agent.store.txn(writes::order(host, &record, claim)).await {
-        // Treat a repeated transaction as a success, even if its condition failed. The store client
-        // repeats a transaction when the response is lost. By then, the target agent may have
-        // obeyed the command and exited. The repeat then fails, because its condition requires that
-        // agent to be running.
+        // The store client sends a transaction again if the response is lost. The first attempt may
+        // have succeeded, and the target agent may have obeyed the command and exited. The second
+        // attempt then fails, because the transaction requires that agent to be running. So treat a
+        // repeated transaction as a success, even if it was not applied.
         Ok(done) if done.applied || done.repeated => Ok(()),
         Ok(_) => Err(format!("the agent of {host} has just restarted; try again")),
         Err(error) => Err(error.to_string()),

@@ -139,7 +139,8 @@ impl StateFolder {
     }
 
     /// Makes the directory private, and writes `identity.json`. Until this call,
-    /// [`StateFolder::update`] changes only a copy in memory. From now on, it also writes the file.
+    /// [`StateFolder::update`] changes only a copy in memory. After this call, `update` also writes
+    /// the file.
     ///
     /// # Errors
     /// The directory or the identity cannot be written.

@@ -36,9 +36,10 @@ pub(super) enum Failed {
     Refused(TlsError),
 }
 
-/// Sends a request to a member's join port, where hosts ask for certificates. The parameter `with`
-/// holds the TLS configuration and the source of its trusted CAs. The source is a text for error
-/// messages, such as "the join token".
+/// Sends a request to a member's join port, where hosts ask for certificates.
+///
+/// The last parameter is a pair: the TLS configuration, and a text for error messages. The text
+/// says where the trusted CAs come from, for example "the join token".
 pub(super) async fn post<T: DeserializeOwned>(
     at: &Url,
     path: &str,

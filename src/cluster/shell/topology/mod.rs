@@ -110,8 +110,8 @@ pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -
 pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notify>) {
     let mut failed = false;
     loop {
-        // After a failed watch, check with a read that the store still accepts this host. A read
-        // suits this check because a rejected read fails immediately, while a rejected watch keeps
+        // After a failed watch, read the prefix to check that the store still accepts this host. If
+        // the store rejects the host, reading fails immediately, whereas a new watch would keep
         // retrying.
         if (!failed || store.range(&prefix).await.is_ok())
             && let Ok(mut changes) = store.watch(&prefix, NOW).await

@@ -11,7 +11,8 @@
 //! - I7: the leader is not removed.
 //! - I8: the changes come to an end, with the right number of voters.
 //!
-//! `QUORATE_HOSTS=N` tests all clusters of up to N hosts under every policy and in two zones.
+//! `QUORATE_HOSTS=N` tests all clusters of up to N hosts in two zones. Each cluster is tested with
+//! all combinations of cluster settings that `policies()` returns.
 
 use super::super::{
     Action, DecisionInput, Learner, RemovalReason, SpareHost, UnusableReason, Voter,
@@ -311,8 +312,8 @@ pub(super) fn check_step(before: &DecisionInput, after: &DecisionInput, action: 
     assert!(changed <= if promoted { 2 } else { 1 }, "I3: {before:?} {action:?}");
     assert!(m >= 1, "I4: {before:?} {action:?}");
     if let Action::Promote { id } = action {
-        // `before.promoted()` predicts the state after a promotion. Check that the controller would
-        // add the same learner next in the predicted state as in the real state.
+        // `before.promoted()` predicts the state after a promotion. `after` is the real state. Both
+        // states must lead to the same decision about which learner to add next.
         let adds = |seen| next(seen).filter(|next| matches!(next, Action::AddLearner { .. }));
         assert_eq!(adds(&before.promoted(*id)), adds(after), "{before:?}");
     }
