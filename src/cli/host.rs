@@ -20,7 +20,8 @@ Examples:
   quorate host decommission web9 --undo
                                         put web9 back into service
 
-Any host can change any label, until you run `quorate cluster auth enable`.
+By default, any host can change any label. After `quorate cluster auth enable`, only hosts that \
+run etcd can change labels.
 
 Labels in a graph file:
   hosts: {labels: {role: web}}       apply a resource only on web hosts

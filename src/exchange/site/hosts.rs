@@ -107,10 +107,11 @@ pub fn check_label(key: &str, value: &str) -> Result<(), String> {
              `_`, `/` and `-`"
         ));
     }
-    if value.len() > LABEL_MAX || value.chars().any(char::is_control) {
-        return Err(format!(
-            "the label `{key}` is longer than {LABEL_MAX} bytes, or has control characters"
-        ));
+    if value.len() > LABEL_MAX {
+        return Err(format!("the label `{key}` is longer than {LABEL_MAX} bytes"));
+    }
+    if value.chars().any(char::is_control) {
+        return Err(format!("the label `{key}` contains a line break or another control character"));
     }
     Ok(())
 }
