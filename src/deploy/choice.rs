@@ -212,8 +212,9 @@ impl Deploys {
     /// changes nothing. The directory is identified by its SHA-256. The parameter `on` holds the
     /// target hosts.
     ///
-    /// The parameter `after` guards against concurrent deploys. With `Some(7)`, the newest active
-    /// deploy must be deploy 7. With `Some(0)`, no deploy may be active.
+    /// The parameter `after` guards against concurrent deploys. With `Some(7)`, the call fails
+    /// unless the newest active deploy is deploy 7. With `Some(0)`, the call fails if any deploy is
+    /// active.
     ///
     /// # Errors
     /// See [`Refused`].

@@ -58,7 +58,8 @@ const HARMLESS: [&str; 53] = [
     "within",
 ];
 
-/// Resource kinds whose YAML key in a graph file, such as `timer:`, does not start a secret.
+/// Resource kinds that logs may show when they quote a graph file. For example, a line is not
+/// hidden just because it is nested under `timer:`.
 ///
 /// Logs normally hide everything below a YAML key that is not in [`HARMLESS`]. The keys in `KINDS`
 /// are exempt from that rule. Otherwise, logs would hide all resources of these kinds. Other kinds,
@@ -90,8 +91,9 @@ pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<us
 /// through the YAML keys that enclose the line, using their indentation. The line is safe to show
 /// only if each of these keys is in [`HARMLESS`] or is a resource kind from [`KINDS`].
 ///
-/// `is_text` means that the line has no `key:` of its own. The nearest key above such a line must
-/// be in [`HARMLESS`].
+/// `is_text` means that the line has no `key:` of its own. The rule is stricter for such a line: it
+/// is safe to show only if the nearest enclosing key is in [`HARMLESS`]. A key from [`KINDS`] is
+/// not enough in that position.
 fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
     let own = Indent::of(line);
     let mut limit = own.limit();
@@ -145,8 +147,8 @@ impl Indent {
         }
     }
 
-    /// Returns a limit for finding this line's parent key. Only a key that starts to the left of
-    /// this column can be the parent.
+    /// Returns a column number that limits the search for this line's parent key. The parent key
+    /// must start to the left of that column.
     ///
     /// Usually, the limit is this line's own indentation. For a list item, the limit is one more,
     /// because YAML allows the parent key to start in the same column as the dash.

@@ -100,8 +100,8 @@ impl Engine {
             slot.unlink();
         }
         for ((from, to), edge) in &new.edges {
-            // The compiler rejects edges to missing vertices. If such an edge gets here anyway,
-            // ignore it.
+            // The function `graph::compile` never produces an edge to a missing vertex. If the
+            // graph has such an edge anyway, ignore the edge.
             let (from, to) = (self.position_near(from), self.position_near(to));
             let (Some(from), Some(to)) = (from, to) else { continue };
             let notify = edge.notify || self.slots[from].events_are_changes;

@@ -54,10 +54,10 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // A watch event triggered this run. The engine exempted the event from the rate limit,
-            // assuming that the event only reported the resource's own change. If the assumption
-            // were right, this run would have found nothing to do. The run found work or failed
-            // instead, so count the event against the rate limit now.
+            // A watch event triggered this run. The engine assumed that the event came from a
+            // change made by the resource's previous run, and exempted the event from the rate
+            // limit. If the assumption were right, this run would have found nothing to do. The run
+            // found work or failed instead, so count the event against the rate limit now.
             bucket.take_in_advance(now);
         }
         match end.result {

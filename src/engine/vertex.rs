@@ -364,8 +364,9 @@ impl VertexState {
         self.was_troubled |= state.successor_gate() == SuccessorGate::Blocked;
     }
 
-    /// Whether the resource has changed and its successors have not been notified yet. Checks two
-    /// places, because `start_run` moves the flag `pending_change` into the [`Run`].
+    /// Whether the resource has changed and its successors have not been notified yet. The flag
+    /// `pending_change` is normally stored in the vertex, but `start_run` moves it into the
+    /// [`Run`]. This function therefore checks both the vertex and the run.
     pub(super) fn has_pending_change(&self) -> bool {
         self.pending_change || matches!(&self.phase, Phase::Running(run) if run.pending_change)
     }

@@ -170,9 +170,9 @@ enum Tried {
     /// The write may still have taken effect. Suppose the store applies it, but the answer is lost.
     /// The client sends the write again, and the store rejects this duplicate.
     ///
-    /// The `Option` is `Some` if the write was sent more than once, because the first request may
-    /// have succeeded. The string describes the write, for example "value set". If the next attempt
-    /// finds the key already correct, the run reports a change with this description.
+    /// The `Option` is `Some` if the write was sent more than once. In that case, the first request
+    /// may have succeeded. The string describes the write, for example "value set". If the next
+    /// attempt finds the key already correct, the run reports a change with this description.
     Refused(Option<String>),
 }
 

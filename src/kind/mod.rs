@@ -312,7 +312,8 @@ pub struct Context {
     pub managed: PathsInGraph,
     /// Keeps the resource's own writes from triggering another run. It makes the file watcher
     /// ignore the rename of a temporary file into place. Use this field only if no other user can
-    /// write to the file.
+    /// write to the temporary file. Otherwise, a change that another user made before the rename
+    /// would go unnoticed.
     pub mover: MoveAnnouncer,
     /// Caches an open directory handle, so that consecutive resource runs on one thread can share
     /// it.

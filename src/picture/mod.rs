@@ -189,8 +189,9 @@ impl Node {
         remarks
     }
 
-    /// True for a resource that this host does not apply: one that is only exported, meant for
-    /// other hosts, or not yet collected.
+    /// True for a resource that this host does not apply. Either the host only exports the
+    /// resource, or the resource is missing on this host, for example because it has not been
+    /// collected yet.
     fn is_absent(&self) -> bool {
         matches!(self.standing, Standing::Hidden | Standing::Awaited)
     }

@@ -228,7 +228,8 @@ pub enum Consent {
     Setid,
     /// Allows collected resources to read files on this host.
     LocalSource,
-    /// Allows the rule to collect resources such as `exec` even from unauthenticated hosts.
+    /// Allows the rule to collect resources such as `exec` even if etcd authentication does not
+    /// confirm which host wrote the export.
     Unauthenticated,
 }
 

@@ -9,7 +9,8 @@ pub const HOST: u64 = 90 * DAY;
 pub const AUTHORITY: u64 = 3650 * DAY;
 /// How far the start of a certificate's validity is backdated, since clocks differ.
 pub const BACKDATED: u64 = HOUR;
-/// If the agent cannot renew a certificate, it warns this long before the certificate expires.
+/// The warning period before a certificate expires, in seconds. During this period, the agent warns
+/// if it cannot renew the certificate.
 pub const WARN: u64 = 14 * DAY;
 
 /// The time in which a certificate is valid, in seconds since 1970.

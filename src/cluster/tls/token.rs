@@ -117,7 +117,7 @@ pub struct TokenRecord {
     /// The hosts that have used the token.
     pub uses: Vec<Use>,
     /// DNS names and addresses that several hosts may share. A joining host can get a certificate
-    /// for them even if another running host already uses them.
+    /// for such a name or address even if another running host already uses it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shared: Vec<String>,
     /// Whether the token is for deployers (machines that deploy without an agent), and not for

@@ -186,8 +186,8 @@ impl Topology {
         self.records.leaves.values().any(|wish| wish.record.member == member)
     }
 
-    /// Whether this member's host has asked the cluster to remove the member because its etcd data
-    /// is lost or unusable.
+    /// Whether this member's host has reported the member's etcd data as lost or unusable. A host
+    /// reports this in a request to remove the member from the cluster.
     pub fn has_discarded(&self, member: u64) -> bool {
         let mut requests = self.records.leaves.values().map(|wish| &wish.record);
         requests.any(|request| request.member == member && request.reason == keys::DISK_LOST)

@@ -174,8 +174,10 @@ impl ClusterView {
         self.quorum && self.note.is_none() && self.members.iter().all(well)
     }
 
-    /// Sets `since` for each member. The new value is `now` if the member's state differs from the
-    /// previous view, `earlier`. Otherwise, the old value is kept.
+    /// Sets each member's field `since`, the time of its last change of state. The parameter
+    /// `earlier` is the previous view of the cluster. If a member is new, or has started or stopped
+    /// answering, its `since` is set to the current time. All other members keep the `since`
+    /// that they had in the previous view.
     pub fn remember(&mut self, earlier: &ClusterView, now: u64) {
         for member in &mut self.members {
             let known = earlier.members.iter().find(|one| one.id == member.id);

@@ -75,9 +75,10 @@ impl Model {
         Ok(())
     }
 
-    /// Returns a lock that this vertex needs but cannot get now. A lock is unavailable if its
-    /// holders, plus the vertices that wait ahead of this vertex, reach the lock's limit. The
-    /// closure `before` says whether a waiting vertex is ahead.
+    /// Returns a lock that this vertex needs but cannot get now. Each lock has a limited number of
+    /// places. Each holder takes one place, and so does each vertex that waits ahead of this
+    /// vertex. The lock is unavailable if no place is left. The closure `before` says whether a
+    /// waiting vertex is ahead.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {

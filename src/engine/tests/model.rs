@@ -152,8 +152,8 @@ impl ModelVertex {
     }
 
     /// Makes this vertex due for a run after a watch event or a poll. This normally resets the
-    /// retry count. A vertex with the meta parameter `poll` keeps its count, since its events are
-    /// just polls.
+    /// retry count. A vertex with the meta parameter `poll` keeps its count, since a poll does not
+    /// mean that anything has changed.
     fn add_event(&mut self, clock: u64) {
         let used = self.used;
         self.add_reason(clock);
@@ -500,8 +500,8 @@ impl Model {
             (open_run.is_some(), open_run.is_some_and(|open_run| open_run.timed_out));
         let (clock, now) = (self.clock, self.now);
         if self.vertex_mut(vertex).is_none() {
-            // The vertex was removed or replaced during its run. If the run made a change and a new
-            // vertex replaced the old one, the new vertex must report that change.
+            // The vertex was removed or replaced during its run. If it was replaced, the new vertex
+            // must report any change that the run made.
             let successor = self.vertices.get_mut(&vertex.resource).filter(|_| is_this);
             if let (Some(successor), Ok(Outcome::Changed(_))) = (successor, &result) {
                 successor.pending_change = true;

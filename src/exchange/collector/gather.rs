@@ -83,10 +83,11 @@ fn one(
         })
 }
 
-/// Checks the permissions of a rule with `gather`, which makes one resource from many exports. If
-/// that resource has a dangerous kind such as `exec`, the rule needs `allow: [power]`. Such a rule
-/// needs `allow: [power, unauthenticated]` if any of the exports comes from a host that is not
-/// authenticated. The same requirements apply to rules without `gather`.
+/// Checks the permissions of a rule with `gather`, which makes one resource from many exports. The
+/// check matters only if that resource has a dangerous kind such as `exec`. In that case, the rule
+/// needs `allow: [power]`. If an exporting host is not authenticated, a dangerous kind also
+/// requires `unauthenticated` in the `allow` list. The same requirements apply to rules without
+/// `gather`.
 fn consents(
     context: &Context<'_>,
     rule: &CompiledRule,

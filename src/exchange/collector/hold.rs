@@ -156,8 +156,9 @@ impl Holds {
     }
 
     /// Enforces the `expect` setting of each rule, which says how many exports the rule should
-    /// find. The parameter `counts` holds the actual number for each rule. A rule with an
-    /// unexpected number keeps its previous resources. Returns whether that happened to any rule.
+    /// find. The parameter `counts` holds the actual number for each rule. If a rule finds too few
+    /// or too many exports, it keeps its previous resources. Returns whether that happened to any
+    /// rule.
     pub(super) fn expect(
         &mut self,
         context: &Context<'_>,

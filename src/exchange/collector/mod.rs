@@ -384,8 +384,8 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // An export that is encrypted for other hosts must not block a removal. Any entry in `held`
-        // can block a removal, so add such exports to `held` only after `removal::remove` has run.
+        // An export that is encrypted for other hosts must not block a removal. Add these exports
+        // to `held` only now, because any entry in `held` can block a removal in the call above.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

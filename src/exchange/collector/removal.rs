@@ -135,7 +135,8 @@ fn of_earlier_runs(
     going
 }
 
-/// Builds the inverse resource that removes `one`. `fields` replaces all original fields.
+/// Builds the inverse of a collected resource. Applying the inverse removes the original. The
+/// inverse has only the given `fields`, and none of the original's fields.
 fn opposite(one: &Collected, fields: Fields) -> Collected {
     Collected { fields, gone: true, built: Built::default(), ..one.clone() }
 }

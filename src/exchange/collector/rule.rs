@@ -104,9 +104,9 @@ impl CompiledRule {
                 let text = format!("the path {} is outside {within}; not applied", shown(&path));
                 Err((ReasonCode::Xc04, text))
             }
-            // Normally, `rights` rejects an export that sets the mode, owner or group of the target
-            // directory itself. Skip that check if the rule sets the path, because the rule's
-            // author is then responsible for the path.
+            // An export normally must not set the mode, owner or group of the target directory
+            // itself. The function `rights` checks this. Skip that check if the rule sets the path,
+            // because the rule's author is then responsible for the path.
             Some(_) if self.declared.set.contains_key("path") => Ok(()),
             Some(within) => rights(&path, within, given),
             None => {

@@ -82,10 +82,9 @@ pub enum PresenceState {
 /// Finds out who owns the host's presence record.
 ///
 /// The parameter `written` is the revision at which this process last published exports, or 0 if it
-/// has not published yet. It helps to detect a second agent that runs on a copy of this agent's
-/// state directory. Both agents have the same identity. This process therefore notices the second
-/// agent only if that agent has published more recently than this process. Detection starts once
-/// this process has published.
+/// has not published yet. The revision helps to detect a duplicate: a second agent that runs on a
+/// copy of the state directory and thus has the same identity. A duplicate is detected when it
+/// publishes at a revision after `written`. While `written` is 0, no duplicate is detected.
 pub fn standing(
     me: &AgentInstance,
     present: Option<&Present>,

@@ -7,8 +7,8 @@ use crate::exchange::{Address, ExportTopic};
 use crate::ident::{HostName, decode_segment, encode_segment};
 use crate::store::PREFIX;
 
-/// The key segment for export records. Like the other segments below, it directly follows
-/// [`PREFIX`] in a key.
+/// The key segment for export records. In a key, it comes directly after [`PREFIX`], as in
+/// `/quorate/1/x/`.
 const RECORD: &str = "x";
 /// The first segment of the key `xo/HOST`. The record under this key summarises the host's exports.
 const PUBLISHER: &str = "xo";

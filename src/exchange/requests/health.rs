@@ -2,8 +2,8 @@
 //! decision depends on the code that starts the message, such as `XC05`. These codes are part of
 //! quorate's interface.
 
-/// Whether the message degrades the agent's health. It does if an export could not be applied or
-/// published. It does not if a policy or a rule excludes the export on purpose.
+/// Whether the message degrades the agent's health. Returns true if an export could not be applied
+/// or published. Returns false if a policy or a rule excludes the export on purpose.
 pub fn degrades(message: &str) -> bool {
     let (code, text) = message.split_once(' ').unwrap_or((message, ""));
     match code {

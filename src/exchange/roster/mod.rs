@@ -237,8 +237,8 @@ impl Roster {
         self.hosts.get(host)?.present.as_ref()
     }
 
-    /// The etcd leases that keep the exports of `host` from expiring after that host has stopped.
-    /// The map key is the time until the exports expire, in seconds after the stop.
+    /// The etcd leases that delay the expiry of exports after `host` has stopped. The map key is
+    /// the delay in seconds.
     pub fn lifetimes(&self, host: &HostName) -> BTreeMap<u64, Option<LeaseId>> {
         self.hosts.get(host).map(|host| host.lifetimes.clone()).unwrap_or_default()
     }

@@ -150,9 +150,11 @@ type History = (String, Vec<Option<Vec<u8>>>);
 fn any_history() -> impl Strategy<Value = Vec<History>> {
     let from = || prop_oneof![Just("h1"), Just("h2"), Just("h10")];
     let name = prop_oneof![Just("a"), Just("b"), Just("/c")];
-    // Give each record a version number (generation) from 1 to 4. The roster uses a record once the
-    // host's publisher record has reached the same version or a higher one. The publisher records
-    // of h1 and h2 end at version 5 (see below), so all their records are used in the end.
+    // Give each export record a version number (generation) from 1 to 4. Each host also has a
+    // publisher record, which holds the last version that the host finished publishing. The roster
+    // does not use an export record while its version is higher than that. The publisher records of
+    // h1 and h2 end at version 5 (see below), so all exports of these two hosts are used in the
+    // end.
     let value = (1..5u64, any::<bool>(), 0..8u8).prop_map(|(generation, permanent, odd)| {
         let life = if permanent { Life::Permanent } else { Life::Session };
         match odd {

@@ -48,7 +48,7 @@ pub fn slots(
 }
 
 /// Lists all known channels: the default channel, the channels of stored exports, the channels
-/// named in the policy, and the parameter `more`.
+/// named in the policy, and the channels that the caller passes in `more`.
 fn channels(parts: &StoredSite, policy: &Policy, more: &BTreeSet<String>) -> BTreeSet<String> {
     let mut channels = more.clone();
     channels.insert(DEFAULT_CHANNEL.to_owned());

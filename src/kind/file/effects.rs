@@ -102,9 +102,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         // - The source of a copy did not have the expected size (`unsteady`).
         // - This attempt used a cached directory handle (`kept`), which may be out of date.
         //
-        // Check the path again to see whether it has changed. This check bypasses the cache of
-        // directory handles, which was cleared above. The cache thus stays empty, and the next
-        // attempt opens a fresh handle.
+        // Check the path again to see whether it has changed. The next attempt must open a fresh
+        // directory handle, so this check must not put a handle into the cache `job.ways`. The
+        // check uses a temporary cache instead.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {

@@ -20,8 +20,8 @@ const PROGRAM: &str = "quorate";
 /// The syslog facility `daemon`.
 const FACILITY: u8 = 3;
 
-/// Sends one datagram. If nobody listens on the socket, returns the error "`what`, but nothing
-/// listens at …".
+/// Sends one datagram. If nobody listens on the socket, returns an error that starts with the text
+/// in the parameter `what`. Example: "`journal` needs systemd's journal, but nothing listens at …".
 pub(super) fn send(socket: &Path, bytes: &[u8], what: &str) -> Result<(), String> {
     let to = || {
         let from = UnixDatagram::unbound()?;

@@ -1,8 +1,9 @@
 //! The filters that expressions can use after `|`.
 //!
 //! An evaluation may do only a limited amount of work, called its budget. Before a filter reads or
-//! creates data, it subtracts the cost from the budget. A filter never nests lists more deeply than
-//! they are nested in its input. Each item in a result is a text, a number or an item of the input.
+//! creates data, it subtracts the cost from the budget. A filter never increases the nesting depth
+//! of lists: for example, it cannot turn a flat list into a list of lists. Each item in a result is
+//! a text, a number or an item of the input.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

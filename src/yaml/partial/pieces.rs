@@ -46,10 +46,12 @@ pub struct Piece<'a> {
 pub struct Part {
     program: Program,
     seams: Seams,
-    /// The top-level YAML keys, such as `resources`, in this part of the graph file. Keys that were
-    /// only added by [`KeyPath::heading`] are left out, both here and in `kinds`.
+    /// The top-level YAML keys, such as `resources`, in this part of the graph file. The list has
+    /// only keys from the original text. It omits the parent keys that [`KeyPath::heading`] adds in
+    /// front of a piece.
     keys: Vec<String>,
-    /// The keys below `resources`, such as `file`.
+    /// The keys below `resources`, such as `file`. The list omits keys that [`KeyPath::heading`]
+    /// adds.
     kinds: Vec<String>,
     /// Whether this part of the graph file starts in the middle of a list of resources.
     goes_on: bool,

@@ -22,7 +22,8 @@ pub(crate) struct ReadSoFar {
     /// message.
     pub(crate) unknown_kinds: BTreeSet<String>,
     /// The indices of resources with mistakes in their fields. These resources get no "missing
-    /// field" errors, because an invalid or misspelt field would also count as missing.
+    /// field" errors. Otherwise, an invalid or misspelt field would be reported twice: first as a
+    /// mistake, and then as missing.
     pub(crate) damaged: BTreeSet<usize>,
     /// The meta parameters of the previous resource. The next resource can usually share them.
     meta: Arc<Meta>,

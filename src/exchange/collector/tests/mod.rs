@@ -132,7 +132,8 @@ impl Try {
         self.step(&mut Collector::default(), 0, &exports)
     }
 
-    /// Runs one step at this time. The list of exports counts as complete.
+    /// Runs one step of the collector, with the clock set to `millis` milliseconds. The list of
+    /// exports counts as complete.
     fn step(&self, collector: &mut Collector, millis: u64, exports: &[Arc<Export>]) -> Collection {
         let site = self.site();
         let known = KnownExports { now: true, once: true };

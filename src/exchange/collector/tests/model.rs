@@ -124,7 +124,9 @@ proptest! {
                 span: Default::default(),
             })
             .collect();
-        // If there are several rules, the last pattern that is not empty wins.
+        // Each rule can have a `pattern`, which names the directory for the collected file. If
+        // several rules have a non-empty pattern, the file goes into the directory of the last such
+        // rule.
         let last = patterns.iter().flatten().rfind(|pattern| !pattern.is_empty());
         let me = HostName::parse("lb1").unwrap();
         let found = run(&[export], &rules, &me, &Program::default(), &[]);

@@ -376,8 +376,8 @@ impl Writer<'_> {
     }
 
     /// Builds a write that makes other hosts wait until this host has finished publishing. It
-    /// writes an empty record with the new version number (generation) to `key`. The old record is
-    /// lost, so pass only a key that will be deleted anyway.
+    /// writes an empty record with the new version number (generation) to `key`. This overwrites
+    /// the value stored under `key`, so pass only a key that will be deleted anyway.
     fn marker(&self, key: &str) -> Op {
         let kind = match keys::parse(key) {
             Some(keys::Key::Record(address)) => address.kind,

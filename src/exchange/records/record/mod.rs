@@ -490,8 +490,8 @@ pub(crate) fn named_body(map: &mut serde_json::Map<String, Json>) -> Result<Body
 /// The field name under which the ciphertext of all sealed fields is stored. The name cannot
 /// collide with a real field of any resource kind.
 pub const SEALED: &str = "(sealed)";
-/// The maximum number of hosts that can decrypt one export. The same limit applies to the export's
-/// recipient list (`to`), which must name each of these hosts.
+/// The maximum number of recipients of an encrypted export. The recipients are the hosts listed in
+/// the export's `to` field.
 pub const HOSTS_MAX: usize = 64;
 /// The maximum number of sealed fields in one export.
 const FIELDS_MAX: usize = 32;
