@@ -377,7 +377,8 @@ fn policy_applies_at_once_and_invalid_one_is_rejected() {
     });
 }
 
-/// Export `n` has the `role` label `ROLES[n % 4]`. The empty string means no label.
+/// The values of the `role` label. The generated exports use these four values in turn. The empty
+/// string means that the export has no label.
 const ROLES: [&str; 4] = ["web", "db", "cache", ""];
 
 /// Two hundred exports, and rules that select some of them.

@@ -93,9 +93,10 @@ fn restarted_agent_withdraws_no_export() {
     assert_eq!(cluster.since("h3", "web"), since, "nothing happened there");
 }
 
-/// `rollback` must not trust an old report. First, h2 reports that it has applied deploy 1. The
-/// test then freezes h2, sends deploy 2 to h2, and rolls back to deploy 1. The old report makes the
-/// rollback look complete, although h2 could have applied deploy 2 in the meantime.
+/// `rollback` must wait for a new report from each host. Here, h2 reports that it has applied
+/// deploy 1. The test then freezes h2, sends deploy 2 to h2, and rolls back to deploy 1. The last
+/// report from h2 still names deploy 1, so the rollback looks complete. But `rollback` cannot know
+/// that h2 is frozen. It must assume that h2 has applied deploy 2 and has not reported that yet.
 #[test]
 fn rollback_waits_for_a_host_that_has_not_reported() {
     let cluster = Cluster::before_second_deploy();

@@ -141,11 +141,12 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
     stop_all([one]).await;
 }
 
-/// Whether the host `name` can get the CA key by pretending to run an etcd member.
+/// Whether a host can get the CA key by pretending to run an etcd member. The parameter `name` is
+/// the name of the pretending host. The parameter `one` is the agent that really runs the member.
 ///
-/// The store records which host runs each member. This function forges such a record: the record
-/// claims that the host `name` runs the member that really belongs to the agent `one`. The function
-/// then requests the CA key with the credentials of the host `name`.
+/// The store records which host runs each member. This function overwrites the member's record, so
+/// that the record names the pretending host. The function then requests the CA key with that
+/// host's credentials.
 async fn gets_key(one: &ClusterHandle, (first, host): (&Site, &Site), name: &str) -> bool {
     let id = show_id(one.state.identity().member.expect("a member"));
     let claim = one.store.range(&format!("/quorate/1/host/{name}")).await.expect("an answer");

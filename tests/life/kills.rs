@@ -39,8 +39,9 @@ fn moment(n: usize) -> Moment {
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         within.start + (mixed ^ (mixed >> 31)) % (within.end - within.start)
     };
-    // The kill comes at a random time, up to `most` milliseconds into the operation. Each limit is
-    // slightly longer than the operation usually takes on a machine with two cores.
+    // The list below pairs each operation with a maximum delay in milliseconds. The test kills the
+    // agent after a random delay up to that maximum. The maximum is slightly longer than the
+    // operation usually takes on a machine with two cores.
     let (during, most) =
         [(During::Founding, 1_400), (During::Joining, 1_600), (During::Leaving, 400)][n % 3];
     let decider = during != During::Founding && n / 3 % 3 == 2;

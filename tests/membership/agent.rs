@@ -40,9 +40,8 @@ pub(crate) struct Agent {
     refresh_at: u64,
     /// Why the agent's etcd exited. Cleared when the agent receives the exit event.
     pub(crate) child_ended: Option<Cause>,
-    /// The reservation of its host name that the agent held when it offered to become a member. The
-    /// field `claim` holds the current reservation. The agent compares the two fields to detect a
-    /// change.
+    /// A copy of the field `claim`, made when the agent offered to become a member. The agent
+    /// compares this copy with `claim` to detect that the reservation of its host name has changed.
     held: Option<NameClaim>,
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,

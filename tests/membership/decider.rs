@@ -320,8 +320,8 @@ impl World {
     }
 
     /// Whether it is too early to treat host `i` as dead. A host counts as dead once its etcd has
-    /// been unreachable for `DEAD_AFTER` milliseconds. This takes ten times as long if the host's
-    /// agent has kept running.
+    /// been unreachable for `DEAD_AFTER` milliseconds. If the host's agent has kept running, the
+    /// timeout is `10 * DEAD_AFTER` instead.
     fn is_brief(&self, i: usize) -> bool {
         let host = &self.hosts[i];
         let silent = self.now - host.reached_at;

@@ -225,8 +225,9 @@ impl World {
         })
     }
 
-    /// Returns the time since which both the agent and the etcd of host `i` have run without
-    /// interruption. If either is not running, returns a time far in the future.
+    /// Returns the moment at which host `i` last became healthy. Its agent and its etcd have both
+    /// run without interruption since that moment. If either is not running, returns a moment far
+    /// in the future.
     pub(crate) fn well_since(&self, i: usize) -> u64 {
         let (agent, child) = (self.hosts[i].agent.as_ref(), self.hosts[i].child.as_ref());
         match (agent, child) {

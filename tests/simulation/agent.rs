@@ -221,8 +221,9 @@ impl Agent {
         );
         let fresh = format!("{} {}", self.host, self.me.run);
         match standing(&self.me, self.roster.present(&self.host), &own, self.written) {
-            // `Inherited` cannot occur here. It occurs only if the agent has reserved its host name
-            // in the cluster (`self.me.named_at`), which simulated agents never do.
+            // The state `Inherited` means that this agent takes over from an earlier agent with the
+            // same host name. A takeover requires a reservation of the host name in the cluster.
+            // Simulated agents never reserve their names, so this state cannot occur here.
             PresenceState::Taken { .. } | PresenceState::Inherited { .. } => None,
             PresenceState::Ours { lease, session, revision } => {
                 self.lease = Some(lease);

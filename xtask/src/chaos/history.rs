@@ -76,8 +76,8 @@ pub(super) struct Verdict {
     pub(super) clusters: usize,
     /// The Raft terms in which more than one leader was elected.
     pub(super) split: Vec<u64>,
-    /// Lists "writes", "reads" or "elections" if the test recorded none of them. This is a failure,
-    /// because some checks then had nothing to examine.
+    /// The kinds of event that the test never recorded. The possible entries are "writes", "reads"
+    /// and "elections". Any entry is a failure, because some checks then had nothing to examine.
     pub(super) unseen: Vec<&'static str>,
 }
 

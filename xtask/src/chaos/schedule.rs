@@ -247,8 +247,11 @@ impl World {
     }
 
     /// Lists the actions that can come next. Too many faults at once would stop the cluster, and
-    /// leave no responses to check. So if at least two faults are active, new node or network
-    /// faults are listed only with a chance of 1 in 4. A power failure of all nodes is exempt.
+    /// leave no responses to check. So if at least two faults are active, new single-node faults
+    /// and network faults are listed only with a chance of 1 in 4.
+    ///
+    /// A power failure of all nodes is meant to stop the cluster. It is chosen separately, and the
+    /// 1-in-4 rule does not apply to it.
     fn choices(&self, dice: &mut Dice, kinds: &[Kind]) -> Vec<Action> {
         let mut choices = Vec::new();
         let (up, down) = (self.of(Fate::Up), self.of(Fate::Down));

@@ -133,8 +133,8 @@ pub(crate) enum Planned {
     /// Nothing has to be built or fetched for the image.
     Known(Prepared),
     /// The image's digest cannot be computed yet, because programs must be fetched or built first.
-    /// Each string describes one such step. A dry run prints "build the agent" as "would build the
-    /// agent".
+    /// Each string describes one such step, for example "build the agent". A dry run prints the
+    /// word "would" before each string.
     Unknown(Vec<String>),
 }
 

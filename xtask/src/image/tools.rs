@@ -18,9 +18,9 @@ const FOLDERS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 /// Loads the image for helper containers into the container engine, and returns its tag. This is
 /// quick if the engine already has the image.
 ///
-/// Set the parameter `late` if the helper must delay packets. On Linux, this adds `netshim` to the
-/// image, as a fallback for kernels without `netem`. `netshim` cannot be built on other systems, so
-/// delays need `netem` there.
+/// Set the parameter `late` if the helper must delay packets. The image then also contains
+/// `netshim`, a fallback for kernels without `netem`. Only a Linux machine can build `netshim`. An
+/// image that is built on another operating system lacks it, so delays require `netem`.
 ///
 /// # Errors
 /// A program is missing or built for another architecture, or `netshim` does not build.

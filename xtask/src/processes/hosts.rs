@@ -312,8 +312,8 @@ impl Drop for Host {
     }
 }
 
-/// Starts all agents at once and waits until `size` voters respond to read requests. The first
-/// agent creates the cluster.
+/// Starts all agents at once. Waits until the cluster has `size` voters and each voter can answer a
+/// read request. The first agent creates the cluster.
 pub(crate) fn form(
     programs: &Programs,
     hosts: &mut [Host],

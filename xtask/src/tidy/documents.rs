@@ -31,9 +31,10 @@ impl Paths {
         self.all.contains(path.trim_end_matches('/'))
     }
 
-    /// Whether a word in backticks should be checked as a path. A word with a slash is checked if
-    /// its first component exists in the repository's root. A word without a slash is checked if it
-    /// ends in `.md` or `.toml`. Patterns such as `src/*.rs` or `examples/NAME` are never checked.
+    /// Whether a word in backticks looks like a path in the repository. A word with a slash counts
+    /// as a path when it starts with a top-level name of the repository, such as `src/`. A word
+    /// without a slash counts as a path when it ends in `.md` or `.toml`. Patterns such as
+    /// `src/*.rs` or `examples/NAME` never count as paths.
     fn means_a_path(&self, word: &str) -> bool {
         let plain = |c: char| c.is_ascii_alphanumeric() || "._-/".contains(c);
         if word.is_empty() || !word.chars().all(plain) {

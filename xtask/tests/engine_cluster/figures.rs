@@ -127,7 +127,8 @@ fn engine_image_is_small_and_reproducible() {
     assert_eq!(build(&agent), tag);
     assert_eq!(image(&tag).0, changed, "the same inputs give the same image");
 
-    // From now on, each new image replaces an older image, so disk usage must stop growing.
+    // The toolkit keeps only the two newest unused images, and this test has already created two.
+    // Each further image therefore replaces an older one, and disk usage must stop growing.
     let mut another = || {
         bytes[11] += 1;
         std::fs::write(&agent, &bytes).unwrap();

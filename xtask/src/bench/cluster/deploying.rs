@@ -172,9 +172,9 @@ fn watches(hosts: &[Host]) -> anyhow::Result<Vec<Receiver<Instant>>> {
 /// sends the current time to the returned channel.
 fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<Instant>> {
     let mut lines = member.watch(prefix)?.lines();
-    // etcd sends keys in base64, so search for the base64 form of `key`. Base64 encodes groups of
-    // three bytes. If the last group of `key` is incomplete, that group is encoded differently when
-    // more bytes follow it in a longer key. So leave out the incomplete group.
+    // etcd sends keys in base64, so search for the base64 form of the prefix `key`. Base64 encodes
+    // groups of three bytes. One or two leftover bytes at the end of the prefix would be encoded
+    // differently inside a longer key. So shorten the prefix to a multiple of three bytes.
     let digits = encode(&key[..key.len() / 3 * 3]);
     let (to, moments) = mpsc::channel();
     std::thread::spawn(move || {

@@ -27,12 +27,14 @@ use crate::processes::agent::Agent;
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Options {
-    /// With `collect`: numbers of collecting hosts; each number is measured separately (row G14
-    /// uses only the largest)
+    /// With `collect`: how many hosts collect the exports; each number is measured separately, but
+    /// the benchmark that changes one of ten thousand exports (`--rows G14`) uses only the largest
+    /// number
     #[arg(long, value_delimiter = ',', default_values_t = [1, 3, 10, 30, 100])]
     #[arg(value_name = "NUMBERS", value_parser = clap::value_parser!(u16).range(1..=200))]
     collectors: Vec<u16>,
-    /// With `collect`: numbers of exports in row S12; each number is measured separately
+    /// With `collect`: how many exports the host publishes in the single-host benchmark
+    /// (`--rows S12`); each number is measured separately
     #[arg(long, value_delimiter = ',', default_values_t = [10, 100, 1_000, 10_000])]
     #[arg(value_name = "NUMBERS")]
     exports: Vec<usize>,

@@ -34,7 +34,7 @@ pub(super) struct Tool {
 
 /// The tools that quorate is compared with. Each entry has the tool's name, its configuration
 /// language, its executable, the package to install, and a file limit. By default, the benchmark
-/// skips the tool for workloads with more files.
+/// skips a tool if the number of files in the workload exceeds the tool's limit.
 const PEERS: [(&str, Language, &str, &str, usize); 3] = [
     ("cfengine", Language::Cfengine, "cf-agent", "Debian package cfengine3", 100_000),
     ("puppet", Language::Puppet, "puppet", "Debian package puppet-agent", 1000),

@@ -141,9 +141,10 @@ impl Verbs {
         self.flags.keys().map(String::as_str).chain(below).collect()
     }
 
-    /// Returns the parent commands of the subcommand `verb`, which can be at any depth. The word
-    /// `next` must be a subcommand or flag of `verb`. For example, if `verb` is `snapshot` and
-    /// `next` is `restore`, the result is `["cluster"]`.
+    /// Searches at any depth for a subcommand named `verb`, and returns its parent commands. The
+    /// search skips a subcommand unless it accepts the word `next` as a flag or as its own
+    /// subcommand. For example, if `verb` is `snapshot` and `next` is `restore`, the search finds
+    /// `cluster snapshot restore` and returns `["cluster"]`.
     pub(crate) fn above(&self, verb: &str, next: &str) -> Option<Vec<&str>> {
         let takes = |one: &Verbs| one.below.contains_key(next) || one.flags.contains_key(next);
         if self.below.get(verb).is_some_and(takes) {

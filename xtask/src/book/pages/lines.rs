@@ -70,9 +70,10 @@ pub(super) fn is_help(command: &str) -> bool {
 fn continues(first: &str, start: usize, line: &str, next: &str) -> bool {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let item = first.trim_start().starts_with("- ").then(|| indent(first) + 2);
-    // In a list of example commands, all lines have the same indentation. There, `next` counts as a
-    // new example if it starts with the program name (the first word of `first`). It also counts as
-    // new if it contains a double space, which separates a command from its description.
+    // In a list of example commands, all lines have the same indentation, so the indentation does
+    // not show where a new example begins. A line begins a new example if it starts with the same
+    // word as the paragraph, normally the program name. A line also begins a new example if it
+    // contains a double space, which separates a command from its description.
     let program = |line: &str| line.split_whitespace().next().map(str::to_owned);
     let entry = next.trim().contains("  ") || program(next) == program(first);
     let example = (!entry).then(|| indent(first));

@@ -295,8 +295,8 @@ mod afterwards {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }
 
-    /// Finds the command outputs that have at least `least` lines and no duplicate lines. Returns
-    /// the first line of each such output.
+    /// Finds the long command outputs that have no duplicate lines. The parameter `least` is the
+    /// minimum number of lines. Returns the first line of each such output.
     fn long<'a>(literal: &'a [Spot<'a>], least: usize) -> Vec<&'a Spot<'a>> {
         let many = |spot: &&Spot<'_>| {
             let distinct: std::collections::BTreeSet<&String> = spot.got().iter().collect();

@@ -38,13 +38,17 @@ pub(crate) fn line(command: &str, values: &BTreeMap<String, String>) -> Line {
     line
 }
 
-/// Replaces each `${NAME}` in a command. The replacement depends on the shell quoting around it:
+/// Replaces each `${NAME}` in a command. The shell quoting around `${NAME}` decides which parameter
+/// is inserted:
 ///
-/// - Between single quotes: `value`, in which single quotes are escaped.
-/// - In a here-document with a quoted delimiter: `raw`, in which nothing is escaped.
-/// - Elsewhere: `variable`, a reference such as `${captured_NAME}`.
+/// - Between single quotes, the function inserts the parameter `value`. It holds the captured text
+///   with its single quotes escaped.
+/// - In a here-document with a quoted delimiter, the function inserts the parameter `raw`. It holds
+///   the captured text without any escaping.
+/// - Elsewhere, the function inserts the parameter `variable`. It holds a reference to a shell
+///   variable, such as `${captured_NAME}`.
 ///
-/// The first two cases need the value itself, because a shell does not expand variables there.
+/// The first two cases need the text itself, because a shell does not expand variables there.
 fn quoted(text: &str, name: &str, (value, raw): (&str, &str), variable: &str) -> String {
     let (mut done, mut quote, mut rest) = (String::new(), None, text);
     let mut here: Option<(String, bool)> = None;

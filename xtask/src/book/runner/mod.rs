@@ -88,9 +88,9 @@ pub(crate) fn chapter(chapter: &Chapter, stage: &dyn Stage, run: &Run<'_>) -> Ou
     resume(chapter, stage, run, &mut Vec::new())
 }
 
-/// Continues a chapter at the first block that has not run yet. `left` holds the runner's state
-/// after each finished block. This function continues from the last state, and appends the new
-/// state after each block.
+/// Continues a chapter at the first block that has not run yet. The parameter `left` is a list of
+/// the runner's saved states, one for each finished block. This function starts from the last state
+/// in the list, and appends a new state after each block.
 pub(crate) fn resume(
     chapter: &Chapter,
     stage: &dyn Stage,

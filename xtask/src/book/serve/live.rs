@@ -302,9 +302,11 @@ impl Author<'_> {
 }
 
 /// Returns the index of the first block that has changed since the recording. A block also counts
-/// as changed if it shows a changed file. Some changes leave no changed entry in `chapter.blocks`:
-/// a block was removed, or a code block without attributes was added or edited. The next block then
-/// counts as changed. If nothing has changed, returns the number of blocks.
+/// as changed if it shows a changed file. If nothing has changed, returns the number of blocks.
+///
+/// The index refers to `chapter.blocks`. That list contains neither deleted blocks nor code blocks
+/// without attributes. If the first change concerns such a block, the function returns the index of
+/// the next block in the list.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
     let same = chapter.fences.iter().zip(&record.fences);
     let same = same.take_while(|(now, then)| now.digest == **then).count();

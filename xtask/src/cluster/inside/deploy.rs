@@ -24,9 +24,9 @@ const LIMIT: Duration = Duration::from_secs(3600);
 const MOVE: Duration = Duration::from_secs(10);
 /// Git's metadata directory, which `quorate deploy` ignores.
 const GIT: &str = ".git";
-/// Maximum size of a directory that is copied to a node. `quorate deploy` has a lower limit. So for
-/// a slightly oversized directory, the user sees the error from `quorate deploy`, which lists the
-/// largest files.
+/// Maximum size of a directory that is copied to a node. `quorate deploy` itself accepts only
+/// 16 MiB. A directory between 16 and 64 MiB is still copied, so that the user sees the error from
+/// `quorate deploy`. That error lists the largest files.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// A directory that has been read into memory, to be copied to a node.

@@ -173,9 +173,9 @@ impl<'a> Scene<'a> {
         let script = cuts::script(node, wanted, &self.place);
         let (code, lines) = (self.engine.help(&helper(script, "")).await)
             .map_err(|failure| impossible(&failure.to_string()))?;
-        // On a busy machine, a cut can expire before the script has added its blocking route. The
-        // first timer then had nothing to remove, and the route would stay for ever. Start a second
-        // timer to remove it.
+        // On a busy machine, a cut can expire before the script adds its blocking route. The timer
+        // that was started above then fires too early and finds no route to remove. Start a second
+        // timer in that case, or the route would stay for ever.
         let now = self.now + start.elapsed().as_secs();
         if wanted.iter().any(|cut| cut.node == node && !cut.holds(now)) {
             start_timer(now).await?;

@@ -153,8 +153,8 @@ async fn begin(
     let manner = UpOptions { files: BTreeMap::new(), ..manner.clone() };
     up::up(engine, wanted, &manner, stop, ui).await?;
     match wanted.nodes {
-        // `up` returns without waiting if it has no node to create. In a one-node cluster, the only
-        // node was already created before the restore. So wait for that node here.
+        // A one-node cluster needs an explicit wait. Its only node already exists, so the call to
+        // `up` above had nothing to create and returned without waiting.
         1 => up::wait_for(engine, wanted, &manner, (stop, ui)).await,
         _ => Ok(()),
     }

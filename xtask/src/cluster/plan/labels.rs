@@ -45,8 +45,8 @@ pub(crate) const VOTERS: &str = "dev.quorate.voters";
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
 /// A label on the cluster's network. It holds each node's CPU limit, in billionths of a processor.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
-/// The toolkit records each network cut as an empty volume with labels. This label names the node
-/// that cannot be reached. The label [`NODE`] names the sending node.
+/// The label that names the unreachable node of a network cut. The toolkit records each cut as an
+/// empty volume with this label. On the same volume, the label [`NODE`] names the sending node.
 pub(crate) const PEER: &str = "dev.quorate.peer";
 /// How a network cut blocks the traffic: `drop`, `reject` or `unplug`. This label is on the empty
 /// volume that stands for the cut.

@@ -187,9 +187,11 @@ pub(crate) fn recorded(ours: &Listed) -> Vec<Wear> {
     all
 }
 
-/// Returns a script that replaces the current faults of `node` with the node's entries in `all`. A
-/// helper container runs the script. The script ends with an error at the first fault that the
-/// kernel does not support. It prints [`BY_SHIM`] if `netshim` is needed for a delay.
+/// Returns a script that sets the network faults of `node`. The parameter `all` lists the wanted
+/// faults of all nodes. The script removes the node's current faults, and then adds the faults that
+/// are listed for this node. A helper container runs the script. The script ends with an error at
+/// the first fault that the kernel does not support. It prints [`BY_SHIM`] if `netshim` is needed
+/// for a delay.
 pub(crate) fn script(node: u8, all: &[Wear], place: &Place) -> String {
     let [a, b, c] = place.subnet;
     let mut lines = vec![

@@ -72,8 +72,9 @@ impl Node {
         Ok(std::os::unix::fs::symlink(place, inside)?)
     }
 
-    /// Converts a path in the node to a path on this machine. The node's agent prints paths that
-    /// are already converted. Such a path is returned unchanged.
+    /// Converts a path in the node to a path on this machine. A path that already points into the
+    /// node's folder on this machine is returned unchanged. Such paths come from the output of the
+    /// node's agent.
     fn below(&self, path: &str) -> Answer<PathBuf> {
         let disk = self.disk();
         let inside = Path::new(path).strip_prefix(&disk).unwrap_or(Path::new(path));

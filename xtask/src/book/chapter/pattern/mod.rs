@@ -298,9 +298,11 @@ fn token<'a>(rest: &'a str, regex: &mut String) -> Result<&'a str, String> {
     Ok(chars.as_str())
 }
 
-/// The regular expression that finds a placeholder without a number, such as `[ID]`, in a chapter's
-/// expected line. Such a placeholder accepts any number in the output: `[ID1]`, `[ID2]` and so on.
-/// An expected `[ID1]` is plain text, and accepts only `[ID1]`.
+/// The regular expression that recognizes a placeholder such as `[ID]` in a chapter's expected
+/// output. A placeholder consists of capital letters in square brackets.
+///
+/// If a chapter expects `[ID]`, the actual output may contain `[ID1]`, `[ID2]` and so on. If a
+/// chapter expects `[ID1]`, the actual output must contain exactly `[ID1]`.
 fn class() -> &'static Regex {
     static CLASS: OnceLock<Regex> = OnceLock::new();
     CLASS.get_or_init(|| Regex::new(r"^\[([A-Z]+)\]").expect("a constant that compiles"))
