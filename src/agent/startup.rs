@@ -277,7 +277,7 @@ impl RunningAgent {
         self.temporary.iter().for_each(TemporaryState::mark);
         // The agent's loop is a future, and a `Relay` lets any thread poll that future. A thread
         // that has just applied a resource can then start the next one without waking another
-        // thread. Only the loop is wrapped: the shutdown below stays on this task.
+        // thread. The shutdown code below runs outside the `Relay`, on the current task.
         let relay = Relay::new(|turn| async move {
             self.agent.executor.runs.set_loop(turn);
             self.agent.run().await;

@@ -405,9 +405,9 @@ fn start_logging(format: LogFormat) {
     }
 }
 
-/// Whether `text` is a valid directive of a log filter, such as `debug` or `quorate=info`. An
-/// unknown word, such as the typo `degub`, is invalid. `tracing` would treat the word as a module
-/// name and hide the messages of all other modules.
+/// Whether `text` is a valid directive of a log filter, such as `debug` or `quorate=info`. This
+/// function rejects unknown words, such as the typo `degub`. If such a word reached `tracing`, it
+/// would be read as a module name, and the messages of all other modules would be hidden.
 fn is_directive(text: &str) -> bool {
     const LEVELS: [&str; 11] =
         ["off", "error", "warn", "info", "debug", "trace", "1", "2", "3", "4", "5"];

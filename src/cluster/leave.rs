@@ -117,7 +117,8 @@ pub enum Event {
     /// The last command failed.
     Failed,
     /// etcd has exited. The field `removed` is true if the end of etcd's log reports the removal of
-    /// this member. Otherwise the member may still exist, and the data may still be needed.
+    /// this member. If `removed` is false, the member may still exist, and its data may still be
+    /// needed.
     ChildEnded {
         /// This host's member is no longer in the cluster.
         removed: bool,

@@ -19,8 +19,10 @@ pub enum Recovery {
         from: Option<String>,
         /// The new peer URLs of the recovered member. If the list is empty, the old URLs stay.
         peer: Vec<String>,
-        /// Whether the addresses of all hosts have changed. If so, a running agent uses its current
-        /// peer URLs as the default for the field `peer`.
+        /// Whether the addresses of all hosts have changed.
+        ///
+        /// If this is true and the list `peer` is empty, the agent that receives the recovery
+        /// request fills the list with its current peer URLs.
         addresses_changed: bool,
     },
     /// Create a new cluster with the data of a snapshot.
@@ -108,9 +110,8 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     if let Some(mute) = found.others.iter().find(|one| (one.term, one.index) == (0, 0)) {
         return Err(format!(
             "cannot tell which host has the newest data: {} answers, but does not report its raft \
-             term and index ({} is {}); run this command on the other host to see its term and \
-             index; then recover on the host with the higher values, with --from set to that \
-             host",
+             term and index ({} is {}); to see them, run this command on {0} too; then recover on \
+             the host with the higher values, and pass its name in --from",
             mute.host,
             own.host,
             place(own)

@@ -223,10 +223,11 @@ impl Follower {
             "lost contact with the cluster after deploy {id}; reverting to the previous deploy"
         );
         state.abandoned.push(deploy.clone());
-        // The switch back fails if the previous deploy no longer compiles. The new deploy then
-        // keeps running, and should be saved if the store becomes reachable again. So start a
-        // second trial, which waits for the store without a time limit. If the switch back
-        // succeeds, `graph_changed` cancels this trial.
+        // The new deploy has failed its trial, so the code below reverts to the previous deploy.
+        // Reverting fails if the previous deploy no longer compiles. In that case, the new deploy
+        // keeps running, and should be saved once the store is reachable again. So start a second
+        // trial, which waits for the store without a time limit. If reverting succeeds,
+        // `graph_changed` cancels the second trial.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;

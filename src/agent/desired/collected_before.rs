@@ -5,8 +5,8 @@
 //! lost, or if the agent restarts without `--collect`.
 //!
 //! To detect these cases, this module records in the state directory whether the host has collected
-//! exports. As long as collected resources may be missing, `purge` removes only new files. It
-//! spares the files that were already in the directory when `purge` first ran.
+//! exports. As long as collected resources may be missing, `purge` spares the files that were
+//! already in the directory when it first ran. It still removes files that appear later.
 
 use std::path::Path;
 

@@ -78,8 +78,9 @@ pub struct ExportsView {
     pub hosts: Arc<Vec<HostName>>,
     /// The topics (channel and kind) for which this view has all exports.
     pub slots: BTreeSet<ExportTopic>,
-    /// A digest of all exports. Hosts that have seen the same exports have the same digest, even if
-    /// they follow different topics.
+    /// A digest that hosts compare to check that they have seen the same version of every host's
+    /// exports. It does not cover the content of the exports, so it does not depend on which topics
+    /// a host follows.
     pub digest: String,
     /// When the view became stale, in seconds since 1970.
     pub since: Option<u64>,

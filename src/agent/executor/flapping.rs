@@ -95,8 +95,8 @@ impl Flapping {
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // A run that changed nothing is not counted. It may only have been triggered by the
-            // agent's own repair, so the conflict may still be going on. `delay` has already
+            // A run that changed nothing is not counted. Such a run does not prove that the
+            // conflict is over, because the agent's own repair can trigger it. `delay` has already
             // incremented `soon` for this run, so decrement it again.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);

@@ -488,9 +488,9 @@ impl SiteRequests {
             // keep its exports. Comparing with a fresh read of the key would miss an agent that
             // started after the snapshot.
             let guard = match online.get(presence.as_str()).copied() {
-                // The host is online. In that case, `Self::purge` passes its exports to this method
-                // only if the host is decommissioned. Other hosts ignore the exports of a
-                // decommissioned host, so removing them is safe.
+                // The host is online but decommissioned. (`Self::purge` skips online hosts that are
+                // not decommissioned.) Other hosts ignore the exports of a decommissioned host, so
+                // removing them is safe.
                 Some(revision) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };

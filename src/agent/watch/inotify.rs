@@ -357,8 +357,8 @@ impl FileWatcher {
     }
 
     /// Notes that a watched file was modified and is still open. Ignores watches on whole
-    /// directories, which report a write only when the file is closed. Otherwise, a log file that
-    /// stays open for days would keep causing events.
+    /// directories, so that a log file that stays open for days does not keep causing events. A
+    /// directory watch reports a write only when the file is closed.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {

@@ -177,8 +177,9 @@ impl PathRegistry {
     /// Watches an absolute, normalized path for `id`. After every call, the caller must run the
     /// commands of [`PathRegistry::next_command`].
     ///
-    /// The path replaces any earlier path of `id`. This may free an inotify watch, and the kernel
-    /// limits their number. If a watch was freed, returns the IDs that were waiting for one.
+    /// The path replaces any earlier path of `id`. Dropping the earlier path may free an inotify
+    /// watch. In that case, the method returns the IDs that could not be watched so far because the
+    /// kernel's limit on watches was reached.
     pub(super) fn add(&mut self, id: u64, path: Arc<Path>, scope: Scope) -> BTreeSet<u64> {
         let retried = self.remove(id);
         let want = Want { path, scope, found: None };

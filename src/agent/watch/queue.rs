@@ -23,8 +23,8 @@ const EVENT_MAX: usize = 16 + 256;
 const IRRELEVANT_READS: u32 = 8;
 
 /// The shortest pause between reads of the inotify queue. Pauses begin after a burst of events that
-/// concern no watched path. The agent itself can cause such a burst by renaming files. Even this
-/// short pause spans several renames, so the reader does not wake up for each one.
+/// concern no watched path. The agent itself can cause such a burst by renaming files. Several
+/// renames happen during one pause, so the reader wakes up once for all of them.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The upper limit for the pause between reads of the inotify queue. The pause grows while

@@ -18,11 +18,11 @@ use crate::store::Store;
 /// The flags that choose a cluster.
 #[derive(clap::Args)]
 pub(super) struct Connection {
-    #[command(flatten)]
-    which: Which,
     // Do not declare that `--seeds` conflicts with `--hostname` or `--prefix`. Environment
     // variables can set those two options. clap would then report a conflict with an option that
     // the user never typed.
+    #[command(flatten)]
+    which: Which,
     /// Client URLs of the cluster, for a machine without an agent
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     seeds: Vec<String>,

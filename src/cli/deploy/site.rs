@@ -81,8 +81,8 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
     // `proved` is the revision at which etcd authentication was enabled. Only exports written after
     // it count as authenticated. But once authentication is enabled, each host writes its older
-    // exports again, so that they count too. The caller needs a prediction for the time when all
-    // hosts have done so. So use revision 0, which makes all exports count.
+    // exports again, so that they count too. The deploy check should treat the exports as if every
+    // host had already rewritten them. So use revision 0, which makes all exports count.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }

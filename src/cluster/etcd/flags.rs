@@ -40,8 +40,10 @@ impl Version {
     }
 
     /// Whether an etcd of this version can join a cluster. `oldest` is the lowest etcd version in
-    /// that cluster. The rule for joining is the same as for upgrading: etcd must support a direct
-    /// upgrade from version `oldest` to version `self` (see [`Version::step_before`]).
+    /// that cluster.
+    ///
+    /// A joining etcd must have the same minor version as `oldest`, or the next one. For example,
+    /// etcd 3.6 cannot join a 3.4 cluster. [`Version::step_before`] has the exact rules.
     pub fn may_join(self, oldest: Version) -> bool {
         self.step_before(oldest).is_none()
     }

@@ -82,11 +82,12 @@ pub fn next(
     }
     let next = ticket(&action, seen, &promotion.by, now_seconds)?;
     // Each change needs a higher `seq` than the one before. Normally `seq` is the store revision at
-    // which the controller read the cluster, say 100. The promotion and the next change are planned
-    // from the same read, so both would get 100. Give the next change 101 instead.
+    // which the controller read the cluster, say 100. The promotion and the addition of the learner
+    // are planned from the same read, so both would get 100. Give the addition 101 instead.
     //
-    // No later change can get 101. The controller writes to the store at the start and at the end
-    // of the promotion. So it will see at least revision 102 when it next reads the cluster.
+    // The number 101 cannot be assigned twice. The controller writes to the store at the start and
+    // at the end of the promotion. So it will see at least revision 102 when it next reads the
+    // cluster.
     Some(ChangeRecord { seq: promotion.seq + 1, ..next })
 }
 

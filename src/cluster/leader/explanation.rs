@@ -80,8 +80,9 @@ impl Explanation {
     /// Returns `true` if no host is in the middle of joining.
     ///
     /// A learner counts as joining until it has caught up and is ready. A ready learner counts as
-    /// joined, because it may stay a learner for a long time. No promotion is pending, because the
-    /// controller writes an explanation only when it has no change to make.
+    /// joined, because it may stay a learner for a long time. If the controller were about to
+    /// promote that learner, it would not have written this explanation: it writes one only when it
+    /// has no change to make.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

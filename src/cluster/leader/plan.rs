@@ -56,8 +56,8 @@ fn follow(seen: &DecisionInput) -> (Plan, DecisionInput) {
         Plan { from: before.voters, tolerance_from: before.tolerance(), ..Plan::default() };
     let mut fresh = u64::MAX;
     while plan.steps.len() < STEPS {
-        // Assume that joining learners become ready. If one fails in reality, the controller tries
-        // again with a spare, so the plan does not model failures.
+        // Assume that joining learners become ready. The plan can ignore failed joins, because the
+        // controller would just repeat the same step with a spare.
         for learner in now.learners.iter_mut().filter(|one| one.lost.is_none()) {
             (learner.ready, learner.stable) = (true, true);
         }

@@ -351,9 +351,10 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // The host could not cancel its join, because the store did not answer. It has restarted etcd
-    // instead. The join was not cancelled, so it must not count as a failed join yet. Now let the
-    // join time out again. The host must wait only 5 s, which is the delay after a first failure.
+    // The join timed out, and the host tried to cancel it. A join counts as failed only once it is
+    // cancelled. Here the store did not answer, so the host restarted etcd and continued the same
+    // join. Now let the join time out again, and let the cancellation succeed. This is the first
+    // failure, so the host must wait only 5 s.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());

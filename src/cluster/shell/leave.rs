@@ -261,8 +261,8 @@ async fn note_absence(agent: &Context) -> bool {
         why: "the agent was stopped".into(),
     };
     // An operator may have announced a longer absence with `quorate cluster away`. If so, keep that
-    // record. The record cannot be left over from an earlier shutdown, because the agent deletes it
-    // at every start.
+    // record. Any record found here was written since this agent started, because the agent deletes
+    // the old record at startup.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

@@ -292,8 +292,8 @@ impl<T: Send + 'static, S> Shared<T, S> {
             let Some((number, job)) = job else { break };
             if state.waiting.is_empty() && state.first_began.is_some() {
                 // Report the results of earlier jobs now, because `job` could hang and delay them.
-                // No other thread would report them: an idle thread checks for hanging jobs only
-                // while jobs are queued, and the queue is now empty.
+                // While jobs are queued, an idle thread notices a hang and reports the delayed
+                // results. But the queue is now empty, so no idle thread would do that.
                 cache = None;
                 state = self.report(state);
             }

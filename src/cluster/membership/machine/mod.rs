@@ -33,8 +33,8 @@ pub(super) const REFUSED: Duration = Duration::from_secs(10);
 ///
 /// A restart can succeed if disk space was freed or the other members have regained a quorum. The
 /// delay grows so that the controller can eventually replace the failing member. The controller
-/// replaces only a member that has been down for a long time without a break. Each restart of etcd
-/// could reset that timer.
+/// replaces a member only after a long, uninterrupted downtime. Frequent restarts of etcd could
+/// keep interrupting the downtime.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
 /// How many seconds a host waits after a failed join before it may try again, as `(initial,
 /// maximum)`. The time doubles with each failure.

@@ -117,8 +117,9 @@ impl Rpc {
     /// if it has not had a leader yet. etcd 3.6 and later serve only the member list on this port.
     /// For these versions, the function fills in only the cluster ID and the member ID.
     ///
-    /// The status is requested only after the member list contains `id`. etcd 3.4 panics if a
-    /// status request arrives before it has read its own membership from its log.
+    /// Versions before 3.6 also serve the status on this port. But etcd 3.4 panics if a status
+    /// request arrives before it has read its own membership from its log. So the function requests
+    /// the status only after the member list contains `id`.
     pub(crate) async fn probe_early(&self, url: &str, id: u64) -> Option<MemberStatus> {
         let (cluster, members) = self.members_early(url).await?;
         if members.iter().all(|one| one.id != id) {

@@ -85,7 +85,7 @@ struct LeaderMemory {
     decides: bool,
     clocks: Clocks,
     keeper: SpaceHistory,
-    /// The reasons why hosts have to wait for a membership change, as they were last logged.
+    /// The most recently logged reasons why hosts have to wait for a membership change.
     said: Vec<String>,
     /// Whether the history of membership changes may have grown since it was last trimmed to
     /// [`HISTORY`] entries.

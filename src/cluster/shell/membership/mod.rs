@@ -172,8 +172,8 @@ impl<'a> MembershipRunner<'a> {
                 let tell = self.tell.clone();
                 Box::pin(async move {
                     let words = etcd::forgotten(agent, &tell).await;
-                    // Check etcd's data again. An operator may have restored it while `forgotten`
-                    // was waiting for a quorum.
+                    // Check etcd's data again. The call above may have waited for a quorum, and an
+                    // operator may have restored the data in the meantime.
                     let gone = etcd::is_forgetful(agent);
                     let cause = if gone { Cause::Logged(Class::Amnesia) } else { Cause::Unknown };
                     EventWithWords::with(Event::ChildEnded { cause, others: true }, words)

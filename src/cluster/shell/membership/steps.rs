@@ -99,8 +99,10 @@ fn known(agent: &Context) -> Vec<Url> {
 }
 
 /// Reads the cluster record, and checks that the state directory belongs to that cluster. A
-/// directory that belongs to no cluster yet passes the check. The function then saves the cluster's
-/// UUID in the directory, along with etcd's cluster ID, token and timeouts.
+/// directory that belongs to no cluster yet passes the check.
+///
+/// After a successful check, the function saves the cluster's UUID in the directory, along with
+/// etcd's cluster ID, token and timeouts.
 pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     let unknown = |why: String| StartError::Io {
         what: "cannot join the cluster",

@@ -11,8 +11,8 @@ use crate::store::{Op, Store, Txn};
 /// Updates the records in the store after a recovery. Returns the cluster's UUID from before the
 /// update.
 ///
-/// After a restore, pass the new cluster's UUID and etcd cluster token as `other`. After any other
-/// recovery, pass `None`.
+/// A recovery from a snapshot creates a new cluster. In that case, the parameter `other` holds the
+/// new cluster's UUID and etcd cluster token. For a recovery from a lost quorum, it is `None`.
 pub(crate) async fn renew(
     endpoints: Arc<Endpoints>,
     other: Option<(String, String)>,

@@ -24,10 +24,9 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             // that. A host that uses `--cert-file` keeps no certificate there, so its recovery
             // would fail.
             //
-            // `from` names the host whose data the recovery uses. If it is set, the recovery needs
-            // no answers from the voters. So on a host that uses `--cert-file`, the code below sets
-            // `from` to this host's name, provided that `lost()` has confirmed the loss of the
-            // quorum.
+            // The recovery needs no answers from the voters if the option `--from` names the host
+            // whose data to use. So a host that uses `--cert-file` fills in its own name for that
+            // option. It does so only if `lost()` has confirmed that the quorum is lost.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);

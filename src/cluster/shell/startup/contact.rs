@@ -73,9 +73,9 @@ pub(crate) async fn make(
         examined?;
     }
     match contact? {
-        // The hosts that answered so far do not list this member. That would make the agent archive
-        // its data, as after a removal. So first ask again, and give every host enough time to
-        // answer.
+        // The hosts that answered so far do not list this member. If this result were returned, the
+        // agent would conclude that the member was removed, and archive its data. So first ask
+        // again, and give every host enough time to answer.
         Contacted { answer: Contact::Answers(Listed::No), .. } => ask(Duration::MAX).await,
         contact => Ok(contact),
     }

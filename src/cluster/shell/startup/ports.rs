@@ -12,8 +12,8 @@ use crate::cluster::shell::Listen;
 use crate::cluster::tls::join;
 
 /// How long etcd's ports may stay in use after its process seems to have exited. The agent
-/// considers etcd gone once its command line has disappeared from `/proc`. But the kernel closes
-/// the sockets of an exiting process only after that.
+/// considers etcd gone once its command line has disappeared from `/proc`. But when a process
+/// exits, its command line disappears before the kernel closes its sockets.
 const ENDING: Duration = Duration::from_secs(2);
 /// How often to check the ports: there is no event when they become free.
 const LOOK: Duration = Duration::from_millis(20);

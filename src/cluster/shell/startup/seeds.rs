@@ -86,9 +86,9 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
     // Debian maps the host's own name to 127.0.1.1, even if etcd listens on another address. So a
     // seed that resolves to 127.0.1.1 may be this host.
     //
-    // Other loopback addresses get no special treatment. Suppose that a wrong line in `/etc/hosts`
-    // maps the only seed to 127.0.0.1. If this host mistook that seed for its own address, it would
-    // drop the seed and create a second cluster.
+    // Extending this exception to other loopback addresses would be dangerous. Suppose that a wrong
+    // line in `/etc/hosts` maps the only seed to 127.0.0.1. This host would then mistake the seed
+    // for its own address, drop the seed, and create a second cluster.
     let own_name = seed.address().is_none()
         && found.iter().any(|at| at.ip() == OWN_NAME)
         && listen.iter().any(|own| own.port() == seed.port);

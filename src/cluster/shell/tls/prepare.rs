@@ -142,9 +142,12 @@ fn of_authority(
     Ok(())
 }
 
-/// Whether the CA was replaced while this host was off. The join token reveals this, because it
-/// contains the hash of a CA. The result is true if that CA is newer than the issuer of this host's
-/// certificate. Returns false if the token file is missing.
+/// Whether the CA was replaced while this host was off. Returns false if the token file is missing.
+///
+/// The join token identifies a CA by its hash. If the token's CA did not issue this host's
+/// certificate, either the certificate or the token is outdated. The file [`REPLACED`] lists the
+/// CAs that this host knows to be outdated. If the token's CA is not listed there, the function
+/// assumes that it is the cluster's new CA, and returns true.
 fn is_replaced(credentials: &Credentials, material: &Material, flags: &TlsFlags) -> bool {
     let Ok(Some(token)) = token(flags) else { return false };
     let older = std::fs::read_to_string(credentials.folder.join(REPLACED)).unwrap_or_default();

@@ -142,9 +142,9 @@ pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
 /// Makes the local etcd require a member certificate from its peers, as soon as that is safe. The
 /// setting takes effect when etcd next starts.
 ///
-/// Members with an older quorate version have no member certificate, and would be locked out. They
-/// can be recognized because their public keys are missing from the store. So this function first
-/// waits until the store has the public key of every member.
+/// Members with an older quorate version have no member certificate, and would be locked out. Older
+/// versions also do not write their host's public key to the store. So this function first waits
+/// until the store has the public key of every member.
 pub(super) async fn learn_members(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     let member = |role| matches!(role, Role::Learner | Role::Voter);

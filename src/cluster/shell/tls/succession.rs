@@ -68,8 +68,9 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
     let mut trusted = trusted(&material.authority)?;
     if !trusted.iter().any(|one| one.0 == new) {
         if !is_confirmed(&record, &material) {
-            // The record names a new CA, but no trusted CA has signed the new CA's key. So the
-            // record is forged, or left over from an earlier CA replacement. Ignore it.
+            // `record` comes from the store and announces a new CA. In a valid announcement, the
+            // new key is signed by a CA that this host already trusts. This announcement has no
+            // such signature, so it is forged or left over from an earlier replacement. Ignore it.
             return Ok(());
         }
         // Every member fetches the new CA's key now, in case the host that created the key fails

@@ -197,8 +197,8 @@ fn worth_remembering(agent: &Context) -> Vec<String> {
 }
 
 /// Returns the current state of the cluster. If no member answers, the result lists the last known
-/// members as unreachable, with a note that says so. Before the first successful probe, the last
-/// known members are those in `met`, which the caller fetched at startup.
+/// members as unreachable, with a note that says so. Until a probe has succeeded, the function
+/// takes these members from the parameter `met`. The caller fetched that list at startup.
 async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     let identity = agent.folder.identity();
     let expected = identity.cluster_id?;

@@ -128,8 +128,9 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
 /// Rule 6: add or remove a standby learner, which copies the data but is not about to become a
 /// voter.
 ///
-/// - Add a learner if the cluster has a single voter but should have more. This gives the second
-///   host of a two-host cluster a copy of the data.
+/// - In a two-host cluster, the second host normally does not become a voter. Add it as a learner,
+///   so that it has a copy of the data. This applies whenever the cluster has a single voter, no
+///   learner, and a desired size above one.
 /// - Remove the learner if the cluster has reached its desired size, unless the learner is about to
 ///   replace a voter. The learner's host becomes a spare again.
 fn standby(seen: &DecisionInput) -> Option<Action> {

@@ -498,9 +498,9 @@ fn common_clusters_get_the_designed_action() {
     assert_eq!(first(&[up(), ready], even), Some(Action::Promote { id: 2 }));
     // Once the cluster has the desired number of voters, no spare is added.
     assert_eq!(first(&[up(), up(), up(), Host::Spare, Host::Spare], wants(3)), None);
-    // The only voter is not removed, since it has the only copy of the data. A leaving leader first
-    // hands over the leadership.
+    // The only voter is not removed, since it has the only copy of the data.
     assert_eq!(first(&[going], wants(3)), None);
+    // If there are other voters, a leaving leader first hands over the leadership.
     assert!(matches!(first(&[going, up(), up()], wants(3)), Some(Action::MoveLeader { .. })));
     // Three ways to replace a dead voter:
     //
