@@ -216,7 +216,7 @@ impl Tar {
 
 /// Adds the path of the input to an error.
 fn in_words(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::other(format!("cannot store {}: {}", path.display(), reason(error)))
+    io::Error::other(format!("cannot add {} to the archive: {}", path.display(), reason(error)))
 }
 
 /// An input file that must have exactly the size that its tar header declares.
@@ -256,7 +256,7 @@ impl Resource for Tar {
             // input first.
             let missing = |path: &&PathBuf| fs::symlink_metadata(path).is_err();
             if let (false, Some(path)) = (apply, tar.inputs.values().find(missing)) {
-                let words = format!("its input {} does not exist yet", path.display());
+                let words = format!("the archive can be written once {} exists", path.display());
                 return Ok(Outcome::WouldChange(words));
             }
             let at = ConfinedPath { path: &tar.path, within: within.as_deref() };
@@ -336,7 +336,7 @@ mod tests {
         let tar = build_values("tar", archive.to_str().unwrap(), &[list(&[&input])]).unwrap();
         let cx = context();
         let error = tar.run(&cx).await.unwrap_err();
-        assert!(error.contains("cannot store") && error.contains("no such file"), "{error}");
+        assert!(error.contains("cannot add") && error.contains("no such file"), "{error}");
         would_change(tar.run(&Context { apply: false, ..cx.clone() }).await);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "nothing is left over");
         fs::write(&input, "x").unwrap();

@@ -346,10 +346,9 @@ impl State {
     }
 
     fn end_lease_if_over(&mut self, id: i64, now: Instant) {
-        if self.leases.get(&id).is_some_and(|lease| lease.ends <= now)
-            && let Err(error) = self.end_lease(id)
-        {
-            tracing::debug!("cannot end the expired lease {id}: {error}");
+        if self.leases.get(&id).is_some_and(|lease| lease.ends <= now) {
+            // This call cannot fail, because the lease exists.
+            drop(self.end_lease(id));
         }
     }
 }

@@ -27,8 +27,7 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "cannot delete the list of pending refreshes; skipping them, so that they do not run \
-             again at every start"
+            "skipping the refreshes that were pending at shutdown: cannot delete their state file"
         );
         return Vec::new();
     }

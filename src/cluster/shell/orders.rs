@@ -68,7 +68,7 @@ fn obey(agent: &Context, record: &OrderRecord) {
     };
     tracing::info!(by = %record.by, order = %order.as_str(), "command received from another host");
     if agent.orders.try_send(order).is_err() {
-        tracing::info!("ignoring the command: the agent is already stopping");
+        tracing::info!("ignoring a command from another host: this agent is already stopping");
     }
 }
 

@@ -131,7 +131,9 @@ pub(super) fn consent_to_kind(
     let (name, allows) = (one.kind.name(), |consent| rule.allow.contains(&consent));
     let refused = |text: String| Err((ReasonCode::Xc06, format!("{text}; not applied")));
     if !allows(Consent::Power) {
-        return refused(format!("kind {name} needs `allow: [power]` in the rule"));
+        return refused(format!(
+            "kind {name} is dangerous; the rule must permit it with `allow: [power]`"
+        ));
     }
     if allows(Consent::Unauthenticated) {
         return Ok(());

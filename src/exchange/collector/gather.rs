@@ -101,7 +101,10 @@ fn consents(
     if !allows(Consent::Power) {
         return Err((
             ReasonCode::Xc06,
-            format!("kind {} needs `allow: [power]` in the rule; not applied", kind.name()),
+            format!(
+                "kind {} is dangerous; the rule must permit it with `allow: [power]`; not applied",
+                kind.name()
+            ),
         ));
     }
     let stranger = |one: &&&Export| !context.is_proved(one);

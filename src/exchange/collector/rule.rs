@@ -296,7 +296,12 @@ fn make(
 ) -> Result<Candidate, (ReasonCode, String)> {
     let (kind, said) = (one.kind, &rule.declared);
     if id.name().is_empty() {
-        return Err((ReasonCode::Xc07, "the rule gives it an empty name; not applied".to_owned()));
+        return Err((
+            ReasonCode::Xc07,
+            "the rule renames it to an empty string; not \
+            applied"
+                .to_owned(),
+        ));
     }
     if id.name().chars().any(char::is_control) {
         let text = "its name on this host has control characters; not applied";

@@ -111,7 +111,9 @@ pub fn check_label(key: &str, value: &str) -> Result<(), String> {
         return Err(format!("the label `{key}` is longer than {LABEL_MAX} bytes"));
     }
     if value.chars().any(char::is_control) {
-        return Err(format!("the label `{key}` contains a line break or another control character"));
+        return Err(format!(
+            "the label `{key}` contains a line break or another control character"
+        ));
     }
     Ok(())
 }

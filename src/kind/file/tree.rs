@@ -322,7 +322,7 @@ pub(super) fn describe(steps: &[Step]) -> String {
                 format!("{path} created")
             }
             Step::Write { new: false, .. } => format!("{path} written"),
-            Step::Link { new: false, .. } => format!("symbolic link {path} written"),
+            Step::Link { new: false, .. } => format!("symbolic link `{path}` written"),
             Step::SetOwner(..) => format!("owner of {path} changed"),
             Step::SetMode(_, mode) => format!("mode of {path} set to {mode:04o}"),
         }

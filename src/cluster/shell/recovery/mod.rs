@@ -207,8 +207,11 @@ async fn create_again(
     peer: &[String],
 ) -> Result<(), String> {
     let probe = forced.leads().await?;
-    let (_, members) =
-        forced.rpc.members(&forced.url).await.ok_or("etcd has not listed its members")?;
+    let (_, members) = forced
+        .rpc
+        .members(&forced.url)
+        .await
+        .ok_or("cannot read the member list from the recovered etcd")?;
     // `--force-new-cluster` should have removed all other members, but some versions of etcd keep a
     // learner. So remove any that remain.
     for other in members.iter().filter(|one| one.id != probe.member) {

@@ -97,9 +97,9 @@ async fn found(
     }
     if identity.peer.is_empty() {
         return Err(Failure::Refused(format!(
-            "{} contains no peer URLs, because this host was never a member; run `quorate run \
-             empty` once with --client-urls and --peer-urls, but without --seeds; then stop the \
-             agent and restore again",
+            "{} contains no peer URLs, because this host was never a member; to record the URLs, \
+             start the agent once with --client-urls and --peer-urls, but without --seeds; then \
+             stop it and restore again",
             folder.path().display()
         )));
     }

@@ -200,8 +200,8 @@ fn unchecked_rule_consents_to_nothing() {
     let wanted = [
         "XC04 file[a] from web1: the rule has no target directory (set one with `within`); not \
          applied (rule r)",
-        "XC06 exec[x] from deploy1: kind exec needs `allow: [power]` in the rule; not applied \
-         (rule r)",
+        "XC06 exec[x] from deploy1: kind exec is dangerous; the rule must permit it with `allow: \
+         [power]`; not applied (rule r)",
     ];
     assert_eq!(site.run().messages, wanted);
     rule.name = Some("{{ nobody }}".to_owned());

@@ -49,7 +49,7 @@ fn only_missing_and_different_entries_are_made() {
         ("d/mine", Thing::File { same: true }),
         ("l", Thing::Link("y".into())),
     ];
-    assert_eq!(words(&there, &wants, &terms).unwrap(), "d/f written, symbolic link l written");
+    assert_eq!(words(&there, &wants, &terms).unwrap(), "d/f written, symbolic link `l` written");
     let right = [
         ("d", directory()),
         ("d/f", Thing::File { same: true }),
@@ -139,8 +139,8 @@ fn another_type_is_replaced_only_with_force() {
         (
             Thing::File { same: false },
             Form::Link("t".into()),
-            Ok("symbolic link x written".to_owned()),
-            "symbolic link x written",
+            Ok("symbolic link `x` written".to_owned()),
+            "symbolic link `x` written",
         ),
     ];
     let force = Terms { force: true, ..Terms::default() };

@@ -173,7 +173,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         ),
         (
             outcome(seen(1), joins(lost(RemovalReason::Gone))),
-            "remove 9: the agent of the new member is not running",
+            "remove 9: its agent stopped while the host was joining",
         ),
         (outcome(seen(1), joins(lost(RemovalReason::Leaving))), "remove 9: requested"),
         (
