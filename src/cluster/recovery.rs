@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn members_with_unknown_logs_are_left_to_a_person() {
         let said = judge(&found(5, &[(0, 0)])).unwrap_err();
-        assert!(said.contains("h1 is at term 4 and index 100); run this command on"), "{said}");
+        assert!(said.contains("h1 is at term 4 and index 100); to see them, run"), "{said}");
         let named = Survey { named: Some("h1".into()), ..found(5, &[(0, 0)]) };
         assert_eq!(judge(&named), Ok(()));
     }
