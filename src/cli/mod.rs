@@ -23,6 +23,7 @@ mod host;
 mod legacy;
 mod listen;
 mod listing;
+mod logging;
 mod man;
 mod mgmt;
 mod run;

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
-use tracing_subscriber::EnvFilter;
 
+use super::logging::{self, LogFormat};
 use crate::agent::{self, ClusterSettings, Converged, Input, MetricsSettings, Settings};
 use crate::cluster::records::timers::Timers;
 use crate::ident::HostName;
@@ -341,14 +341,6 @@ enum OnSignal {
     Leave,
 }
 
-#[derive(Clone, Copy, ValueEnum)]
-enum LogFormat {
-    /// Text lines
-    Text,
-    /// One JSON object per line
-    Json,
-}
-
 #[derive(Subcommand)]
 enum FrontEnd {
     /// Apply a YAML graph file, and reload it when it changes
@@ -363,7 +355,7 @@ enum FrontEnd {
 
 /// Runs the agent until it ends. `variables` lists options that were set by environment variables.
 pub(super) fn run(args: Args, variables: Vec<(String, String)>) -> ExitCode {
-    start_logging(args.log_format);
+    logging::start(args.log_format);
     for advice in args.mgmt.warnings() {
         tracing::warn!("{advice}");
     }
@@ -373,79 +365,6 @@ pub(super) fn run(args: Args, variables: Vec<(String, String)>) -> ExitCode {
             super::print_error(refusal);
             ExitCode::from(super::EXIT_USAGE)
         }
-    }
-}
-
-fn start_logging(format: LogFormat) {
-    use std::io::IsTerminal;
-    let wanted = std::env::var("QUORATE_LOG").ok();
-    let wanted = wanted.as_deref().map(str::trim).filter(|text| !text.is_empty());
-    let wrong = wanted.and_then(|text| {
-        text.split(',').find(|one| !one.trim().is_empty() && !is_directive(one.trim()))
-    });
-    let filter = filter(wanted.filter(|_| wrong.is_none()), format);
-    let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        // Do not panic if the reader of the log has closed the pipe.
-        .log_internal_errors(false)
-        .with_writer(agent::LogBuffer::default)
-        .with_target(false)
-        .with_ansi(colour);
-    match format {
-        LogFormat::Text => builder.init(),
-        LogFormat::Json => builder.json().flatten_event(true).with_span_list(false).init(),
-    }
-    if let Some(wrong) = wrong {
-        tracing::warn!(
-            "QUORATE_LOG: ignoring the filter because `{}` is invalid; use a level (off, error, \
-             warn, info, debug or trace) or MODULE=LEVEL, such as quorate=debug",
-            wrong.escape_debug()
-        );
-    }
-}
-
-/// Whether `text` is a valid directive of a log filter, such as `debug` or `quorate=info`. This
-/// function rejects unknown words, such as the typo `degub`. If such a word reached `tracing`, it
-/// would be read as a module name, and the messages of all other modules would be hidden.
-fn is_directive(text: &str) -> bool {
-    const LEVELS: [&str; 11] =
-        ["off", "error", "warn", "info", "debug", "trace", "1", "2", "3", "4", "5"];
-    /// Crates that write log messages.
-    const PARTS: [&str; 10] = [
-        "quorate",
-        "h2",
-        "hyper",
-        "hyper_util",
-        "tonic",
-        "tower",
-        "rustls",
-        "etcd_client",
-        "minijinja",
-        "mio",
-    ];
-    let level = |text: &str| LEVELS.contains(&text.to_ascii_lowercase().as_str());
-    let part = text.split("::").next().unwrap_or_default();
-    match text.rsplit_once('=') {
-        _ if text.contains('[') => EnvFilter::try_new(text).is_ok(),
-        Some((_, named)) => level(named) && EnvFilter::try_new(text).is_ok(),
-        None => level(text) || (PARTS.contains(&part) && EnvFilter::try_new(text).is_ok()),
-    }
-}
-
-/// Creates the log filter. `wanted` is the filter that the user has set.
-///
-/// The agent opens a `tracing` span whenever it runs a resource. Text logs hide that span, because
-/// their messages already name the resource. To see the span, the user adds `quorate::run` to the
-/// filter.
-fn filter(wanted: Option<&str>, format: LogFormat) -> EnvFilter {
-    let default = "quorate=info,warn";
-    let wanted = wanted.filter(|text| EnvFilter::try_new(text).is_ok()).unwrap_or(default);
-    match format {
-        LogFormat::Text if !wanted.contains(agent::RUN_TARGET) => {
-            EnvFilter::new(format!("{wanted},{}=off", agent::RUN_TARGET))
-        }
-        _ => EnvFilter::new(wanted),
     }
 }
 
@@ -561,16 +480,6 @@ mod tests {
             assert_eq!(split(text), ["a", "b"], "{text}");
         }
         assert!(split("").is_empty());
-    }
-
-    #[test]
-    fn log_filter_rejects_unknown_words() {
-        for good in ["info", "WARN", "quorate=debug", "warn", "quorate::agent=trace", "h2", "4"] {
-            assert!(is_directive(good), "{good}");
-        }
-        for wrong in ["verbose", "0", "9", "quorate:debug", "quorate=loud", "debug info", ""] {
-            assert!(!is_directive(wrong), "{wrong}");
-        }
     }
 
     #[test]

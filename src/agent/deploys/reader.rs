@@ -35,7 +35,7 @@ impl Reader {
             Err(why) => {
                 tracing::warn!(
                     error = %why,
-                    "cannot load the deploy that this host ran before the agent restarted"
+                    "cannot use the previous deploy"
                 );
                 None
             }

@@ -16,7 +16,7 @@ Examples:
   quorate cluster roll            restart agents, for example after an upgrade
   quorate cluster roll --dry-run  only print the order of the restarts
 
-If a host's etcd is not working, its agent restarts first, without waiting. The other agents \
+The command first restarts the agents on hosts where etcd is not working. The other agents \
 follow one at a time, and the leader's agent comes last. Before each of these restarts, the \
 command waits until all members have been up and in sync for --pause seconds. The cluster must \
 also be able to keep its quorum while one voter is down. A restarted agent keeps its process ID \

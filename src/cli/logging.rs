@@ -1,0 +1,163 @@
+//! Sets up the agent's log: its format, and the filter from `QUORATE_LOG`.
+
+use std::fmt;
+use std::io::IsTerminal;
+
+use clap::ValueEnum;
+use tracing::field::{Field, Visit};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::{RecordFields, VisitOutput};
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
+
+use crate::agent;
+
+#[derive(Clone, Copy, ValueEnum)]
+pub(super) enum LogFormat {
+    /// Text lines
+    Text,
+    /// One JSON object per line
+    Json,
+}
+
+/// Sends all further log messages to standard error.
+pub(super) fn start(format: LogFormat) {
+    let wanted = std::env::var("QUORATE_LOG").ok();
+    let wanted = wanted.as_deref().map(str::trim).filter(|text| !text.is_empty());
+    let wrong = wanted.and_then(|text| {
+        text.split(',').find(|one| !one.trim().is_empty() && !is_directive(one.trim()))
+    });
+    let filter = filter(wanted.filter(|_| wrong.is_none()), format);
+    let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        // Do not panic if the reader of the log has closed the pipe.
+        .log_internal_errors(false)
+        .with_writer(agent::LogBuffer::default)
+        .with_target(false)
+        .with_ansi(colour);
+    match format {
+        LogFormat::Text => builder.fmt_fields(QuotedFields).init(),
+        LogFormat::Json => builder.json().flatten_event(true).with_span_list(false).init(),
+    }
+    if let Some(wrong) = wrong {
+        tracing::warn!(
+            "QUORATE_LOG: ignoring the filter because `{}` is invalid; use a level (off, error, \
+             warn, info, debug or trace) or MODULE=LEVEL, such as quorate=debug",
+            wrong.escape_debug()
+        );
+    }
+}
+
+/// Whether `text` is a valid directive of a log filter, such as `debug` or `quorate=info`. This
+/// function rejects unknown words, such as the typo `degub`. If such a word reached `tracing`, it
+/// would be read as a module name, and the messages of all other modules would be hidden.
+fn is_directive(text: &str) -> bool {
+    const LEVELS: [&str; 11] =
+        ["off", "error", "warn", "info", "debug", "trace", "1", "2", "3", "4", "5"];
+    /// Crates that write log messages.
+    const PARTS: [&str; 10] = [
+        "quorate",
+        "h2",
+        "hyper",
+        "hyper_util",
+        "tonic",
+        "tower",
+        "rustls",
+        "etcd_client",
+        "minijinja",
+        "mio",
+    ];
+    let level = |text: &str| LEVELS.contains(&text.to_ascii_lowercase().as_str());
+    let part = text.split("::").next().unwrap_or_default();
+    match text.rsplit_once('=') {
+        _ if text.contains('[') => EnvFilter::try_new(text).is_ok(),
+        Some((_, named)) => level(named) && EnvFilter::try_new(text).is_ok(),
+        None => level(text) || (PARTS.contains(&part) && EnvFilter::try_new(text).is_ok()),
+    }
+}
+
+/// Creates the log filter. `wanted` is the filter that the user has set.
+///
+/// The agent opens a `tracing` span whenever it runs a resource. Text logs hide that span, because
+/// their messages already name the resource. To see the span, the user adds `quorate::run` to the
+/// filter.
+fn filter(wanted: Option<&str>, format: LogFormat) -> EnvFilter {
+    let default = "quorate=info,warn";
+    let wanted = wanted.filter(|text| EnvFilter::try_new(text).is_ok()).unwrap_or(default);
+    match format {
+        LogFormat::Text if !wanted.contains(agent::RUN_TARGET) => {
+            EnvFilter::new(format!("{wanted},{}=off", agent::RUN_TARGET))
+        }
+        _ => EnvFilter::new(wanted),
+    }
+}
+
+/// Formats the fields of a text log line, and puts quotes around values that contain spaces.
+/// Without the quotes, a reader could not see where a value such as an error text ends.
+struct QuotedFields;
+
+impl<'writer> FormatFields<'writer> for QuotedFields {
+    fn format_fields<R: RecordFields>(&self, writer: Writer<'writer>, fields: R) -> fmt::Result {
+        let mut visitor = QuotingVisitor(DefaultVisitor::new(writer, true));
+        fields.record(&mut visitor);
+        visitor.0.finish()
+    }
+}
+
+struct QuotingVisitor<'a>(DefaultVisitor<'a>);
+
+impl Visit for QuotingVisitor<'_> {
+    /// The default visitor already quotes strings.
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.0.record_str(field, value);
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        if field.name() == "message" {
+            return self.0.record_debug(field, value);
+        }
+        let text = format!("{value:?}");
+        if text.contains(char::is_whitespace) {
+            self.0.record_str(field, &text);
+        } else {
+            self.0.record_debug(field, &format_args!("{text}"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn log_filter_rejects_unknown_words() {
+        for good in ["info", "WARN", "quorate=debug", "warn", "quorate::agent=trace", "h2", "4"] {
+            assert!(is_directive(good), "{good}");
+        }
+        for wrong in ["verbose", "0", "9", "quorate:debug", "quorate=loud", "debug info", ""] {
+            assert!(!is_directive(wrong), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn field_values_with_spaces_are_quoted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt()
+            .with_writer(file.reopen().unwrap())
+            .with_ansi(false)
+            .without_time()
+            .with_target(false)
+            .fmt_fields(QuotedFields)
+            .finish();
+        tracing::subscriber::with_default(subscriber, || {
+            let (error, role) = ("disk is full\nINFO forged", "voter");
+            tracing::warn!(%error, why = "no answer", %role, id = 7, "cannot save a file");
+        });
+        assert_eq!(
+            std::fs::read_to_string(file.path()).unwrap(),
+            " WARN cannot save a file error=\"disk is full\\nINFO forged\" why=\"no answer\" \
+             role=voter id=7\n"
+        );
+    }
+}
