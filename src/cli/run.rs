@@ -27,7 +27,7 @@ Examples:
   quorate run yaml site.yaml
   quorate run --collect rules.yaml yaml site.yaml  add rules from a second file
   quorate run --log-format json yaml site.yaml 2> agent.log
-  quorate run --prometheus-listen yaml site.yaml
+  quorate run --prometheus-listen 127.0.0.1:9233 yaml site.yaml
   curl http://127.0.0.1:9233/metrics               read that agent's metrics";
 
 /// Arguments of `run`. A flag that takes a list may be repeated. It may also hold several values,

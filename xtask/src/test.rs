@@ -28,7 +28,7 @@ use crate::ui::Ui;
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   cargo test --lib                      the agent's unit tests (one minute)
-  cargo xtask test --filter cli         one kind of tests
+  cargo xtask test --filter cli         only the command-line tests
   cargo test --test life joining        tests in tests/life with `joining` in their name
   cargo xtask book verify --chapter meta
                                         one chapter of the book

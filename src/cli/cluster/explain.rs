@@ -17,8 +17,8 @@ Examples:
   quorate cluster explain seen.json  recompute the decision from the saved input
 
 The controller is the agent on the etcd leader's host. It decides all membership changes. To see \
-what the controller would decide in another situation, edit the saved file and pass it to this \
-command.";
+what the controller would decide in another situation, save the output of `explain --json` to a \
+file. Then edit that file and run `quorate cluster explain FILE`.";
 
 /// Arguments of `cluster explain`.
 #[derive(clap::Args)]

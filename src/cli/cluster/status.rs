@@ -9,9 +9,10 @@ use crate::cluster::requests::{Answer, Request};
 const EXAMPLES: &str = "\
 Examples:
   quorate cluster status  show all hosts and members
+
+To see why hosts have their current roles, for example why a host is not a voter yet, run:
   quorate cluster status --json |
       jq -r '.cluster.hosts[] | select(.why != []) | .host, .why[]'
-                          show why a host is not added or removed
 
 If the cluster has no quorum, the command shows the last state that the agent knows.
 

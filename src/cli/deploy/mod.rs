@@ -128,7 +128,7 @@ struct Submit {
     /// Only deploy to these hosts, given as names or as patterns such as web*
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     on: Vec<String>,
-    /// Deploy to more hosts in each step, and roll back if a host fails. Example:
+    /// Deploy in steps instead of to all hosts at once, and roll back if a host fails. Example:
     /// `--steps 1,10%,all`
     ///
     /// Each value is a number or a percentage of the online hosts. It says how many hosts in total

@@ -83,7 +83,8 @@ enum Verb {
     },
     /// Run as an mdBook preprocessor: read standard input, write standard output
     Preprocess {
-        /// With `supports RENDERER`: exit with code 0 if that mdBook renderer is supported
+        /// mdBook passes these arguments to ask whether a renderer is supported, as in
+        /// `preprocess supports html`. Exit code 0 means yes
         #[arg(num_args = 0..=2, value_names = ["supports", "RENDERER"])]
         words: Vec<String>,
     },

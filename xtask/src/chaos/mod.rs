@@ -98,8 +98,8 @@ pub(crate) struct Args {
     /// Write a Markdown report of the faults and results to this file
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
-    /// Append the result of each schedule to this history file [default: chaos/history.jsonl in the
-    /// target directory]
+    /// Append the test result for each random seed to this history file [default:
+    /// chaos/history.jsonl in the target directory]
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
 }

@@ -124,10 +124,11 @@ pub(crate) enum Verb {
     Ls,
     /// Remove old images, and any clusters that were left behind when a command was killed
     Gc {
-        /// Remove a temporary or unfinished cluster of unknown origin once it is this old
+        /// How old a cluster must be before `gc` assumes that it was left behind
         ///
-        /// The origin is unknown if the cluster was created on another machine, in a container, or
-        /// before the last reboot.
+        /// Normally, `gc` removes a temporary or unfinished cluster if the command that created it
+        /// has ended. `gc` cannot check a command that ran on another machine, in a container, or
+        /// before the last reboot. In these cases, `gc` uses the cluster's age instead.
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed
@@ -386,7 +387,7 @@ pub(crate) enum CutVerb {
     },
     /// Drop some packets that a node receives from other nodes
     Loss {
-        /// The nodes (comma-separated) and the packet loss, such as `h3 20%`
+        /// One or more nodes and then the packet loss, such as `h3 20%` or `h2,h3 20%`
         #[arg(value_name = "H", required = true)]
         nodes: Vec<String>,
         /// Percentage of packets to drop
@@ -400,7 +401,7 @@ pub(crate) enum CutVerb {
     },
     /// Add latency between a node and the other nodes
     Delay {
-        /// The nodes (comma-separated) and the delay, such as `h2 50ms`
+        /// One or more nodes and then the delay, such as `h2 50ms` or `h2,h3 50ms`
         #[arg(value_name = "H", required = true)]
         nodes: Vec<String>,
         /// Delay in milliseconds
@@ -418,7 +419,7 @@ pub(crate) enum CutVerb {
     },
     /// Limit how fast a node can send
     Rate {
-        /// The nodes (comma-separated) and the rate, such as `h1 500kbit`
+        /// One or more nodes and then the rate, such as `h1 500kbit` or `h1,h2 500kbit`
         #[arg(value_name = "H", required = true)]
         nodes: Vec<String>,
         /// Limit in kbit/s

@@ -49,13 +49,14 @@ pub(super) struct Options {
     ///   A26*        soak test
     ///   A27*        a deploy reaches all hosts
     ///   A28*        memory use after many deploys
-    ///   G16         formation, growth and leader failure with short etcd timeouts
+    ///   G16         etcd uses short timeouts while clusters form, grow
+    ///               and lose their leader
     ///
     /// Rows of `collect`:
     ///   S11          an export reaches other hosts
     ///   S12          one host has many exports
     ///   G14          one of ten thousand exports changes
-    ///   containers*  like S11, but between containers
+    ///   containers*  an export reaches a host in another container
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "ROWS")]
     pub(super) rows: Vec<String>,
     /// With `cluster`: measure without TLS
@@ -64,14 +65,14 @@ pub(super) struct Options {
     /// With `cluster`: random seed of the first round; each further round adds 1
     #[arg(long, default_value = "1", value_name = "N")]
     seed: u64,
-    /// Number of agents, including the voters, in the test with many agents (row A25)
+    /// Number of agents, including the voters, in the test with many agents (`--rows A25`)
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(4..=1_000))]
     agents: u16,
-    /// Duration of the soak test (row A26)
+    /// Duration of the soak test, which you select with `--rows A26`
     #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
     #[arg(value_parser = humantime::parse_duration)]
     over: Duration,
-    /// Time between two injected faults in the soak test (row A26)
+    /// Time between two injected faults in the soak test, which you select with `--rows A26`
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = humantime::parse_duration)]
     every: Duration,

@@ -27,14 +27,17 @@ use crate::processes::agent::Agent;
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Options {
-    /// With `collect`: how many hosts collect the exports; each number is measured separately, but
-    /// the benchmark that changes one of ten thousand exports (`--rows G14`) uses only the largest
-    /// number
+    /// With `collect`: how many hosts collect the exports, as a list such as `1,10`
+    ///
+    /// The benchmark that `--rows S11` selects runs once for each number in the list. The benchmark
+    /// that `--rows G14` selects uses only the largest number.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 3, 10, 30, 100])]
     #[arg(value_name = "NUMBERS", value_parser = clap::value_parser!(u16).range(1..=200))]
     collectors: Vec<u16>,
-    /// With `collect`: how many exports the host publishes in the single-host benchmark
-    /// (`--rows S12`); each number is measured separately
+    /// With `collect`: how many exports a single host publishes, as a list such as `10,100`
+    ///
+    /// Only the benchmark that `--rows S12` selects uses this list. That benchmark runs once for
+    /// each number in the list.
     #[arg(long, value_delimiter = ',', default_values_t = [10, 100, 1_000, 10_000])]
     #[arg(value_name = "NUMBERS")]
     exports: Vec<usize>,
