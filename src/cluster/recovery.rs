@@ -91,8 +91,8 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     let (reached, needed) = (hosts.len(), quorum(found.voters));
     if reached >= needed {
         return Err(format!(
-            "recovery is not needed: {reached} of {} can be reached ({}), and a quorum needs \
-             {needed}; start the agents on these hosts to continue without data loss",
+            "{reached} of {} ({}) can still form a quorum, so recovery is not needed. To continue \
+             without data loss, make sure that their agents are running.",
             counted(found.voters, "voter"),
             hosts.join(", ")
         ));
@@ -102,16 +102,16 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     }
     if let Some(voter) = found.others.first().filter(|_| !found.votes) {
         return Err(format!(
-            "{} was only a learner, but the voter {} answers; run this command on {}; to recover \
-             from {} anyway and lose any newer data on {}, pass --from {}",
-            own.host, voter.host, voter.host, own.host, voter.host, own.host
+            "{0} was only a learner, but the voter {1} answers. Run this command on {1} instead, \
+             or pass `--from {0}` to discard any newer data on {1}.",
+            own.host, voter.host
         ));
     }
     if let Some(mute) = found.others.iter().find(|one| (one.term, one.index) == (0, 0)) {
         return Err(format!(
-            "cannot tell which host has the newest data: {} answers, but does not report its raft \
-             term and index ({} is {}); to see them, run this command on {0} too; then recover on \
-             the host with the higher values, and pass its name in --from",
+            "cannot tell which host has the newest data: {} does not report its raft term and \
+             index, and {} is {}. Run this command on {0} to see the values of {0}. Then repeat \
+             the command on the host with the higher values, and add `--from HOST`.",
             mute.host,
             own.host,
             place(own)
@@ -120,15 +120,12 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     let ahead = found.others.iter().filter(|one| (one.term, one.index) > (own.term, own.index));
     match ahead.max_by_key(|one| (one.term, one.index)) {
         Some(best) => Err(format!(
-            "{} has newer data ({}) than this host ({}); run this command on {}; to recover from \
-             {} anyway and lose the newer data on {}, pass --from {}",
+            "{0} has newer data ({1}) than {2} ({3}). Run this command on {0} instead, or pass \
+             `--from {2}` to discard the newer data.",
             best.host,
             place(best),
-            place(own),
-            best.host,
             own.host,
-            best.host,
-            own.host
+            place(own)
         )),
         None => Ok(()),
     }
@@ -146,8 +143,8 @@ pub fn sentence(found: &Survey, copy: &str) -> String {
         false => "a learner".to_owned(),
     };
     format!(
-        "recovered the cluster from the data of {} ({was}) {}; the last writes before the outage \
-         may be missing; the old data is in {copy}",
+        "recovered the cluster from the data of {} ({was}) {}. The last writes before the outage \
+         may be missing. The old data is in {copy}",
         own.host,
         place(own)
     )
@@ -196,7 +193,7 @@ mod tests {
             }
         }
         let said = judge(&found(3, &[(4, 50)])).unwrap_err();
-        assert!(said.starts_with("recovery is not needed: 2 of 3 voters can be reached (h1, h2)"));
+        assert!(said.starts_with("2 of 3 voters (h1, h2) can still form a quorum"));
     }
 
     #[test]
@@ -204,7 +201,7 @@ mod tests {
         let mut behind = found(5, &[(4, 101)]);
         let said = judge(&behind).unwrap_err();
         assert!(
-            said.starts_with("h2 has newer data (at term 4 and index 101) than this host (at"),
+            said.starts_with("h2 has newer data (at term 4 and index 101) than h1 (at"),
             "{said}"
         );
         behind.named = Some("h1".into());
@@ -222,7 +219,7 @@ mod tests {
         let named = Survey { named: Some("h1".into()), ..follower(&[(4, 50)]) };
         assert_eq!(judge(&named), Ok(()));
         let quorum = Survey { named: Some("h1".into()), ..follower(&[(4, 50), (4, 50)]) };
-        assert!(judge(&quorum).is_err_and(|why| why.contains("2 of 3 voters can be reached (h2")));
+        assert!(judge(&quorum).is_err_and(|why| why.contains("2 of 3 voters (h2, h3) can still")));
         let said = sentence(&follower(&[]), "/copy");
         assert!(
             said.starts_with("recovered the cluster from the data of h1 (a learner) at"),
@@ -233,7 +230,7 @@ mod tests {
     #[test]
     fn members_with_unknown_logs_are_left_to_a_person() {
         let said = judge(&found(5, &[(0, 0)])).unwrap_err();
-        assert!(said.contains("h1 is at term 4 and index 100); to see them, run"), "{said}");
+        assert!(said.contains("h1 is at term 4 and index 100. Run this command on h2"), "{said}");
         let named = Survey { named: Some("h1".into()), ..found(5, &[(0, 0)]) };
         assert_eq!(judge(&named), Ok(()));
     }

@@ -256,7 +256,9 @@ impl Resource for Tar {
             // input first.
             let missing = |path: &&PathBuf| fs::symlink_metadata(path).is_err();
             if let (false, Some(path)) = (apply, tar.inputs.values().find(missing)) {
-                let words = format!("the archive can be written once {} exists", path.display());
+                let path = path.display();
+                let words =
+                    format!("content set to a new archive (its input {path} is still missing)");
                 return Ok(Outcome::WouldChange(words));
             }
             let at = ConfinedPath { path: &tar.path, within: within.as_deref() };

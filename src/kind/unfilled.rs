@@ -20,19 +20,23 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
         "`{field}` comes from {from}, which has not sent `{key}` yet; check that resource, or set \
          `{field}` to an initial value"
     );
-    Arc::new(Unfilled { why })
+    let planned = format!("`{field}` set to the `{key}` of {from} (not sent yet)");
+    Arc::new(Unfilled { why, planned })
 }
 
 /// Like [`unfilled`], but for a value that the sending resource cannot provide, such as command
 /// output that is too long. Returns a placeholder that runs instead of the receiving resource. The
 /// placeholder fails with an error message that ends in `why`.
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
-    Arc::new(Unfilled { why: format!("`{field}` comes from {from}, whose `{key}` {why}") })
+    let why = format!("`{field}` comes from {from}, whose `{key}` {why}");
+    Arc::new(Unfilled { planned: why.clone(), why })
 }
 
 #[derive(Debug)]
 struct Unfilled {
     why: String,
+    /// The change that a dry run reports.
+    planned: String,
 }
 
 #[async_trait]
@@ -46,7 +50,7 @@ impl Resource for Unfilled {
             true => Err(self.why.clone()),
             // A dry run accepts a missing value, because some senders produce their value only in a
             // real run.
-            false => Ok(Outcome::WouldChange(self.why.clone())),
+            false => Ok(Outcome::WouldChange(self.planned.clone())),
         }
     }
 }

@@ -87,13 +87,13 @@ fn stopped_host_recovers_unless_a_quorum_is_possible() {
     let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
     assert_eq!(said.code, 3, "{}", said.all());
     assert!(
-        said.err.contains("recovery is not needed: 3 of 3 voters can be reached"),
+        said.err.contains("3 of 3 voters (") && said.err.contains("recovery is not needed"),
         "{}",
         said.err
     );
     hosts[1].kill();
     // Retry, because a killed agent's etcd keeps running for a moment.
-    let (wanted, started) = ("recovery is not needed: 2 of 3 voters", std::time::Instant::now());
+    let (wanted, started) = ("2 of 3 voters (", std::time::Instant::now());
     let said = loop {
         let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
         if said.err.contains(wanted) || started.elapsed() > LONG {
@@ -135,7 +135,7 @@ fn recovery_from_older_survivor_needs_from_flag() {
     let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
     assert_eq!(said.code, 3, "{}", said.all());
     assert!(said.err.contains("h2 has newer data"), "{}", said.err);
-    assert!(said.err.contains("pass --from h1"), "{}", said.err);
+    assert!(said.err.contains("pass `--from h1`"), "{}", said.err);
     let said = hosts[1].cluster(&["recover", "--lost-quorum"]);
     assert_eq!(said.code, 0, "{}", said.all());
     hosts[1].until("one voter", |report| up(report) == 1 && report["cluster"]["epoch"] == 1);

@@ -60,7 +60,7 @@ fn cluster_with_own_authority_recovers() {
     hosts[0].kill();
     let said = recover(&hosts[0], &["--lost-quorum"]);
     assert_eq!(said.code, 3, "{}", said.all());
-    let asked = "recovery is not needed: 3 of 3 voters can be reached";
+    let asked = "3 of 3 voters (";
     assert!(said.err.contains(asked), "asked with its certificate: {}", said.err);
     hosts[1].kill();
     hosts[2].kill();
@@ -104,7 +104,7 @@ fn cluster_with_certificate_files_recovers() {
     hosts.iter_mut().for_each(Host::kill);
     let said = recover(&hosts[0], &["--lost-quorum"]);
     assert_eq!(said.code, 1, "{}", said.all());
-    assert!(said.err.contains("to recover without asking, pass --from h1"), "{}", said.err);
+    assert!(said.err.contains("without this check, pass `--from h1`"), "{}", said.err);
     good(&recover(&hosts[0], &["--lost-quorum", "--from", "h1"]));
     start(&mut hosts[0], 0);
     assert_eq!(alone(&hosts[0], 2)["cluster"]["uuid"], uuid);

@@ -7,7 +7,7 @@ use super::hosts::{Host, hosts, of, up};
 #[test]
 fn status_is_equal_on_all_hosts_and_explains_the_spare() {
     let hosts = hosts(4, 3);
-    let why = "stays a spare: the cluster already has 3 voters";
+    let why = "stays a spare, because the cluster already has 3 voters";
     for host in &hosts {
         let report = host.until("the reason", |report| {
             let waiting = report["cluster"]["hosts"].as_array().and_then(|all| {

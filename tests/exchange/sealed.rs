@@ -139,8 +139,8 @@ fn sealed_fields_are_opened_only_by_named_hosts() {
         std::fs::read_to_string(file).is_ok_and(|found| found == text)
     };
     let mut agents = vec![Agent::start(folder, &etcd, "web1", &exporting(SECRET))];
-    let waits = "XE06 file[db-password]: lb1, lb2 have no public keys yet; \
-        not published until they have them";
+    let waits = "XE06 file[db-password]: this export is not published, because its recipients lb1, \
+        lb2 have no public keys yet";
     wait_for("it is held", &agents, || agents[0].log().contains(waits));
     assert!(record(&etcd).is_none(), "nothing is published before it can be sealed");
     for host in ["lb1", "lb2", "lb3"] {

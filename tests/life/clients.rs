@@ -121,8 +121,8 @@ fn removed_member_stays_out_with_no_rejoin_flag() {
     let mut words = hosts[2].words(&[&hosts[0]]);
     words.insert(0, "--no-rejoin".into());
     let third = hosts[2].start_with(&words);
-    let reason = "this member was removed from the cluster and does not rejoin (--no-rejoin); its \
-         old data is in archive/; to join as a new member, start the agent without --no-rejoin";
+    let reason = "this host was removed from the cluster, and its old data is in archive/. To \
+        rejoin as a new member, start the agent without `--no-rejoin`.";
     third.until(LONG, |s| s["role"] == "removed" && s["reason"] == reason);
     assert_eq!(hosts[2].archived(), ["removed"]);
     assert!(hosts[2].etcds().is_empty());

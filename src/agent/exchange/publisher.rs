@@ -718,11 +718,11 @@ fn name_in_use(host: &HostName, by: &Rival) -> String {
     let by = match by {
         Rival::Instance(instance) => format!("instance {}", shown(instance)),
         Rival::Copy => "another agent with a copy of this state directory".to_owned(),
-        Rival::Unknown => "an agent of an unknown version".to_owned(),
+        Rival::Unknown => "another agent that this host cannot identify".to_owned(),
     };
     format!(
         "XE05 host name {host} is already used by {by}; nothing is published; start one of the \
-         agents with another --hostname"
+         agents with another `--hostname`"
     )
 }
 

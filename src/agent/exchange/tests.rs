@@ -957,7 +957,9 @@ async fn sealed(site: &Site, hosts: &[&str]) -> Option<Vec<u8>> {
 async fn sealed_export_waits_for_keys_and_follows_their_changes() {
     let site = Site::new();
     let one = site.start("h1", &[sealed_for(&["h2"], "secret")]);
-    says(&one, "XE06 file[a]: h2 has no public key yet; not published until it has one").await;
+    let waits = "XE06 file[a]: this export is not published, because its recipient h2 has no \
+        public key yet";
+    says(&one, waits).await;
     sleep(Duration::from_secs(300)).await;
     assert_eq!(sealed(&site, &["h2"]).await, None);
     let began = Instant::now();

@@ -27,7 +27,8 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "skipping the refreshes that were pending at shutdown: cannot delete their state file"
+            "cannot delete the file of pending refreshes; skipping them, because they would \
+             otherwise repeat at every start"
         );
         return Vec::new();
     }

@@ -122,7 +122,7 @@ pub enum Follows {
     /// The join has failed. The host asks the controller to remove the new member, and tries to
     /// join again later.
     AskAgain,
-    /// The host offers to join again.
+    /// The host's member list is outdated. The host becomes a spare and offers to join again.
     Volunteer,
     /// The host abandons its etcd member and asks the cluster to remove that member.
     GiveUp,

@@ -194,7 +194,7 @@ fn healthy_cluster_is_reported_with_its_tolerance() {
 fn spare_is_reported_with_its_reason() {
     let mut scene = three();
     scene.volunteer(4);
-    scene.says(&[("h4", "stays a spare: the cluster already has 3 voters")]);
+    scene.says(&[("h4", "stays a spare, because the cluster already has 3 voters")]);
     (scene.host, scene.status.role) = ("h4", Role::Volunteer);
     scene.is_like("volunteer");
 }
@@ -203,7 +203,7 @@ fn spare_is_reported_with_its_reason() {
 fn reasons_of_an_earlier_decider_are_not_repeated() {
     let mut scene = three();
     scene.volunteer(4);
-    scene.says(&[("h4", "stays a spare: the cluster already has 3 voters")]);
+    scene.says(&[("h4", "stays a spare, because the cluster already has 3 voters")]);
     scene.records().controller.as_mut().unwrap().record.term = 5;
     assert!(!text::render(&scene.report()).contains("the cluster already has"));
 }

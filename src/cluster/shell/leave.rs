@@ -168,7 +168,11 @@ async fn prepare(agent: &Context, serving: &Serving) -> bool {
     }
     let stored = agent.folder.update(|i| i.phase = Phase::Leaving);
     if let Err(error) = &stored {
-        tracing::error!(%error, "cannot store the request to leave; this host stays a member");
+        tracing::error!(
+            %error,
+            "cannot leave the cluster, because writing to the state directory failed; this host \
+             stays a member"
+        );
     }
     stored.is_ok()
 }
@@ -294,8 +298,8 @@ async fn hand_over(agent: &Context, serving: &Serving) -> bool {
     }
     if members.iter().any(|m| m.learner) {
         tracing::warn!(
-            "no other voter can take over, so the cluster is down until this host is back; before \
-             a long absence, run `quorate cluster leave`"
+            "the cluster will be down while this host is stopped, because no other voter can \
+             become the leader; before a long absence, run `quorate cluster leave`"
         );
     }
     false

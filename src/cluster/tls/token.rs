@@ -180,7 +180,11 @@ pub enum JoinRefusal {
     /// A deployer sent a token for hosts, or a host sent a token for deployers.
     #[error(
         "this token is {}; create another with `quorate cluster token{}`",
-        if *deployer { "for `quorate deploy`, not for a host" } else { "for a host" },
+        if *deployer {
+            "for `quorate deploy`, not for a host"
+        } else {
+            "for a host, but was used with `quorate deploy`"
+        },
         if *deployer { "" } else { " --deployer" }
     )]
     OtherUse {

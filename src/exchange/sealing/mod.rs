@@ -147,7 +147,10 @@ impl Sealer<'_> {
         plain.resize(plain.len().next_multiple_of(PAD), b' ');
         let SealedData { keys, bytes } =
             self.key.seal(&context, &plain, &recipients).map_err(|host| {
-                format!("{host} has an invalid public key; not published until the key changes")
+                format!(
+                    "this export is not published while its recipient {host} has an invalid \
+                     public key"
+                )
             })?;
         let keys = keys.into_iter().map(|(host, key)| (host, BASE64.encode(key))).collect();
         sealed.fields.insert(SEALED, Value::Str(BASE64.encode(bytes)));
@@ -187,11 +190,17 @@ impl Sealer<'_> {
             )),
             (1, _) => {
                 let host = &missing[0];
-                Err(format!("{host} has no public key yet; not published until it has one"))
+                Err(format!(
+                    "this export is not published, because its recipient {host} has no public key \
+                     yet"
+                ))
             }
             _ => {
                 let hosts = missing.join(", ");
-                Err(format!("{hosts} have no public keys yet; not published until they have them"))
+                Err(format!(
+                    "this export is not published, because its recipients {hosts} have no public \
+                     keys yet"
+                ))
             }
         }
     }

@@ -188,19 +188,14 @@ fn sealed_export_is_ignored_without_matching_key() {
         other => panic!("{other:?}"),
     };
     let lead = "XE06 file[app]: ";
+    let unpublished = format!("{lead}this export is not published, because its");
     assert_eq!(
         waits(&["lb1", "lb9"]),
-        format!("{lead}lb9 has no public key yet; not published until it has one")
+        format!("{unpublished} recipient lb9 has no public key yet")
     );
     let two = waits(&["lb8", "lb9"]);
-    assert_eq!(
-        two,
-        format!("{lead}lb8, lb9 have no public keys yet; not published until they have them")
-    );
-    assert_eq!(
-        waits(&["lb*"]),
-        format!("{lead}lb* has no public key yet; not published until it has one")
-    );
+    assert_eq!(two, format!("{unpublished} recipients lb8, lb9 have no public keys yet"));
+    assert_eq!(waits(&["lb*"]), format!("{unpublished} recipient lb* has no public key yet"));
     assert_eq!(
         waits(&[]),
         format!("{lead}`to` lists 0 hosts; an encrypted export must have 1 to 64 recipients")

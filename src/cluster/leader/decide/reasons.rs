@@ -51,10 +51,12 @@ pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
         }
     }
     let line = |(reason, hosts): (&str, Vec<&str>)| {
-        let named = hosts.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");
+        let first = hosts.first().copied().unwrap_or_default();
+        let others = hosts.iter().take(NAMED).skip(1).copied().collect::<Vec<_>>().join(", ");
         match hosts.len().saturating_sub(NAMED) {
-            0 => format!("{named}: {reason}"),
-            more => format!("{named} and {more} more: {reason}"),
+            _ if others.is_empty() => format!("{first}: {reason}"),
+            0 => format!("{first}: {reason} (same for {others})"),
+            more => format!("{first}: {reason} (same for {others} and {more} more)"),
         }
     };
     groups.into_iter().map(line).collect()
@@ -64,7 +66,8 @@ pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
 fn nothing_goes(seen: &DecisionInput) -> Option<String> {
     if !seen.has_quorum() {
         let voters = counted(seen.voters.len(), "voter");
-        return Some(format!("no quorum: {} of {voters} answer", seen.up()));
+        let up = seen.up();
+        return Some(format!("waiting for the cluster to have a quorum ({up} of {voters} answer)"));
     }
     if seen.leader == 0 {
         return Some("the voters have no leader at the moment".into());
@@ -84,7 +87,7 @@ fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
     let replaces = seen.voters.iter().any(|v| v.dead || v.leaving);
     match seen.learners.first() {
         _ if n >= usize::from(seen.desired) && !replaces => {
-            format!("stays a spare: the cluster already has {}", counted(n, "voter"))
+            format!("stays a spare, because the cluster already has {}", counted(n, "voter"))
         }
         Some(learner) if n < seen.target() || replaces => {
             format!("waits until {} has joined", learner.host)
@@ -141,14 +144,16 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
             .into();
     }
     if !seen.can_promote() {
-        return "cannot become a voter yet: the quorum would grow, and too few voters are \
-            reachable"
+        return "cannot become a voter yet: the larger cluster would have too few reachable voters \
+            for a quorum"
             .into();
     }
     if learner.stable {
         "waits for its turn to become a voter".into()
     } else {
-        "must stay ready for 10 s before it gets a vote, since the cluster is not healthy".into()
+        "becomes a voter after its etcd has been ready for 10 s; this delay applies while any \
+         voter is unhealthy"
+            .into()
     }
 }
 
@@ -184,7 +189,7 @@ fn of_dead(seen: &DecisionInput, voter: &Voter) -> String {
     match (seen.usable().next(), cannot_go(seen, voter)) {
         (Some(_), _) => "is dead, and will be replaced".into(),
         (None, Some(reason)) => {
-            format!("is dead; no other host can replace it, and it cannot be removed: {reason}")
+            format!("is dead and has no replacement; it stays a voter because {reason}")
         }
         (None, None) => "is dead, and no other host can replace it".into(),
     }

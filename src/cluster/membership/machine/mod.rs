@@ -48,10 +48,9 @@ pub(super) const DISK_LOST: &str = crate::cluster::records::keys::DISK_LOST;
 
 /// `LATE` and `TAKEN_BACK` are messages for the log. `STAYS_OUT` is shown in the status.
 const LATE: &str = "this host's etcd did not find a leader in time";
-const TAKEN_BACK: &str = "the cluster stopped adding this host as a member";
-const STAYS_OUT: &str = "this member was removed from the cluster and does not rejoin \
-     (--no-rejoin); its old data is in archive/; to join as a new member, start the agent \
-     without --no-rejoin";
+const TAKEN_BACK: &str = "the controller cancelled the join";
+const STAYS_OUT: &str = "this host was removed from the cluster, and its old data is in archive/. \
+    To rejoin as a new member, start the agent without `--no-rejoin`.";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {

@@ -416,7 +416,7 @@ async fn act(look: &ClusterLook<'_>, action: Action) -> Result<LookOutcome, Stor
         let to = look.seen.host_of(to);
         match &moved {
             Ok(()) => tracing::info!(to, moved = "yes", "handed the leadership to another voter"),
-            Err(why) => tracing::info!(to, moved = "no", why, "cannot hand over the leadership"),
+            Err(why) => tracing::info!(to, moved = "no", why, "leadership transfer failed"),
         }
         if moved.is_ok() {
             look.store.txn(writes::release(look.fence)).await?;

@@ -39,7 +39,11 @@ pub(super) async fn keep(
     let (any, began) = (!steps.is_empty(), Instant::now());
     for step in steps {
         if let Err(why) = carry_out(agent, seen, step).await {
-            tracing::warn!(step = describe(step, seen), why, "cannot free space in etcd");
+            let what = match step {
+                Step::MoveLeader(_) => "cannot defragment etcd's leader until another voter leads",
+                _ => "cannot free space in etcd",
+            };
+            tracing::warn!(step = describe(step, seen), why, "{what}");
             keeper.failed(now + began.elapsed());
             break;
         }

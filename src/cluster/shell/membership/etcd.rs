@@ -137,7 +137,7 @@ pub(crate) fn stranger(agent: &Context) -> String {
         }
         _ => String::new(),
     };
-    format!("an unexpected etcd answers at {}{expected}", agent.own_url)
+    format!("the etcd at {} reports the wrong member ID or cluster ID{expected}", agent.own_url)
 }
 
 /// Adds this host's own etcd to the endpoints of the store.

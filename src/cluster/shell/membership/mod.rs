@@ -323,13 +323,14 @@ fn words(agent: &Context, why: Wording, heard: Option<&str>) -> Option<String> {
         Wording::Mend { version, times } => {
             let mut sentence = heard.unwrap_or_default().to_owned();
             if let (true, Some(etcd)) = (version, &agent.etcd.program) {
-                sentence = format!("etcd {} cannot join this cluster: {sentence}", etcd.version);
+                sentence = format!("etcd {} cannot join this cluster. {sentence}", etcd.version);
             }
-            let tried = if times > 1 { format!(" (failed {times} times)") } else { String::new() };
+            let tried =
+                if times > 1 { format!(" etcd has failed {times} times.") } else { String::new() };
             let log = agent.folder.path().join("etcd.log");
             Some(format!(
-                "{sentence}{tried}; the data is unchanged; see {} and fix the problem; then \
-                 restart the agent, or wait until it retries",
+                "{sentence}.{tried} The etcd data is unchanged. Fix the error shown in {}, then \
+                 restart the agent or wait for the next retry.",
                 log.display()
             ))
         }
@@ -338,10 +339,15 @@ fn words(agent: &Context, why: Wording, heard: Option<&str>) -> Option<String> {
 
 fn tell(why: &str, follows: Follows) {
     match follows {
-        Follows::CreateAgain => tracing::warn!("{why}; creating the cluster again from scratch"),
-        Follows::AskAgain => tracing::warn!("{why}; asking to join again"),
+        Follows::CreateAgain => {
+            tracing::warn!("this host failed to create the cluster and will start over: {why}");
+        }
+        Follows::AskAgain => tracing::warn!("this host failed to join and will try again: {why}"),
         Follows::Volunteer => {
-            tracing::warn!("{why}; this host is now a spare, and may become a member again later");
+            tracing::warn!(
+                "this host's member list differs from the cluster's, so this host is now a spare \
+                 and may rejoin later. {why}"
+            );
         }
         Follows::GiveUp => {
             tracing::error!("{why}; this host will try to rejoin as a new member");

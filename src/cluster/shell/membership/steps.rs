@@ -269,14 +269,14 @@ pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
         };
         let why = match answer {
             Ok(true) => return,
-            Ok(false) => "this host has not registered its name in the cluster yet".to_owned(),
+            Ok(false) => "this host's name is not registered in the cluster".to_owned(),
             Err(error) => error.to_string(),
         };
         let what = match identity.phase {
-            Phase::Joining => "this host failed to join, and cannot report the failure yet",
-            _ => "this host has lost its etcd data, and cannot report the loss yet",
+            Phase::Joining => "this host failed to join, and cannot notify the controller yet",
+            _ => "this host has lost its etcd data, and cannot notify the controller yet",
         };
-        tell.silent(format!("{what}: {why}"));
+        tell.silent(format!("{what} ({why})"));
         tokio::time::sleep(AGAIN).await;
     }
 }

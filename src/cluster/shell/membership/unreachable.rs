@@ -40,27 +40,29 @@ pub(crate) async fn reasons(seeds: &[Url]) -> Option<String> {
 /// Builds the error message. It says why each seed is unreachable, and then what the operator can
 /// do.
 fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
-    let mut clauses: Vec<String> =
+    let clauses: Vec<String> =
         seeds.iter().zip(found).map(|(seed, found)| clause(seed, *found)).collect();
+    let mut text = format!("cannot connect to the cluster, retrying: {}", clauses.join("; "));
     let refused = || seeds.iter().zip(found).filter(|(_, found)| **found == ProbeResult::Refused);
     // Suggest fixes for the two likely causes of a refused connection. Either the seed's agent runs
     // standalone and does not listen for clients, or it listens only on loopback, which is the
     // default.
     if refused().any(|(seed, _)| !seed.is_loopback()) {
-        clauses.push(
-            "check that the agent on the seed host runs with --ideal-cluster-size and \
-             --client-urls"
-                .into(),
+        text.push_str(
+            ". Check that the agent on the seed host runs etcd (`--ideal-cluster-size`) and \
+             listens on the network (`--client-urls`).",
         );
     } else if refused().next().is_some() {
-        clauses.push("check that the agent on the seed host runs with --ideal-cluster-size".into());
+        text.push_str(
+            ". Check that the agent on the seed host runs etcd (`--ideal-cluster-size`).",
+        );
     }
     // Every seed refused the connection. Perhaps all hosts were started with `--seeds` and are
     // waiting for each other, so that no host creates the cluster.
     if seeds.len() > 1 && refused().count() == seeds.len() {
-        clauses.push("if there is no cluster yet, start one of the hosts without --seeds".into());
+        text.push_str(" If there is no cluster yet, start one of the hosts without `--seeds`.");
     }
-    format!("cannot connect to the cluster, retrying: {}", clauses.join("; "))
+    text
 }
 
 async fn connect(seed: &Url) -> ProbeResult {
@@ -110,8 +112,8 @@ mod tests {
     #[test]
     fn refused_connection_to_a_seed_names_the_missing_flag() {
         for (seed, found, want) in [
-            ("http://h1:2379", ProbeResult::Refused, "--ideal-cluster-size and --client-urls"),
-            ("http://10.0.0.1:2379", ProbeResult::Refused, "and --client-urls"),
+            ("http://h1:2379", ProbeResult::Refused, "(`--ideal-cluster-size`) and listens"),
+            ("http://10.0.0.1:2379", ProbeResult::Refused, "(`--client-urls`)"),
             ("http://h1:2379", ProbeResult::NoName, "h1 in http://h1:2379 does not resolve"),
             ("http://h1:2379", ProbeResult::Silent, "http://h1:2379 does not answer"),
             ("http://127.0.0.1:2379", ProbeResult::Refused, "refused the connection"),
@@ -129,7 +131,7 @@ mod tests {
         let seeds = [url("http://h1:2379"), url("http://h2:2379")];
         let begins = |found: &[ProbeResult]| {
             sentence(&seeds[..found.len()], found)
-                .ends_with("start one of the hosts without --seeds")
+                .ends_with("start one of the hosts without `--seeds`.")
         };
         assert!(begins(&[ProbeResult::Refused, ProbeResult::Refused]));
         assert!(!begins(&[ProbeResult::Refused]));
@@ -144,7 +146,7 @@ mod tests {
         assert_eq!(reasons(std::slice::from_ref(&seed)).await, None);
         drop(open);
         let said = reasons(&[seed]).await.unwrap();
-        assert!(said.contains("refused the connection; check that"), "{said}");
+        assert!(said.contains("refused the connection. Check that"), "{said}");
         assert_eq!(reasons(&[]).await, None);
     }
 }

@@ -52,7 +52,7 @@ pub fn and_note(path: &Path, host: &HostName, request: &str, wanted: &Recovery) 
     };
     match done {
         true => tracing::warn!("{said}"),
-        false => tracing::error!("recovery failed: {said}"),
+        false => tracing::error!("recovery aborted: {said}"),
     }
     let outcome = Outcome { request: request.into(), done, said };
     let text = serde_json::to_vec(&outcome).unwrap_or_default();
@@ -112,7 +112,7 @@ async fn lost_quorum(
     if !found.votes {
         let uuid = restore::from_own_data(folder, etcd, &peer).await?;
         let said = recovery::sentence(&found, &archive.display().to_string());
-        return Ok(format!("{said}; the new cluster is {uuid}; {}", restore::REJOIN));
+        return Ok(format!("{said}. The new cluster has the ID {uuid}. {}", restore::REJOIN));
     }
     let forced = Private::start(folder, etcd, &["--force-new-cluster"]).await?;
     let made = create_again(folder, &forced, &peer).await;
@@ -160,9 +160,8 @@ async fn survey(
     let secured = others.clone().flat_map(|one| &one.client).any(|url| url.starts_with("https"));
     if secured && from.is_none() && !super::tls::given(folder.path()).cert.exists() {
         return Err(Failure::Failed(format!(
-            "cannot ask the other voters whether a quorum is possible: connecting to them needs a \
-             certificate, but state directory {} has none; to recover without asking, pass \
-             --from {}",
+            "this host has no certificate in {}, so it cannot check whether the other voters still \
+             answer. To recover without this check, pass `--from {}`.",
             folder.path().display(),
             identity.hostname
         )));

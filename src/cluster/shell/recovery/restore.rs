@@ -35,18 +35,19 @@ pub(super) async fn run(
     let at = file.file_name().and_then(|name| name.to_str());
     let at = at.and_then(crate::cluster::etcd::snapshot::parse).map(|(at, _)| time::date(at));
     Ok(format!(
-        "restored from {}{}, as cluster {uuid}; the old data is in archive/; {next}",
+        "restored the snapshot {}{}. The new cluster has the ID {uuid}. The old data is in \
+         archive/. {next}",
         file.display(),
         at.map(|at| format!(" (saved {at})")).unwrap_or_default()
     ))
 }
 
 /// The message that tells the operator what to do on the other hosts.
-pub(super) const REJOIN: &str = "on other hosts of the old cluster, run `quorate cluster rejoin`";
+pub(super) const REJOIN: &str = "On other hosts of the old cluster, run `quorate cluster rejoin`.";
 
 /// The message that is shown instead of [`REJOIN`] if the other hosts need new certificates.
-const RESET: &str = "on other hosts of the old cluster, run `quorate state reset` and start them \
-                     with a new join token";
+const RESET: &str = "On other hosts of the old cluster, run `quorate state reset` and start them \
+                     with a new join token.";
 
 /// A cluster that was created from an existing database.
 struct Created {
@@ -97,9 +98,9 @@ async fn found(
     }
     if identity.peer.is_empty() {
         return Err(Failure::Refused(format!(
-            "{} contains no peer URLs, because this host was never a member; to record the URLs, \
-             start the agent once with --client-urls and --peer-urls, but without --seeds; then \
-             stop it and restore again",
+            "this host was never a member, so {} contains no peer URLs. To record them, start the \
+             agent with `--client-urls` and `--peer-urls` but without `--seeds`. Then stop the \
+             agent and repeat this command.",
             folder.path().display()
         )));
     }

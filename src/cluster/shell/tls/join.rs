@@ -81,7 +81,7 @@ pub(in crate::cluster::shell) async fn obtained(agent: &Context, tell: &Tell) {
                 Ok(()) => return,
                 Err(why) => {
                     let folder = tls.folder.display();
-                    tell.barred(format!("cannot write {folder}: {why}"));
+                    tell.barred(format!("cannot save the certificate in {folder}: {why}"));
                 }
             },
             Err(Failed::Refused(why)) => tell.barred(why.to_string()),

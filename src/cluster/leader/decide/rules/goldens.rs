@@ -89,7 +89,7 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         down(s, 2);
     };
     for (got, want) in [
-        (outcome(seen(3), waits), "s stays a spare: the cluster already has 3 voters"),
+        (outcome(seen(3), waits), "s stays a spare, because the cluster already has 3 voters"),
         (outcome(seen(1), waits), "add s"),
         (
             outcome(DecisionInput { desired: 5, ..seen(3) }, waits),
@@ -99,8 +99,8 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         (outcome(seen(3), busy), "s waiting for another membership change to finish (removing h9)"),
         (
             outcome(seen(3), lost),
-            "s no quorum: 1 of 3 voters answer\nh2 does not answer\n\
-            h3 does not answer",
+            "s waiting for the cluster to have a quorum (1 of 3 voters answer)\n\
+             h2 does not answer\nh3 does not answer",
         ),
         (
             outcome(seen(1), joining),
@@ -157,7 +157,8 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         ),
         (
             outcome(seen(2), joins(Learner { stable: false, ..learner(9) })),
-            "h9 must stay ready for 10 s before it gets a vote, since the cluster is not healthy",
+            "h9 becomes a voter after its etcd has been ready for 10 s; this delay applies while \
+             any voter is unhealthy",
         ),
         (outcome(seen(3), joins(learner(9))), "remove 9: the cluster already has enough voters"),
         (
@@ -165,7 +166,8 @@ fn learner_gets_a_reason_for_its_missing_vote() {
                 s.learners = vec![learner(9)];
                 s.voters[0].up = false;
             }),
-            "h9 no quorum: 1 of 2 voters answer\nh1 does not answer",
+            "h9 waiting for the cluster to have a quorum (1 of 2 voters answer)\n\
+             h1 does not answer",
         ),
         (
             outcome(seen(1), joins(lost(RemovalReason::Foreign))),
@@ -226,7 +228,8 @@ fn leaving_voter_gets_a_reason_for_its_delay() {
                 leaves(s, 2);
                 lost_quorum(s);
             }),
-            "h2 does not answer\nh3 cannot leave yet: no quorum: 1 of 3 voters answer",
+            "h2 does not answer\nh3 cannot leave yet: waiting for the cluster to have a quorum \
+             (1 of 3 voters answer)",
         ),
         (
             outcome(seen(5), |s| {
@@ -248,8 +251,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
         (outcome(seen(3), |s| dies(s, 2)), "h3 is dead, and no other host can replace it"),
         (
             outcome(DecisionInput { floor: 3, ..seen(3) }, |s| dies(s, 2)),
-            "h3 is dead; no other host can replace it, and it cannot be removed: the cluster \
-             keeps at least 3 voters",
+            "h3 is dead and has no replacement; it stays a voter because the cluster keeps at \
+             least 3 voters",
         ),
         (
             outcome(seen(3), |s| {
@@ -309,6 +312,6 @@ fn hosts_with_the_same_reason_share_a_line() {
     };
     assert_eq!(summed_up(&[]), Vec::<String>::new());
     assert_eq!(summed_up(&held(1)), ["h0: is dead", "h1: waits"]);
-    assert_eq!(summed_up(&held(3)), ["h0: is dead", "h1, h2, h3: waits"]);
-    assert_eq!(summed_up(&held(199)), ["h0: is dead", "h1, h2, h3 and 196 more: waits"]);
+    assert_eq!(summed_up(&held(3)), ["h0: is dead", "h1: waits (same for h2, h3)"]);
+    assert_eq!(summed_up(&held(199)), ["h0: is dead", "h1: waits (same for h2, h3 and 196 more)"]);
 }

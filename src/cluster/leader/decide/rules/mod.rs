@@ -89,7 +89,7 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
     let alone = seen.learners.is_empty() && safer && can_remove;
     alone.then_some(Action::Remove {
         id: voter.id,
-        why: "it is dead, and removing it raises the failure tolerance",
+        why: "it is dead, and removing dead voters lowers the number of votes that a quorum needs",
     })
 }
 
