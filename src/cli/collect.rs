@@ -161,13 +161,13 @@ fn accept(args: &AcceptArgs) -> ExitCode {
                 }
                 (Some(rule), true) => {
                     format!(
-                        "rule {rule} now drops the exports that have disappeared from the store\n"
+                        "rule `{rule}` now drops the exports that have disappeared from the store\n"
                     )
                 }
                 (None, false) => {
                     "nothing to accept: the agent already uses the current store\n".to_owned()
                 }
-                (Some(rule), false) => format!("nothing to accept for rule {rule}\n"),
+                (Some(rule), false) => format!("nothing to accept for rule `{rule}`\n"),
             };
             super::exit_after(std::io::stdout().write_all(text.as_bytes()))
         }

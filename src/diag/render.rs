@@ -46,7 +46,7 @@ fn render_all((file_name, text, diagnostics): (&str, &str, &[Diagnostic]), style
         shown.iter().map(|diagnostic| render_one(file_name, text, diagnostic, style)).collect();
     if diagnostics.len() > RENDERED_MAX {
         let rest = diagnostics.len() - RENDERED_MAX;
-        blocks.push(format!("... and {rest} more\n"));
+        blocks.push(format!("... and {rest} more problems\n"));
     }
     blocks.join("\n")
 }

@@ -87,7 +87,7 @@ fn colour_does_not_change_the_text() {
 #[test]
 fn surplus_diagnostics_are_only_counted() {
     let found = vec![Diagnostic::error(Span::default(), "m"); 103];
-    assert!(render("f", "", &found, false).ends_with("\n... and 3 more\n"));
+    assert!(render("f", "", &found, false).ends_with("\n... and 3 more problems\n"));
 }
 
 #[test]

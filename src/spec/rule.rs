@@ -111,13 +111,24 @@ impl FullRule {
         }
     }
 
-    /// The rule's name for messages, such as `rule vhosts`, or `collect[2]` for an unnamed rule.
+    /// The rule's name for tables, such as `rule vhosts`, or `collect[2]` for an unnamed rule.
     pub fn label(&self) -> String {
         label(&self.id)
     }
+
+    /// The rule's name for messages. See [`mention`].
+    pub fn mention(&self) -> String {
+        mention(&self.id)
+    }
 }
 
-/// Formats a rule ID for messages.
+/// Formats a rule ID for messages. The name is in backticks, because a name such as `files` would
+/// otherwise read as part of the sentence.
+pub fn mention(id: &str) -> String {
+    if id.starts_with("collect[") { id.to_owned() } else { format!("rule `{id}`") }
+}
+
+/// Formats a rule ID for tables.
 pub fn label(id: &str) -> String {
     if id.starts_with("collect[") { id.to_owned() } else { format!("rule {id}") }
 }

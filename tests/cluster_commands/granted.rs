@@ -408,10 +408,10 @@ fn expected(n: usize) -> (&'static str, String, &'static str) {
     match (ROLES[n % 4], n.is_multiple_of(5)) {
         ("web", _) | ("cache", true) => ("claimed", id, "]"),
         ("db", _) => {
-            ("held", format!("XC04 {id} from h1: the path /x/f{n} is outside "), " (rule dbs)")
+            ("held", format!("XC04 {id} from h1: the path /x/f{n} is outside "), " (rule `dbs`)")
         }
         ("", true) => {
-            ("held", format!("XC05 {id} from h1: labels.role is undefined"), " (rule tens)")
+            ("held", format!("XC05 {id} from h1: labels.role is undefined"), " (rule `tens`)")
         }
         _ => ("unmatched", "the condition `labels.role` of rule webs".to_owned(), "is not met"),
     }

@@ -14,7 +14,7 @@ use crate::graph::Collected;
 use crate::ident::HostName;
 use crate::kind;
 use crate::spec::Fields;
-use crate::spec::rule::{Conflict, label};
+use crate::spec::rule::{Conflict, mention};
 
 /// The resource that this host chose among all exports with the same kind and name.
 struct ChosenCandidate {
@@ -129,8 +129,8 @@ fn suffix(group: &[Candidate]) -> String {
     let rules: Vec<&str> = rules.into_iter().collect();
     match rules[..] {
         [] => String::new(),
-        [one] => format!(" ({})", label(one)),
-        _ => format!(" (rules {})", rules.join(", ")),
+        [one] => format!(" ({})", mention(one)),
+        _ => format!(" (rules `{}`)", rules.join("`, `")),
     }
 }
 

@@ -178,7 +178,7 @@ impl Holds {
             candidates.extend(last_set(context, rule));
             let holding = candidates.len() - before;
             let (label, exports) =
-                (declared.label(), if *count == 1 { "export" } else { "exports" });
+                (declared.mention(), if *count == 1 { "export" } else { "exports" });
             let kept = match holding {
                 0 => "nothing applied".to_owned(),
                 _ => format!("keeping the previous set of {holding}"),

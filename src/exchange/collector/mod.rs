@@ -281,7 +281,7 @@ impl Rules {
                 CollectRule::Full(rule) => match compiled(rule) {
                     Ok(rule) => all.push(Rule::Full(rule)),
                     Err(why) => {
-                        let (code, label) = (ReasonCode::Xc10, rule.label());
+                        let (code, label) = (ReasonCode::Xc10, rule.mention());
                         messages.push(format!("{code} {label}: {why}; rule not used"));
                     }
                 },

@@ -53,7 +53,7 @@ pub(super) fn apply(
             }
         }
         let Some((rule, why)) = refused else { return (resources, edges) };
-        let (code, label) = (ReasonCode::Xc09, rule.label());
+        let (code, label) = (ReasonCode::Xc09, rule.mention());
         messages.push(format!("{code} {label}: {why}; rule not applied"));
         resources.retain(|one| one.rule.as_ref() != Some(&rule.id));
     }

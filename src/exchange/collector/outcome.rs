@@ -117,7 +117,7 @@ impl HeldExport {
 }
 
 /// Creates a [`HeldExport`] and formats its message. The parameter `suffix` is appended to the
-/// message, for example `(rule r)`.
+/// message, for example `(rule `r`)`.
 pub(super) fn held(
     id: ResourceId,
     from: &HostName,

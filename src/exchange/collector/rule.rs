@@ -87,7 +87,7 @@ impl CompiledRule {
 
     /// The text that names this rule at the end of a message.
     pub(super) fn suffix(&self) -> String {
-        format!(" ({})", self.declared.label())
+        format!(" ({})", self.declared.mention())
     }
 
     /// Checks that the resource's path is inside the rule's target directory. `given` holds the

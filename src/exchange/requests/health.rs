@@ -38,7 +38,7 @@ mod tests {
         for (message, wanted) in [
             ("XC01 file[motd]: web1, web2 differ in content; no change applied", true),
             (
-                "XC08 rule r: found 1 export, expected at least 2; keeping the previous set of 2",
+                "XC08 rule `r`: found 1 export, expected at least 2; keeping the previous set of 2",
                 true,
             ),
             (

@@ -173,7 +173,7 @@ impl Names<'_> {
                     .any(|one| matches!(one, CollectRule::Full(other) if other.id == *id)),
             };
             if !known {
-                let message = format!("XC09 {}: {reference} is not declared", rule.label());
+                let message = format!("XC09 {}: {reference} is not declared", rule.mention());
                 sink.add(Diagnostic::error(rule.span, message));
             }
         }

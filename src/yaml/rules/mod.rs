@@ -73,7 +73,7 @@ fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
         let earlier = &rules[..at];
         let same = |one: &&CollectRule| matches!(one, CollectRule::Full(one) if one.id == rule.id);
         if earlier.iter().any(|one| same(&one)) {
-            let message = format!("XC10 {}: another rule has this name", rule.label());
+            let message = format!("XC10 {}: another rule has this name", rule.mention());
             sink.add(
                 Diagnostic::error(rule.span, message).with_help("choose another name in `rule`"),
             );
@@ -89,7 +89,7 @@ fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
                         && one.filter == Where::All(Vec::new())
                         && one.kinds.contains(kind)
                         && one.channels.contains(channel);
-                    all.then(|| one.label())
+                    all.then(|| one.mention())
                 }
             })
         };
@@ -99,7 +99,7 @@ fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
         if let Some(taker) = takers.as_ref().and_then(|all| all.first()) {
             let message = format!(
                 "XC11 {}: {taker} already collects every export that this rule selects",
-                rule.label()
+                rule.mention()
             );
             let found = Diagnostic::warning(rule.span, message);
             sink.add(found.with_help(

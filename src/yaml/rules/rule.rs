@@ -68,7 +68,8 @@ pub(crate) fn read(
     }
     let mut rule = FullRule::new(&id, Vec::new(), span);
     let before = sink.mark();
-    let mut reader = Reader { kinds, lead: format!("XC10 {}", rule.label()), of: Vec::new(), sink };
+    let mut reader =
+        Reader { kinds, lead: format!("XC10 {}", rule.mention()), of: Vec::new(), sink };
     match find("kind").filter(|one| !one.value.is_null()) {
         Some(one) => reader.kinds(&mut rule, &one.value),
         None => reader.say(item.span, "`kind` is missing"),

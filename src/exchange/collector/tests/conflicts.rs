@@ -13,8 +13,7 @@ fn content(found: &Collection) -> Vec<&str> {
     found.resources.iter().map(|it| one(&it.fields)).collect()
 }
 
-const WANTED: &str =
-    "XC01 file[motd]: the exports from web1, web2 differ in content; no change applied (rule motd)";
+const WANTED: &str = "XC01 file[motd]: the exports from web1, web2 differ in content; no change applied (rule `motd`)";
 
 #[test]
 fn equal_exports_become_one_resource() {
@@ -68,7 +67,7 @@ fn local_resource_wins_over_export() {
         with_local("{name: motd, path: /etc/motd, content: local}", vec![motd("web1", "1", 1)]);
     assert_eq!(
         found.messages,
-        ["XC02 file[motd]: the local resource overrides the export from web1 (rule r)"]
+        ["XC02 file[motd]: the local resource overrides the export from web1 (rule `r`)"]
     );
     assert!(found.resources.is_empty());
     let same =
@@ -106,8 +105,8 @@ fn unknown_record_holds_only_itself() {
     ];
     let found = files(exports, &["rule: r"]).run();
     let wanted = [
-        "XC07 file[a] from web1: unknown field colour; not applied (rule r)",
-        "XC12 file[n] from web1: cannot read record version 9; ignored (rule r)",
+        "XC07 file[a] from web1: unknown field colour; not applied (rule `r`)",
+        "XC12 file[n] from web1: cannot read record version 9; ignored (rule `r`)",
         "XC12 warp[w] from web1: unknown kind; ignored",
     ];
     assert_eq!(found.messages, wanted);
@@ -123,7 +122,7 @@ fn legacy_rules_of_a_kind_act_at_place_of_the_first() {
     let wanted = [("file[a]", "/etc/a"), ("file[b]", "/y/b")];
     assert_eq!(places(&found), wanted.map(|(id, path)| (id.to_owned(), path.to_owned())));
     let (_, warned) = yaml::parse(&format!("graph: g\n{rules}"));
-    let shadowed = "XC11 rule never: the short-form rule for file already collects every export \
+    let shadowed = "XC11 rule `never`: the short-form rule for file already collects every export \
          that this rule selects";
     assert!(warned.iter().any(|one| one.message == shadowed), "{warned:?}");
 }

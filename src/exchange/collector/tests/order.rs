@@ -59,7 +59,7 @@ fn rule_that_closes_a_cycle_makes_nothing() {
     let found = site(exports, &format!("{local}{rules}")).run();
     assert_eq!(
         found.messages,
-        ["XC09 rule r: cycle file[a] -> exec[n] -> file[a]; rule not applied"]
+        ["XC09 rule `r`: cycle file[a] -> exec[n] -> file[a]; rule not applied"]
     );
     assert_eq!(ids(&found), ["file[b]"]);
     assert_eq!(links(&found), []);
@@ -69,7 +69,8 @@ fn rule_that_closes_a_cycle_makes_nothing() {
 fn reference_to_undeclared_resource_rejects_the_file() {
     let found =
         mistakes("collect:\n- {rule: r, kind: noop, after: [\"rule:none\", \"exec[x]\"]}\n");
-    let wanted = ["XC09 rule r: exec[x] is not declared", "XC09 rule r: rule:none is not declared"];
+    let wanted =
+        ["XC09 rule `r`: exec[x] is not declared", "XC09 rule `r`: rule:none is not declared"];
     assert_eq!(found, wanted);
 }
 
@@ -85,7 +86,7 @@ fn too_few_exports_keep_last_set() {
     assert_eq!(kept.resources, good.resources);
     assert_eq!(
         kept.messages,
-        ["XC08 rule r: found 1 export, expected at least 2; keeping the previous set of 2"]
+        ["XC08 rule `r`: found 1 export, expected at least 2; keeping the previous set of 2"]
     );
     site.exports.push(lost);
     assert_eq!(site.run(), good, "the message ends when the export returns");
@@ -94,7 +95,7 @@ fn too_few_exports_keep_last_set() {
     let none = site.run();
     assert_eq!(
         none.messages,
-        ["XC08 rule r: found 1 export, expected at least 2; nothing applied"]
+        ["XC08 rule `r`: found 1 export, expected at least 2; nothing applied"]
     );
     assert!(none.resources.is_empty(), "there never was a good set");
 }
@@ -108,7 +109,7 @@ fn too_many_exports_keep_last_set() {
     assert_eq!(ids(&found), ["file[a]"]);
     assert_eq!(
         found.messages,
-        ["XC08 rule r: found 2 exports, expected at most 1; keeping the previous set of 1"]
+        ["XC08 rule `r`: found 2 exports, expected at most 1; keeping the previous set of 1"]
     );
 }
 
@@ -158,7 +159,7 @@ fn gathering_no_exports_makes_empty_resource() {
     assert!(none.resources.is_empty());
     assert_eq!(
         none.messages,
-        ["XC08 rule r: found 0 exports, expected at least 1; nothing applied"]
+        ["XC08 rule `r`: found 0 exports, expected at least 1; nothing applied"]
     );
 }
 
@@ -173,7 +174,9 @@ fn bad_path_holds_only_the_gathered_resource() {
     let found = site(exports.clone(), &rule).run();
     assert_eq!(
         found.messages,
-        ["XC04 file[up]: \"../etc\" is not a single file or directory name; not applied (rule r)"]
+        [
+            "XC04 file[up]: \"../etc\" is not a single file or directory name; not applied (rule `r`)"
+        ]
     );
     assert_eq!(ids(&found), ["noop[n]"]);
     exports[0].labels.clear();
@@ -247,7 +250,7 @@ fn gather_error_names_the_first_export_that_causes_it() {
     for unlabelled in [&[1][..], &[2, 4], &[3], &[4, 5], &[5]] {
         let wanted = format!(
             "XC05 file[up]: for kv[up] from web{}, e.labels.role is undefined; not applied (rule \
-             r)",
+             `r`)",
             unlabelled[0]
         );
         assert_eq!(messages_of_gather(template, unlabelled), [wanted]);
@@ -256,7 +259,7 @@ fn gather_error_names_the_first_export_that_causes_it() {
 
 #[test]
 fn gather_error_blames_no_export_for_a_label_of_this_host() {
-    let wanted = "XC05 file[up]: me.labels.dc is undefined; not applied (rule r)";
+    let wanted = "XC05 file[up]: me.labels.dc is undefined; not applied (rule `r`)";
     assert_eq!(messages_of_gather("{{ me.labels.dc }}", &[]), [wanted]);
     let in_loop = "{% for e in exports %}{{ me.labels.dc }}{% endfor %}";
     assert_eq!(messages_of_gather(in_loop, &[]), [wanted]);
@@ -280,7 +283,7 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
     };
     assert_eq!(step(10, 0, &[]), (10, vec![], None, false));
     assert_eq!(step(5, 1, &[]), (5, vec![], None, false), "a drop by half is allowed");
-    let wanted = "XC08 rule r: found 1 export, expected at least 50 % of the previous number (5); \
+    let wanted = "XC08 rule `r`: found 1 export, expected at least 50 % of the previous number (5); \
          keeping the previous set of 5";
     assert_eq!(step(1, 2, &[]), (5, vec![wanted.to_owned()], Some(62), true));
     assert_eq!(step(1, 61, &[]).0, 5);

@@ -240,16 +240,16 @@ fn removing_rule_is_rejected_for_kinds_without_opposite() {
     let rule = |rest: &str| mistakes(&format!("collect:\n- {{rule: r, gone: remove, {rest}}}\n"));
     assert_eq!(
         rule("kind: file, within: /"),
-        ["XC10 rule r: `gone: remove` needs `allow: [remove]`"]
+        ["XC10 rule `r`: `gone: remove` needs `allow: [remove]`"]
     );
     assert_eq!(
         rule("kind: msg, allow: [remove, power], where: {host: a}"),
-        ["XC10 rule r: `gone: remove` does not support kind msg; supported kinds: file, kv, \
+        ["XC10 rule `r`: `gone: remove` does not support kind msg; supported kinds: file, kv, \
              line"]
     );
     assert_eq!(
         rule("kind: kv, allow: [remove], gather: {kind: file, name: x, path: /x/y}"),
-        ["XC10 rule r: `gone: remove` has no effect in a rule with `gather`"]
+        ["XC10 rule `r`: `gone: remove` has no effect in a rule with `gather`"]
     );
 }
 
@@ -399,7 +399,7 @@ fn removal_continues_while_rule_keeps_its_last_set() {
     agent.hears(&[]);
     let found = agent.at(2);
     assert_eq!(found.resources, before.resources);
-    let held = "XC08 rule r: found 0 exports, expected at least 1; keeping the previous set of 1";
+    let held = "XC08 rule `r`: found 0 exports, expected at least 1; keeping the previous set of 1";
     assert_eq!(found.messages, [held]);
 }
 

@@ -30,7 +30,7 @@ fn templates_make_name_and_path() {
 fn template_with_slash_in_path_segment_is_refused() {
     let found = with(VHOSTS, vec![vhost("../x"), vhost("good")]).run();
     let wanted = "XC04 file[web1-../x] from web1: \"../x\" is not a single file or directory \
-        name; not applied (rule r)";
+        name; not applied (rule `r`)";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&found), ["file[web1-good]"]);
 }
@@ -55,8 +55,7 @@ fn first_matching_rule_takes_export_unless_not_last() {
     assert_eq!(ids(&files(a(), &both).run()), ["file[a]", "file[second]"]);
     let same = ["rule: r1, final: false", "rule: r2, set: {content: B}"];
     let found = files(a(), &same).run();
-    let wanted =
-        "XC01 file[a]: the exports from web1 differ in content; no change applied (rules r1, r2)";
+    let wanted = "XC01 file[a]: the exports from web1 differ in content; no change applied (rules `r1`, `r2`)";
     assert_eq!(found.messages, [wanted]);
     assert!(found.resources.is_empty());
 }
@@ -80,7 +79,7 @@ fn setuid_mode_needs_consent() {
     let setid = || export("web1", "file[a]", &[], &[("path", "/etc/a"), ("mode", "4755")]);
     let found = files(vec![setid()], &["rule: r"]).run();
     let wanted = "XC06 file[a] from web1: mode 4755 needs `allow: [setid]` in the rule; not \
-         applied (rule r)";
+         applied (rule `r`)";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&files(vec![setid()], &["allow: [setid]"]).run()), ["file[a]"]);
     // A rule may set a fixed setuid mode without an `allow` entry. A rule that copies this mode
@@ -97,7 +96,7 @@ fn reading_or_removing_local_files_needs_consent() {
         |more: (&str, &str)| vec![export("web1", "file[a]", &[], &[("path", "/etc/a"), more])];
     let found = files(with(("source", "/etc/shadow")), &["rule: r"]).run();
     let wanted = "XC06 file[a] from web1: `source` reads files on this host, so it needs `allow: \
-         [local-source]` in the rule; not applied (rule r)";
+         [local-source]` in the rule; not applied (rule `r`)";
     assert_eq!(found.messages, [wanted]);
     let found = files(with(("source", "/etc/shadow")), &["allow: [local-source]"]).run();
     assert_eq!(ids(&found), ["file[a]"]);
@@ -118,7 +117,7 @@ fn missing_label_holds_only_its_export() {
     assert_eq!(ids(&found), ["file[a]"]);
     assert_eq!(
         found.messages,
-        ["XC05 file[b] from web2: labels.mode is undefined; not applied (rule r)"]
+        ["XC05 file[b] from web2: labels.mode is undefined; not applied (rule `r`)"]
     );
     assert!(found.held[0].code.degrades());
 }
@@ -149,7 +148,7 @@ fn value_of_single_expression_keeps_its_type() {
     let wrong =
         files(vec![file("web1", "a", "/etc/a")], &["rule: r, set: {parents: \"{{ name }}\"}"]);
     let wanted = "XC07 file[a] from web1: field parents must be true or false, not text; \
-        not applied (rule r)";
+        not applied (rule `r`)";
     assert_eq!(wrong.run().messages, [wanted]);
 }
 
@@ -200,6 +199,6 @@ fn into_replaces_directory_as_legacy_pattern_does() {
     let out = export("h1", "file[a]", &[], &[("basename", "../../etc/cron.d/x")]);
     let found = site(vec![out], "collect:\n- {rule: r, kind: file, into: /tmp/mgmtA/}\n").run();
     let wanted = "XC04 file[a] from h1: the path /tmp/mgmtA/../../etc/cron.d/x is outside \
-         /tmp/mgmtA/; not applied (rule r)";
+         /tmp/mgmtA/; not applied (rule `r`)";
     assert_eq!(found.messages, [wanted]);
 }

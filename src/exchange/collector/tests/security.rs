@@ -11,7 +11,7 @@ fn exec() -> Export {
 
 #[test]
 fn rule_for_files_needs_a_directory() {
-    let wanted = ["XC10 rule r: the rule must limit the paths of its `file` resources; set \
+    let wanted = ["XC10 rule `r`: the rule must limit the paths of its `file` resources; set \
          `within` or `into`, or start `set.path` with a fixed directory"];
     assert_eq!(mistakes("collect:\n- {rule: r, kind: file}\n"), wanted);
     let open = "collect:\n- {rule: r, kind: file, set: {path: \"/{{ name }}\"}}\n";
@@ -22,7 +22,7 @@ fn rule_for_files_needs_a_directory() {
     let both = "collect:\n- {rule: r, kind: file, into: /srv/, set: {path: /srv/x}}\n";
     assert_eq!(
         mistakes(both),
-        ["XC10 rule r: `into` and `set.path` cannot be used together; keep one"]
+        ["XC10 rule `r`: `into` and `set.path` cannot be used together; keep one"]
     );
 }
 
@@ -39,7 +39,7 @@ fn advice_for_a_missing_directory_fits_the_rule() {
         ),
     ] {
         let wanted = format!(
-            "XC10 rule r: the rule must limit the paths of its {advice} with a fixed directory"
+            "XC10 rule `r`: the rule must limit the paths of its {advice} with a fixed directory"
         );
         assert_eq!(mistakes(&format!("collect:\n- {{rule: r, {rule}}}\n")), [wanted]);
     }
@@ -48,13 +48,13 @@ fn advice_for_a_missing_directory_fits_the_rule() {
 #[test]
 fn rule_for_powerful_kind_needs_consent() {
     let found = mistakes("collect:\n- {rule: r, kind: exec, where: {host: deploy1}}\n");
-    assert_eq!(found, ["XC10 rule r: kind exec needs `allow: [power]`"]);
+    assert_eq!(found, ["XC10 rule `r`: kind exec needs `allow: [power]`"]);
 }
 
 #[test]
 fn rule_for_powerful_kind_needs_host_filter() {
     let wanted =
-        ["XC10 rule r: an export of this kind can take control of this host; name the trusted \
+        ["XC10 rule `r`: an export of this kind can take control of this host; name the trusted \
          hosts in `where`, such as `host: web1`"];
     for open in [
         "rule: r",
@@ -84,13 +84,13 @@ fn powerful_kind_needs_authenticated_exporter() {
     let mut site = site(vec![exec()], EXEC);
     let refused =
         ["XC06 exec[x] from deploy1: the exporting host is not authenticated (see `quorate \
-             cluster auth enable`); not applied (rule r)"];
+             cluster auth enable`); not applied (rule `r`)"];
     assert_eq!(site.run().messages, refused);
     let info = HostInfo { authenticated: true, ..HostInfo::default() };
     site.hosts.insert(host("deploy1"), info);
     let silent =
         ["XC06 exec[x] from deploy1: the export policy has no rule that allows kind exec \
-         (see `quorate exports policy`); not applied (rule r)"];
+         (see `quorate exports policy`); not applied (rule `r`)"];
     assert_eq!(site.run().messages, silent);
     let all = || vec!["*".to_owned()];
     let names = HostSelector::Names(vec!["deploy*".into()]);
@@ -199,14 +199,14 @@ fn unchecked_rule_consents_to_nothing() {
     Arc::make_mut(&mut site.program).collect = vec![CollectRule::Full(Arc::new(rule.clone()))];
     let wanted = [
         "XC04 file[a] from web1: the rule has no target directory (set one with `within`); not \
-         applied (rule r)",
+         applied (rule `r`)",
         "XC06 exec[x] from deploy1: kind exec is dangerous; the rule must permit it with `allow: \
-         [power]`; not applied (rule r)",
+         [power]`; not applied (rule `r`)",
     ];
     assert_eq!(site.run().messages, wanted);
     rule.name = Some("{{ nobody }}".to_owned());
     Arc::make_mut(&mut site.program).collect = vec![CollectRule::Full(Arc::new(rule))];
-    assert_eq!(site.run().messages, ["XC10 rule r: unknown variable nobody; rule not used"]);
+    assert_eq!(site.run().messages, ["XC10 rule `r`: unknown variable nobody; rule not used"]);
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn gathered_resource_needs_same_consents() {
     };
     let exports = || vec![export("h9", "kv[k]", &[("m", "4755")], &[("value", "; evil")])];
     let refused = ["XC06 exec[up]: exporting host h9 is not authenticated (see `quorate cluster \
-         auth enable`); not applied (rule r)"];
+         auth enable`); not applied (rule `r`)"];
     assert_eq!(super::site(exports(), &rule("power")).run().messages, refused);
     assert_eq!(ids(&super::site(exports(), &rule("power, unauthenticated")).run()), ["exec[up]"]);
     let anybody = rule("power").replace("where: {host: h9}, ", "");
@@ -246,7 +246,7 @@ fn gathered_resource_needs_same_consents() {
         super::site(exports(), &format!("collect:\n- {{rule: r, kind: kv, {mode}}}\n")).run();
     assert_eq!(
         found.messages,
-        ["XC06 file[up]: mode 4755 needs `allow: [setid]` in the rule; not applied (rule r)"]
+        ["XC06 file[up]: mode 4755 needs `allow: [setid]` in the rule; not applied (rule `r`)"]
     );
 }
 

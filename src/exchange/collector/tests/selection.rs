@@ -107,13 +107,13 @@ fn condition_without_truth_value_skips_exports() {
 #[test]
 fn unknown_variable_in_condition_rejects_the_file() {
     let rule = "collect:\n- {rule: r, kind: file, within: /, where: {if: \"rolle == 'web'\"}}\n";
-    assert_eq!(mistakes(rule), ["XC10 rule r: unknown variable rolle"]);
+    assert_eq!(mistakes(rule), ["XC10 rule `r`: unknown variable rolle"]);
 }
 
 #[test]
 fn pattern_for_kind_rejects_the_file() {
     let found = mistakes("collect:\n- {rule: r, kind: \"*\", within: /}\n");
-    assert_eq!(found, ["XC10 rule r: `*` is a pattern; list each kind by name"]);
+    assert_eq!(found, ["XC10 rule `r`: `*` is a pattern; list each kind by name"]);
 }
 
 #[test]
