@@ -118,8 +118,8 @@ fn superseded(rules: &[CollectRule], sink: &mut Findings) {
         let (wins, at) = *last.entry(kind).or_insert((pattern, *span));
         if wins != pattern {
             let message = format!(
-                "XC11 the short-form rules for {kind} differ in `pattern`; only the last pattern \
-                 is used: {wins}"
+                "XC11 several rules collect kind `{kind}` with different patterns; only the last \
+                 pattern is used: {wins}"
             );
             let found = Diagnostic::warning(*span, message).with_related(at, "this rule");
             sink.add(found.with_help(

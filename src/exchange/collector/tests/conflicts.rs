@@ -13,7 +13,8 @@ fn content(found: &Collection) -> Vec<&str> {
     found.resources.iter().map(|it| one(&it.fields)).collect()
 }
 
-const WANTED: &str = "XC01 file[motd]: the exports from web1, web2 differ in content; no change applied (rule `motd`)";
+const WANTED: &str = "XC01 file[motd]: the exports from web1, web2 differ in content; no change \
+    applied (rule `motd`)";
 
 #[test]
 fn equal_exports_become_one_resource() {

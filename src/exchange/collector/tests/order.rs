@@ -174,9 +174,8 @@ fn bad_path_holds_only_the_gathered_resource() {
     let found = site(exports.clone(), &rule).run();
     assert_eq!(
         found.messages,
-        [
-            "XC04 file[up]: \"../etc\" is not a single file or directory name; not applied (rule `r`)"
-        ]
+        ["XC04 file[up]: \"../etc\" is not a single file or directory name; not applied (rule \
+             `r`)"]
     );
     assert_eq!(ids(&found), ["noop[n]"]);
     exports[0].labels.clear();
@@ -283,8 +282,8 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
     };
     assert_eq!(step(10, 0, &[]), (10, vec![], None, false));
     assert_eq!(step(5, 1, &[]), (5, vec![], None, false), "a drop by half is allowed");
-    let wanted = "XC08 rule `r`: found 1 export, expected at least 50 % of the previous number (5); \
-         keeping the previous set of 5";
+    let wanted = "XC08 rule `r`: found 1 export, expected at least 50 % of the previous number \
+        (5); keeping the previous set of 5";
     assert_eq!(step(1, 2, &[]), (5, vec![wanted.to_owned()], Some(62), true));
     assert_eq!(step(1, 61, &[]).0, 5);
     assert_eq!(step(1, 62, &[]), (1, vec![], None, false), "the set was kept for a minute");

@@ -55,7 +55,8 @@ fn first_matching_rule_takes_export_unless_not_last() {
     assert_eq!(ids(&files(a(), &both).run()), ["file[a]", "file[second]"]);
     let same = ["rule: r1, final: false", "rule: r2, set: {content: B}"];
     let found = files(a(), &same).run();
-    let wanted = "XC01 file[a]: the exports from web1 differ in content; no change applied (rules `r1`, `r2`)";
+    let wanted = "XC01 file[a]: the exports from web1 differ in content; no change applied (rules \
+        `r1`, `r2`)";
     assert_eq!(found.messages, [wanted]);
     assert!(found.resources.is_empty());
 }
