@@ -34,11 +34,20 @@ Examples:
                            test rules on the current exports, with the name and
                            labels of lb2
 
-Format of the file for --exports:
-  {\"v\": 1,
-   \"exports\": [{\"from\": HOST, \"kind\": KIND, \"name\": NAME, \"channel\": CHANNEL,
-                \"labels\": {...}, \"to\": [HOST], \"fields\": {...}}, ...],
-   \"hosts\": {HOST: {\"labels\": {...}, \"authenticated\": true}}}
+The file for --exports contains one JSON object with these keys:
+  v        version of the format: 1
+  exports  a list with one object for each export
+  hosts    optional: a map from each host name to an object, such as
+           {\"labels\": {\"role\": \"web\"}, \"authenticated\": true}
+
+Keys of an export:
+  from     name of the exporting host
+  kind     kind of the resource
+  name     name of the resource
+  fields   fields of the resource, as an object
+  channel  optional: channel of the export
+  labels   optional: labels of the export, as an object
+  to       optional: list of the hosts that may collect the export
 
 Exit codes:
   0  done

@@ -12,7 +12,7 @@ use crate::exchange::requests::{Answer, HostRow, Request};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate host list                     list hosts with labels and export counts
+  quorate host list                     show each host's labels and export count
   quorate host label web1 role=web dc-  set the label `role` and remove `dc`
   quorate host label web1 quorate/vote=no
                                         do not let web1 vote in the cluster
@@ -64,7 +64,8 @@ enum Verb {
     },
     /// Set labels of a host (KEY=VALUE) or remove them (KEY-)
     #[command(after_help = format!(
-        "Examples:\n  quorate host label web1 role=web zone=a\n  quorate host label web1 zone-\n\n\
+        "Examples:\n  quorate host label web1 role=web zone=a  set the labels `role` and `zone`\n  \
+         quorate host label web1 zone-            remove the label `zone`\n\n\
          {EXIT_CODES}"
     ))]
     Label {

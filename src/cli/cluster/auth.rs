@@ -19,7 +19,8 @@ Examples:
   quorate cluster auth enable   let each host write only its own keys
   quorate cluster auth enable --channel vhosts
                                 also allow exports to the channel `vhosts`
-  quorate cluster auth disable  let every host with a certificate write all keys
+  quorate cluster auth disable  let each host write all keys; hosts still need
+                                a certificate
 
 Run these commands on a voter. They work only if the cluster uses its built-in CA. With \
 authentication, etcd identifies each host by the name in its certificate.
@@ -55,7 +56,7 @@ enum Verb {
         #[command(flatten)]
         ask: Ask,
     },
-    /// Revoke the certificate of a machine that only runs `quorate deploy`
+    /// Revoke the certificate of a machine without an agent, such as a laptop used for deploys
     #[command(after_help = format!(
         "Examples:\n  quorate cluster auth revoke ann-laptop\n\n{EXIT_CODES}"
     ))]

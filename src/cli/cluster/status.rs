@@ -16,8 +16,13 @@ To see why hosts have their current roles, for example why a host is not a voter
 
 If the cluster has no quorum, the command shows the last state that the agent knows.
 
-JSON output:
-  {\"v\": 1, \"at\": SECONDS, \"host\", \"role\", \"reason\", \"cluster\": {...}}
+Main keys of the JSON output:
+  v          version of the format: 1
+  at         time of the report, in seconds since 1970
+  host       name of the reporting host
+  role       role of the reporting host
+  reason     why the reporting host is waiting or blocked
+  cluster    state of the cluster
 
 Keys of `cluster`:
   uuid       unique ID of the cluster

@@ -34,7 +34,7 @@ pub(crate) struct Build {
     /// Take four screenshots of each page and save them in this directory; implies --browser
     #[arg(long, value_name = "DIR")]
     pictures: Option<PathBuf>,
-    /// Build the pages a second time, as `mdbook build` would, and fail if any file differs
+    /// Check that a plain `mdbook build` produces the same files as this command
     #[arg(long)]
     plain: bool,
 }

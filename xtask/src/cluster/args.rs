@@ -127,8 +127,9 @@ pub(crate) enum Verb {
         /// How old a cluster must be before `gc` assumes that it was left behind
         ///
         /// Normally, `gc` removes a temporary or unfinished cluster if the command that created it
-        /// has ended. `gc` cannot check a command that ran on another machine, in a container, or
-        /// before the last reboot. In these cases, `gc` uses the cluster's age instead.
+        /// has ended. Sometimes `gc` cannot find out whether that command has ended. This happens
+        /// if the command was started on another machine, in a container, or before the last
+        /// reboot. In these cases, `gc` uses the cluster's age instead.
         #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
         older_than: Duration,
         /// Only list what would be removed

@@ -49,8 +49,8 @@ pub(super) struct Options {
     ///   A26*        soak test
     ///   A27*        a deploy reaches all hosts
     ///   A28*        memory use after many deploys
-    ///   G16         etcd uses short timeouts while clusters form, grow
-    ///               and lose their leader
+    ///   G16         time to form a cluster, add voters and replace
+    ///               the leader, with short etcd timeouts
     ///
     /// Rows of `collect`:
     ///   S11          an export reaches other hosts
