@@ -93,35 +93,49 @@ fn filter(wanted: Option<&str>, format: LogFormat) -> EnvFilter {
     }
 }
 
-/// Formats the fields of a text log line, and puts quotes around values that contain spaces.
-/// Without the quotes, a reader could not see where a value such as an error text ends.
+/// Formats a text log line as `message | name=value name="longer value"`. The bar shows where the
+/// message ends, and the quotes show where a value ends.
 struct QuotedFields;
 
 impl<'writer> FormatFields<'writer> for QuotedFields {
     fn format_fields<R: RecordFields>(&self, writer: Writer<'writer>, fields: R) -> fmt::Result {
-        let mut visitor = QuotingVisitor(DefaultVisitor::new(writer, true));
+        let mut visitor = QuotingVisitor { line: DefaultVisitor::new(writer, true), message: None };
         fields.record(&mut visitor);
-        visitor.0.finish()
+        visitor.write_message("");
+        visitor.line.finish()
     }
 }
 
-struct QuotingVisitor<'a>(DefaultVisitor<'a>);
+struct QuotingVisitor<'a> {
+    line: DefaultVisitor<'a>,
+    /// The message, until it is written. It needs a bar only if a field follows.
+    message: Option<(Field, String)>,
+}
+
+impl QuotingVisitor<'_> {
+    fn write_message(&mut self, ending: &str) {
+        if let Some((field, text)) = self.message.take() {
+            self.line.record_debug(&field, &format_args!("{text}{ending}"));
+        }
+    }
+}
 
 impl Visit for QuotingVisitor<'_> {
-    /// The default visitor already quotes strings.
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.0.record_str(field, value);
+        self.write_message(" |");
+        // The default visitor quotes strings.
+        self.line.record_str(field, value);
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        if field.name() == "message" {
-            return self.0.record_debug(field, value);
-        }
         let text = format!("{value:?}");
-        if text.contains(char::is_whitespace) {
-            self.0.record_str(field, &text);
+        if field.name() == "message" {
+            self.message = Some((field.clone(), text));
+        } else if text.contains(char::is_whitespace) {
+            self.record_str(field, &text);
         } else {
-            self.0.record_debug(field, &format_args!("{text}"));
+            self.write_message(" |");
+            self.line.record_debug(field, &format_args!("{text}"));
         }
     }
 }
@@ -141,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn field_values_with_spaces_are_quoted() {
+    fn message_and_field_values_have_visible_ends() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let subscriber = tracing_subscriber::fmt()
             .with_writer(file.reopen().unwrap())
@@ -153,11 +167,12 @@ mod tests {
         tracing::subscriber::with_default(subscriber, || {
             let (error, role) = ("disk is full\nINFO forged", "voter");
             tracing::warn!(%error, why = "no answer", %role, id = 7, "cannot save a file");
+            tracing::warn!("no fields");
         });
         assert_eq!(
             std::fs::read_to_string(file.path()).unwrap(),
-            " WARN cannot save a file error=\"disk is full\\nINFO forged\" why=\"no answer\" \
-             role=voter id=7\n"
+            " WARN cannot save a file | error=\"disk is full\\nINFO forged\" why=\"no answer\" \
+             role=voter id=7\n WARN no fields\n"
         );
     }
 }

@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// How long to wait before trying again, if fetching or writing a deploy has failed.
 const RETRY: Duration = Duration::from_secs(1);
 /// A host reports this reason if a deploy has cut the host off from its cluster.
-pub(super) const CUT_OFF: &str = "the host lost contact with the cluster after it applied the \
+const CUT_OFF: &str = "the host lost contact with the cluster after it applied the \
      deploy; run `quorate deploy rollback`, or retry the deploy with --again";
 
 pub(super) struct Follower {
@@ -213,8 +213,8 @@ impl Follower {
         let Some(previous) = self.reader.stored(saved).await else {
             tracing::error!(
                 id,
-                "lost contact with the cluster after deploy {id}; cannot revert it, because the \
-                 previous deploy is unreadable"
+                "deploy {id} may have cut this host off from the cluster. The host cannot go back, \
+                 because the previous deploy is unreadable."
             );
             return self.save(state).await;
         };

@@ -203,11 +203,7 @@ impl DeployFollower {
             let id = deploy.as_ref().map_or(0, |one| one.id);
             let rejected = Some(RejectedDeploy::new(id, why));
             if self.rejected != rejected && !is_substitute {
-                let what = match why {
-                    follower::CUT_OFF => "this host will not apply the deploy again",
-                    _ => "deploy rejected",
-                };
-                tracing::error!(id, error = why, "{what}");
+                tracing::error!(id, error = why, "deploy rejected");
                 self.rejected = rejected;
             }
             if self.is_undecided {

@@ -27,8 +27,7 @@ pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
         tracing::warn!(
             path = %path.display(),
             %error,
-            "cannot delete the file of pending refreshes; skipping them, because they would \
-             otherwise repeat at every start"
+            "cannot update a state file; some pending refreshes will not run"
         );
         return Vec::new();
     }

@@ -265,7 +265,11 @@ impl GraphFile {
 /// Logs a report of several lines.
 pub(super) fn warn_each(report: &str) {
     for line in report.lines().filter(|line| !line.trim().is_empty()) {
-        tracing::warn!("{line}");
+        // The log shows the level itself.
+        match line.strip_prefix("error: ") {
+            Some(text) => tracing::error!("{text}"),
+            None => tracing::warn!("{}", line.strip_prefix("warning: ").unwrap_or(line)),
+        }
     }
 }
 

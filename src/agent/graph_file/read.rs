@@ -397,7 +397,7 @@ fn summary(name: &str, findings: &[Diagnostic]) -> String {
     let at = format!("{name}:{}:{}: {}", first.span.line, first.span.column, first.message);
     match errors.len() {
         1 => at,
-        n => format!("{at} (and {} more)", n - 1),
+        n => format!("{at} (first of {n} errors)"),
     }
 }
 

@@ -117,9 +117,9 @@ impl Shutdown {
         match self.stage {
             ShutdownStage::Running | ShutdownStage::Killed => None,
             ShutdownStage::Stopping { leave } => {
-                let membership = if leave { "leaving the cluster" } else { "staying a member" };
                 match self.is_member {
-                    true => tracing::info!("stopping, {membership}"),
+                    true if leave => tracing::info!("stopping, leaving the cluster"),
+                    true => tracing::info!("stopping; this host stays a member of the cluster"),
                     false => tracing::info!("stopping"),
                 }
                 Some(Event::Stop)

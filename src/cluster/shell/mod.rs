@@ -191,7 +191,8 @@ impl ClusterHandle {
             tokio::select! {
                 ended = &mut self.task => {
                     if let Err(error) = ended {
-                        tracing::error!(%error, "this agent can no longer manage its membership");
+                        tracing::error!(%error, "the task that keeps this host in the cluster has \
+                            crashed");
                     }
                     return;
                 }

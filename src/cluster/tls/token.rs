@@ -220,8 +220,8 @@ pub enum JoinRefusal {
     },
     /// Another host has a certificate for the same key.
     #[error(
-        "another host already has a certificate with the same key; if this host's state \
-         directory is a copy, run `quorate state reset --new-identity`"
+        "another host already has a certificate with the same key; if the new host's state \
+         directory is a copy, run `quorate state reset --new-identity` there"
     )]
     KeyOfOther,
     /// An operator has decommissioned the host.

@@ -210,12 +210,12 @@ fn one_per_target(
         let code = ReasonCode::Xc03;
         let subjects: Vec<String> = group.iter().map(|collected| subject(&collected.id)).collect();
         let subjects = subjects.join(", ");
-        let result = match owner {
-            Some(id) => format!(" as the local resource {id}; not applied"),
-            None => "; no change applied".to_owned(),
-        };
         let path = path.display();
-        let message = format!("{code} {subjects}: same path ({path}){result}");
+        let problem = match owner {
+            Some(id) => format!("the local resource {id} already manages {path}; not applied"),
+            None => format!("these resources all manage {path}; no change applied"),
+        };
+        let message = format!("{code} {subjects}: {problem}");
         let mut before = group.iter().filter(|collected| was_there(collected, applied));
         let keeps = match (owner, before.next(), before.next()) {
             (None, Some(one), None) => Some(one.id.clone()),

@@ -298,9 +298,7 @@ fn make(
     if id.name().is_empty() {
         return Err((
             ReasonCode::Xc07,
-            "the rule renames it to an empty string; not \
-            applied"
-                .to_owned(),
+            "the rule's name template produced an empty name; not applied".to_owned(),
         ));
     }
     if id.name().chars().any(char::is_control) {

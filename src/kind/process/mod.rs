@@ -201,7 +201,7 @@ pub(super) async fn run(
         }
         () = cancel.cancelled() => {
             running.stop(limits.signal).await;
-            return Err(format!("`{line}` was stopped, since the run was cancelled"));
+            return Err(format!("`{line}` was interrupted by the agent"));
         }
         () = too_late => {
             running.stop(limits.signal).await;

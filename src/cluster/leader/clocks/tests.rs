@@ -144,7 +144,7 @@ fn removal_reason_distinguishes_lost_data_from_a_request() {
     };
     let mut reinstalled = look_at_silence(true);
     reinstalled.records.hosts.get_mut("h3").unwrap().record.instance = "ffffffff-4e5f".into();
-    let lost = Some(Action::Remove { id: 3, why: "its host has lost or discarded its etcd data" });
+    let lost = Some(Action::Remove { id: 3, why: "it has lost or discarded its etcd data" });
     assert_eq!(removal(&reinstalled), lost);
     assert_eq!(removal(&asked("disk-lost")), lost);
     assert_eq!(removal(&asked("leave")), Some(Action::Remove { id: 3, why: "requested" }));

@@ -95,7 +95,7 @@ impl RemovalReason {
     pub fn why(self) -> &'static str {
         match self {
             RemovalReason::Foreign => "it was not added by quorate",
-            RemovalReason::Gone => "its agent stopped while the host was joining",
+            RemovalReason::Gone => "its agent stopped during the join",
             RemovalReason::Leaving => "requested",
             RemovalReason::Silent => "the new member did not become ready in time",
             RemovalReason::Stuck => "the new member does not catch up",

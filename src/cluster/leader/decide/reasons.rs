@@ -70,7 +70,7 @@ fn nothing_goes(seen: &DecisionInput) -> Option<String> {
         return Some(format!("waiting for the cluster to have a quorum ({up} of {voters} answer)"));
     }
     if seen.leader == 0 {
-        return Some("the voters have no leader at the moment".into());
+        return Some("waiting for the cluster to elect a leader".into());
     }
     let (kind, host) = seen.ticket.as_ref()?;
     Some(format!("waiting for another membership change to finish ({} {host})", kind.doing()))
@@ -93,7 +93,7 @@ fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
             format!("waits until {} has joined", learner.host)
         }
         _ if seen.strict && seen.up() < n => {
-            "waits until all voters answer, as --etcd-strict requires".into()
+            "cannot join until all voters answer (--etcd-strict)".into()
         }
         _ if n >= seen.target() && !replaces => odd_one(n, seen.desired.into()),
         _ => "waits for its turn: members are added one at a time".into(),
@@ -118,7 +118,7 @@ fn of_barred(barred: &UnusableReason) -> String {
             format!("failed to join {times} ({why}); will retry after a delay")
         }
         UnusableReason::Excluded(excluded) => excluded.why().into(),
-        UnusableReason::Resting => "has asked the cluster to wait before adding it".into(),
+        UnusableReason::Resting => "is pausing before its next attempt to join".into(),
         UnusableReason::Leaving => "is leaving the cluster".into(),
         UnusableReason::Version { has, oldest } => {
             format!("has etcd {has}, which cannot join a cluster that runs etcd {oldest}")

@@ -49,12 +49,12 @@ fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
     // default.
     if refused().any(|(seed, _)| !seed.is_loopback()) {
         text.push_str(
-            ". Check that the agent on the seed host runs etcd (`--ideal-cluster-size`) and \
-             listens on the network (`--client-urls`).",
+            ". Check that the agent on the seed host was started with `--ideal-cluster-size` and \
+             `--client-urls`.",
         );
     } else if refused().next().is_some() {
         text.push_str(
-            ". Check that the agent on the seed host runs etcd (`--ideal-cluster-size`).",
+            ". Check that the agent on the seed host was started with `--ideal-cluster-size`.",
         );
     }
     // Every seed refused the connection. Perhaps all hosts were started with `--seeds` and are
@@ -112,8 +112,8 @@ mod tests {
     #[test]
     fn refused_connection_to_a_seed_names_the_missing_flag() {
         for (seed, found, want) in [
-            ("http://h1:2379", ProbeResult::Refused, "(`--ideal-cluster-size`) and listens"),
-            ("http://10.0.0.1:2379", ProbeResult::Refused, "(`--client-urls`)"),
+            ("http://h1:2379", ProbeResult::Refused, "with `--ideal-cluster-size` and"),
+            ("http://10.0.0.1:2379", ProbeResult::Refused, "and `--client-urls`"),
             ("http://h1:2379", ProbeResult::NoName, "h1 in http://h1:2379 does not resolve"),
             ("http://h1:2379", ProbeResult::Silent, "http://h1:2379 does not answer"),
             ("http://127.0.0.1:2379", ProbeResult::Refused, "refused the connection"),

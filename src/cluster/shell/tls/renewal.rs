@@ -173,8 +173,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
                 tracing::warn!(
-                    "cannot restrict the peer port to members, because writing identity.json \
-                     failed: {why}"
+                    "cannot save the setting that lets only members connect to etcd's peer port: \
+                     {why}"
                 );
             }
         }

@@ -80,7 +80,10 @@ fn local_resource_wins_over_export() {
 fn two_exports_of_one_path_are_both_held() {
     let exports = vec![file("web1", "a", "/srv/x"), file("web2", "b", "/srv/x")];
     let found = files(exports, &["rule: r"]).run();
-    assert_eq!(found.messages, ["XC03 file[a], file[b]: same path (/srv/x); no change applied"]);
+    assert_eq!(
+        found.messages,
+        ["XC03 file[a], file[b]: these resources all manage /srv/x; no change applied"]
+    );
     assert!(found.resources.is_empty());
 }
 
@@ -89,7 +92,7 @@ fn export_with_path_of_local_resource_is_held() {
     let found = with_local("{name: a, path: /srv/x}", vec![file("web2", "b", "/srv/x")]);
     assert_eq!(
         found.messages,
-        ["XC03 file[b]: same path (/srv/x) as the local resource file[a]; not applied"]
+        ["XC03 file[b]: the local resource file[a] already manages /srv/x; not applied"]
     );
     assert!(found.resources.is_empty());
 }

@@ -320,7 +320,7 @@ fn legacy_rule_holds_two_exports_of_one_path() {
     assert!(collection.resources.is_empty());
     assert_eq!(
         collection.messages,
-        ["XC03 file[a], file[b]: same path (/srv/x); no change applied"]
+        ["XC03 file[a], file[b]: these resources all manage /srv/x; no change applied"]
     );
     assert_eq!(collection.held.len(), 2);
 
@@ -332,7 +332,7 @@ fn legacy_rule_holds_two_exports_of_one_path() {
     let local = local(vec![spec("a", &[("path", "/srv/x")], None)]);
     let collection = run(&[b], &[plain("file")], &me, &local, &[]);
     assert!(collection.resources.is_empty());
-    let wanted = "XC03 file[b]: same path (/srv/x) as the local resource file[a]; not applied";
+    let wanted = "XC03 file[b]: the local resource file[a] already manages /srv/x; not applied";
     assert_eq!(collection.messages, [wanted]);
 }
 

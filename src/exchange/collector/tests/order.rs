@@ -124,7 +124,7 @@ fn frozen_resource_stays_after_withdrawal() {
     assert_eq!(ids(&found), ["file[a]"], "a frozen resource keeps its target");
     assert_eq!(
         found.messages,
-        ["XC03 file[a], file[other]: same path (/etc/a); no change applied"]
+        ["XC03 file[a], file[other]: these resources all manage /etc/a; no change applied"]
     );
     let mut site = files(vec![file("web1", "a", "/etc/a")], &["rule: r"]);
     site.previous = site.run().resources;

@@ -109,8 +109,8 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         ),
         (
             outcome(seen(3), strict),
-            "s waits until all voters answer, as --etcd-strict requires\n\
-            t waits until all voters answer, as --etcd-strict requires\n\
+            "s cannot join until all voters answer (--etcd-strict)\n\
+            t cannot join until all voters answer (--etcd-strict)\n\
             h3 does not answer",
         ),
         (
@@ -125,7 +125,7 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         ),
         (
             outcome(seen(1), with(UnusableReason::Resting)),
-            "s has asked the cluster to wait before adding it",
+            "s is pausing before its next attempt to join",
         ),
         (outcome(seen(1), with(UnusableReason::Leaving)), "s is leaving the cluster"),
         (
@@ -175,7 +175,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         ),
         (
             outcome(seen(1), joins(lost(RemovalReason::Gone))),
-            "remove 9: its agent stopped while the host was joining",
+            "remove 9: its agent stopped during the join",
         ),
         (outcome(seen(1), joins(lost(RemovalReason::Leaving))), "remove 9: requested"),
         (
@@ -205,7 +205,7 @@ fn leaving_voter_gets_a_reason_for_its_delay() {
         (outcome(seen(3), |s| leaves(s, 2)), "remove 3: requested"),
         (
             outcome(DecisionInput { leader: 0, ..seen(3) }, |s| leaves(s, 2)),
-            "h3 cannot leave yet: the voters have no leader at the moment",
+            "h3 cannot leave yet: waiting for the cluster to elect a leader",
         ),
         (outcome(seen(3), |s| leaves(s, 0)), "leader 3"),
         (

@@ -45,7 +45,7 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
         return Some(promote);
     }
     if let Some(voter) = leavers.into_iter().find(|v| seen.can_remove(v)) {
-        let lost = "its host has lost or discarded its etcd data";
+        let lost = "it has lost or discarded its etcd data";
         return take_out(seen, voter, if voter.data_lost { lost } else { "requested" });
     }
     if seen.learners.is_empty() { add(seen) } else { promote_if_possible(seen) }
