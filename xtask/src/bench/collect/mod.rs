@@ -30,8 +30,7 @@ pub(super) struct Options {
     /// With `collect`: how many hosts collect the exports, as a list such as `1,10`
     ///
     /// Benchmark S11 measures how fast an export reaches other hosts. It runs once for each number
-    /// in the list. Benchmark G14 changes one of ten thousand exports. It uses only the largest
-    /// number.
+    /// in the list. Benchmark G14 uses only the largest number.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 3, 10, 30, 100])]
     #[arg(value_name = "NUMBERS", value_parser = clap::value_parser!(u16).range(1..=200))]
     collectors: Vec<u16>,
