@@ -13,6 +13,7 @@ use crate::cluster::etcd::snapshot::{Check, RESERVE, Snapshot};
 use crate::cluster::report::text::bytes;
 use crate::cluster::shell::{Context, now_seconds};
 use crate::cluster::topology::status::Role;
+use crate::ident::counted;
 
 /// The name of the snapshot directory in the state directory.
 const FOLDER: &str = "snapshots";
@@ -66,8 +67,9 @@ fn spare_etcd(agent: &Context) {
     if !gone.is_empty() {
         let (folder, free) = (folder.display(), bytes(free));
         tracing::warn!(
-            "only {free} of disk space is left for etcd; removed the snapshots {} from {folder}",
-            gone.join(", ")
+            snapshots = %gone.join(", "),
+            "only {free} of disk space is left for etcd; removed {} from {folder}",
+            counted(gone.len(), "old snapshot")
         );
     }
 }
@@ -134,7 +136,7 @@ async fn has_room(agent: &Context, url: &str, folder: &Path) -> Result<(), Strin
     let missing = || free_bytes(folder).map_or(0, |free| needed.saturating_sub(free));
     let gone = make_room(folder, missing(), 1);
     if !gone.is_empty() {
-        tracing::warn!("removed the snapshots {} to make room for a new one", gone.join(", "));
+        tracing::warn!(snapshots = %gone.join(", "), "removed {} to make room for a new one", counted(gone.len(), "old snapshot"));
     }
     match missing() {
         0 => Ok(()),
