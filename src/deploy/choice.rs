@@ -208,9 +208,9 @@ impl Deploys {
         known.max().unwrap_or_default().saturating_add(1)
     }
 
-    /// Decides whether a directory becomes a new deploy, adds hosts to the newest deploy, or
-    /// changes nothing. The directory is identified by its SHA-256. The parameter `on` holds the
-    /// target hosts.
+    /// Decides how to deploy a directory. There are three possible results: create a new deploy,
+    /// add hosts to the newest deploy, or change nothing. The directory is identified by its
+    /// SHA-256. The parameter `on` holds the target hosts.
     ///
     /// The parameter `after` guards against concurrent deploys. With `Some(7)`, the call fails
     /// unless the newest active deploy is deploy 7. With `Some(0)`, the call fails if any deploy is

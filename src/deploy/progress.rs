@@ -44,7 +44,8 @@ impl KnownHost {
 pub enum HostState {
     /// The host runs its deploy, and nothing failed.
     Converged(Option<u64>),
-    /// The host has not finished applying its deploy, or an export is still on its way.
+    /// The host has not finished applying its deploy. A finished host also counts as busy until all
+    /// finished hosts see the same exports.
     Busy,
     /// The host runs its deploy, but resources failed.
     Failed {

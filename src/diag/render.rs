@@ -13,8 +13,8 @@ const SHOWN_COLUMNS: usize = 100;
 /// When a long source line is shortened, at most this many columns remain to the left of the error.
 const LEAD_COLUMNS: usize = 30;
 
-/// The maximum distance, in bytes, to search from the error for the start and the end of its line.
-/// The limit is needed because a whole file can be one line.
+/// Limits the search for the start and the end of an error's line. The search covers at most this
+/// many bytes on each side of the error. The limit is needed because a whole file can be one line.
 const NEAR_BYTES: usize = 4_000;
 
 /// The maximum number of diagnostics in the output. Each one repeats a line of the file.

@@ -58,12 +58,12 @@ const HARMLESS: [&str; 53] = [
     "within",
 ];
 
-/// Resource kinds that logs may show when they quote a graph file. For example, a line is not
-/// hidden just because it is nested under `timer:`.
+/// The names of some resource kinds, such as `timer`. As YAML keys, these names do not mark the
+/// nested lines as secret.
 ///
-/// Logs normally hide everything below a YAML key that is not in [`HARMLESS`]. The keys in `KINDS`
-/// are exempt from that rule. Otherwise, logs would hide all resources of these kinds. Other kinds,
-/// such as `file`, are already in [`HARMLESS`].
+/// A log message can quote lines from a graph file. Normally, a nested line is shown only if all
+/// enclosing keys are in [`HARMLESS`]. The keys in `KINDS` are accepted too. Otherwise, logs would
+/// hide all resources of these kinds. Other kinds, such as `file`, are already in [`HARMLESS`].
 const KINDS: [&str; 8] = ["gzip", "msg", "password", "print", "tar", "test", "timer", "value"];
 
 /// How far back, in bytes, to search for the YAML keys under which a line is nested.
@@ -92,8 +92,8 @@ pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<us
 /// only if each of these keys is in [`HARMLESS`] or is a resource kind from [`KINDS`].
 ///
 /// `is_text` means that the line has no `key:` of its own. The rule is stricter for such a line: it
-/// is safe to show only if the nearest enclosing key is in [`HARMLESS`]. A key from [`KINDS`] is
-/// not enough in that position.
+/// is safe to show only if the nearest enclosing key is in [`HARMLESS`]. If the nearest enclosing
+/// key is in [`KINDS`], the line is hidden.
 fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
     let own = Indent::of(line);
     let mut limit = own.limit();
@@ -123,8 +123,8 @@ fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
         }
     }
     // No enclosing key marks the line as secret. Still hide the line in two doubtful cases:
-    // - The loop looked back only `ABOVE_BYTES`, and did not reach the outermost key.
-    // - The line is bare text, and no key encloses it.
+    // - The loop stopped at the size limit `ABOVE_BYTES` before reaching the outermost key.
+    // - The line has no `key:` of its own, and is not nested under any key.
     (limit > 0 && from > 0) || (is_text && !is_covered)
 }
 

@@ -69,7 +69,7 @@ pub struct Engine {
     /// The vertices whose state must be updated before [`Engine::step`] returns, as pairs of rank
     /// and index. The rank sorts predecessors first, so each vertex needs only one update.
     marked: BTreeSet<(usize, usize)>,
-    /// Runs whose vertices have left the graph. The key is the resource. A new vertex for the same
+    /// The unfinished runs of removed vertices. The key is the resource. A new vertex for the same
     /// resource waits for the old run, so that a resource never has two runs at once.
     removed_runs: BTreeMap<ResourceId, RemovedVertex>,
     locks: Locks,
@@ -192,7 +192,8 @@ impl Engine {
         std::mem::take(&mut self.commands)
     }
 
-    /// Returns the index in `slots` of exactly this version of a resource.
+    /// Searches `slots` for the vertex and returns its index. Returns `None` if a newer graph has
+    /// removed or replaced the vertex.
     fn find(&mut self, vertex: &VertexId) -> Option<usize> {
         let at = self.position_near(&vertex.resource)?;
         (self.slots[at].id.generation == vertex.generation).then_some(at)

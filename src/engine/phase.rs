@@ -11,7 +11,8 @@ pub(super) struct Run {
     /// vertex must run again.
     pub(super) covered_reasons: u64,
     /// Whether the successors still have to be notified of an earlier change to the resource. The
-    /// flag is moved here from the vertex when the run starts.
+    /// vertex has a flag with the same name. Starting a run copies the vertex's flag into this
+    /// field and clears the vertex's flag.
     pub(super) pending_change: bool,
     /// A predecessor changed or recovered since the run started.
     pub(super) predecessor_changed: bool,

@@ -54,10 +54,10 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // A watch event triggered this run. The engine assumed that the event came from a
-            // change made by the resource's previous run, and exempted the event from the rate
-            // limit. If the assumption were right, this run would have found nothing to do. The run
-            // found work or failed instead, so count the event against the rate limit now.
+            // The previous run changed the resource, and a watch event followed. The event seemed
+            // to report only that change, so the engine started this run without applying the rate
+            // limit. But this run found more work or failed. So count the event against the rate
+            // limit now.
             bucket.take_in_advance(now);
         }
         match end.result {

@@ -74,9 +74,9 @@ pub(super) struct VertexState {
     /// Set while the run for an event is being delayed by the rate limit. If something else
     /// triggers a run first, the flag is cleared, because that run handles the event too.
     pub(super) awaits_token: bool,
-    /// Set if the last run changed the resource, so the watch will probably report that change.
-    /// Such an event is called an echo, and is exempt from the rate limit. The flag stays false for
-    /// a polled resource. It also stays false if an echo triggered the last run.
+    /// True if the last run changed the resource. The watch will probably report that change as an
+    /// event. Such an event is called an echo, and is exempt from the rate limit. The flag stays
+    /// false for a polled resource. It also stays false if an echo triggered the last run.
     pub(super) expects_echo: bool,
     /// Set if the next run was triggered by an echo: a watch event that the previous run probably
     /// caused.
@@ -193,8 +193,8 @@ impl VertexState {
         }
     }
 
-    /// Queues a refresh that the resource `from` had sent to this vertex before the agent
-    /// restarted.
+    /// Queues a refresh again after a restart of the agent. The parameter `from` names the
+    /// notifying resource.
     pub(super) fn refresh(&mut self, from: ResourceId) {
         if self.reasons <= self.reasons_at_latest_run() {
             self.add_reason();
@@ -274,9 +274,9 @@ impl VertexState {
         self.routine_check = false;
         match &self.phase {
             _ if self.bucket.is_none() => self.add_event(),
-            // Postpone the event until the current run ends, because only then is it clear whether
-            // the rate limit applies. If the run reports a change, the run itself probably caused
-            // the event, and the event is exempt.
+            // This vertex has a rate limit. Postpone the event until the current run ends. The run
+            // may be changing the resource, and the watch reports such changes too. So if the run
+            // ends with a change, the event may bypass the rate limit.
             Phase::Running(run) => self.awaits_token |= self.reasons == run.covered_reasons,
             Phase::Idle if self.is_dirty() => {}
             Phase::Idle => {
@@ -286,8 +286,9 @@ impl VertexState {
         }
     }
 
-    /// Triggers a run for a delayed event (see `awaits_token`), if the rate limit allows it now.
-    /// The limit does not apply if the previous run probably caused the event.
+    /// Triggers a run if an event is waiting and the rate limit now allows a run. The flag
+    /// `awaits_token` marks a waiting event. When a run changes the resource, the watch reports
+    /// that change too. Such an event bypasses the rate limit (see `expects_echo`).
     pub(super) fn trigger_recorded_event(&mut self, now: Timestamp) {
         let (echo, looks) = (std::mem::take(&mut self.expects_echo), self.routine_check);
         if self.awaits_token && (echo || self.bucket.as_mut().is_none_or(|bucket| bucket.take(now)))

@@ -30,7 +30,7 @@ pub enum State {
 const STATES: [State; 6] =
     [State::Pending, State::Running, State::Ok, State::WouldChange, State::Failed, State::Blocked];
 
-/// The effect of a vertex on its successors.
+/// Whether a vertex lets its successors run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SuccessorGate {
     /// The successors can run.

@@ -27,7 +27,8 @@ impl Built {
         Built(Some((fields.clone(), resource)))
     }
 
-    /// The built resource, if it was built from exactly these fields.
+    /// Returns the cached resource. Returns `None` if the cache is empty or was filled for other
+    /// fields.
     pub fn of(&self, fields: &Fields) -> Option<&Arc<dyn Resource>> {
         self.0.as_ref().filter(|(of, _)| of.is_copy_of(fields)).map(|(_, resource)| resource)
     }

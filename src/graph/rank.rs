@@ -5,8 +5,7 @@
 /// Returns the rank of each of the `n` vertices. A vertex without predecessors has rank 0. Any
 /// other vertex ranks one above its highest predecessor. Each edge is a pair `(from, to)`.
 ///
-/// The function also terminates if there is a cycle. The ranks in and after the cycle are then
-/// unreliable.
+/// A cycle does not cause an endless loop. The ranks in and after the cycle are then unreliable.
 pub fn ranks(n: usize, edges: impl Iterator<Item = (usize, usize)> + Clone) -> Vec<usize> {
     let (mut first, mut waits_for) = (vec![0; n + 1], vec![0_usize; n]);
     for (from, to) in edges.clone() {

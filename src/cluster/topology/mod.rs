@@ -142,8 +142,9 @@ impl Topology {
         (!same && !new.list.is_empty()).then_some(new)
     }
 
-    /// Returns the members whose public keys are not in the store yet. Agents of older quorate
-    /// versions report no key, so their members are left out.
+    /// Returns the members' public keys that are still missing from the store. Each key comes from
+    /// the agent on the member's host. Agents of older quorate versions provide no key, so the
+    /// result has no entry for their hosts.
     pub fn to_note(&self) -> Vec<(u64, MemberRecord)> {
         let up = self.members.iter().filter(|member| self.is_fit(member));
         let open = up.filter(|member| !self.records.noted.contains(&member.id));
@@ -186,8 +187,8 @@ impl Topology {
         self.records.leaves.values().any(|wish| wish.record.member == member)
     }
 
-    /// Whether this member's host has reported the member's etcd data as lost or unusable. A host
-    /// reports this in a request to remove the member from the cluster.
+    /// Whether this member's etcd data is known to be lost or unusable. The host reports such a
+    /// loss in a request to remove the member from the cluster.
     pub fn has_discarded(&self, member: u64) -> bool {
         let mut requests = self.records.leaves.values().map(|wish| &wish.record);
         requests.any(|request| request.member == member && request.reason == keys::DISK_LOST)

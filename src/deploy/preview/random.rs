@@ -219,7 +219,7 @@ impl SimulatedHost {
     }
 }
 
-/// Creates site settings with random host labels, as if an operator had stored them.
+/// Stores a random `role` label for each host. Returns a [`Site`] with these labels.
 async fn site(store: &MemoryStore, dice: &mut Dice) -> Arc<Site> {
     for host in HOSTS {
         let mut record = HostRecord::default();

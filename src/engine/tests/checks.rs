@@ -259,8 +259,9 @@ impl Model {
     /// Checks that every event was followed by a run.
     pub(super) fn check_events(&self) -> CheckResult {
         for life in self.vertices.values() {
-            // A poll counts as an event too, and the rate limit may still be delaying its run. Such
-            // a poll is not lost, so accept a vertex with a pending routine check.
+            // A poll counts as an event too, and the rate limit may still be delaying its run. A
+            // delayed poll is not lost. `is_routine_check` is true for a vertex with a delayed
+            // poll, so such a vertex passes.
             let known = life.touched <= life.started || life.is_routine_check();
             ensure!(known, "an event of {} was lost", life.vertex);
         }

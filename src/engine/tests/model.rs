@@ -1,6 +1,6 @@
 //! A simple reference scheduler against which the engine is checked. It does not use counters or
-//! queues to decide which vertices may run. After each step, it computes from scratch which
-//! commands were due, and reports any difference from the engine's commands.
+//! queues to decide which vertices may run. After each step, the reference scheduler computes the
+//! expected commands from scratch. The test fails if the engine returned different commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -47,8 +47,8 @@ pub(super) fn opened(
 /// export's sealed (encrypted) fields.
 pub(super) struct TemplateValues<'a> {
     pub(super) open: Vars<'a>,
-    /// The template variables including the decrypted data, or `None` if nothing was decrypted. A
-    /// template gets these variables only if it sets a field that may hold a secret. Such fields
+    /// The template variables including the decrypted data, or `None` if nothing was decrypted.
+    /// These variables are used only to render resource fields that may hold a secret. Such fields
     /// are never printed, so decrypted data cannot leak into logs.
     pub(super) opened: Option<Vars<'a>>,
 }

@@ -35,9 +35,9 @@ struct Hold {
     drop: SuddenDrop,
     /// For a rule with `wait`: the exports that the rule keeps using while it delays a change.
     ///
-    /// `None` means that the rule applies changes immediately. This is the case until all exports
-    /// have been read. The field is also reset to `None` when the graph file or other configuration
-    /// changes.
+    /// `None` means that the rule applies changes immediately. The field stays `None` until all
+    /// exports have been read. The field is also reset to `None` when the graph file or other
+    /// configuration changes.
     settled: Option<Settled>,
 }
 
@@ -282,8 +282,9 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
     context.applied.iter().filter(its).filter_map(again).collect()
 }
 
-/// Whether this resource comes only from hosts whose exports must be ignored. That applies to a
-/// decommissioned host, and to a host whose export is denied by the export policy.
+/// Whether all of this resource's exports must be ignored. One resource can come from the exports
+/// of several hosts. An export must be ignored if its host is decommissioned, or if the export
+/// policy denies the export.
 ///
 /// The policy is not checked if the rule renames or gathers exports. The check needs the export's
 /// original name, and the resource of such a rule may have a different name.

@@ -384,8 +384,9 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // An export that is encrypted for other hosts must not block a removal. Add these exports
-        // to `held` only now, because any entry in `held` can block a removal in the call above.
+        // The call above removes the resources of withdrawn exports. An entry in `held` can prevent
+        // such a removal. The exports in `sealed_for_others` are encrypted for other hosts, and
+        // must not prevent a removal. So add these exports to `held` only now.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

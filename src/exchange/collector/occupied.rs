@@ -33,9 +33,9 @@ pub(super) enum Subject {
 }
 
 impl Subject {
-    /// All objects that a resource with these fields manages. To learn the path, the function has
-    /// to construct the resource from the fields. It skips that step if the cache `built` already
-    /// holds the resource.
+    /// Returns what the resource manages, for example a file or one line of a file. To learn the
+    /// path, the function has to construct the resource from the fields. It skips that step if the
+    /// cache `built` already holds the resource.
     pub(super) fn of(id: &ResourceId, fields: &Fields, built: &Built) -> Vec<Subject> {
         let Some(kind) = kind::find(id.kind()) else { return Vec::new() };
         let path = match built.of(fields) {

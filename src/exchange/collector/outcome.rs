@@ -144,8 +144,8 @@ pub struct Collection {
     pub edges: Vec<EdgeSpec>,
     /// The exports that are not applied, sorted by kind and name.
     pub held: Vec<HeldExport>,
-    /// All messages for the user, sorted and deduplicated. They include warnings about rules, and
-    /// the message of each export in the field `held`.
+    /// All messages for the user, sorted and deduplicated. The list includes warnings about rules.
+    /// The list also has the message from each entry of `held`.
     pub messages: Vec<String>,
     /// Whether a problem, such as a conflict or a failed template, keeps some exports from being
     /// applied. If so, `purge` must not run, because it could remove the files of these exports.

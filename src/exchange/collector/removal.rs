@@ -1,11 +1,12 @@
 //! Removes resources that no host exports any more, for rules with `gone: remove`. To remove a
-//! resource, the agent applies its inverse once, for example the same file with `state: absent`.
-//! Removal also covers resources that the agent created before its last restart.
+//! resource, the agent applies the opposite resource once. For a file, the opposite is the same
+//! path with `state: absent`. Removal also covers resources that the agent created before its last
+//! restart.
 //!
 //! A resource is not removed in these cases:
 //! - This host has not read all exports yet.
-//! - The resource may come from an export that was rejected, for example because a template failed.
-//!   An error must not cause a removal.
+//! - This host has rejected an export, and the resource might belong to that export. For example, a
+//!   failed template causes a rejection. An error must not cause a removal.
 //! - Another resource on this host manages the same object.
 //! - The rule was edited and no longer covers the resource, for example because `within` has
 //!   changed. A rule may remove only resources that it could also create.
@@ -79,7 +80,7 @@ fn removing(rules: &Rules) -> impl Iterator<Item = &Arc<CompiledRule>> {
 /// Handles a resource that is in the running graph, but is no longer collected. Returns what takes
 /// its place in the next graph:
 /// - Usually a resource that undoes it. For a file, that is the same path with `state: absent`.
-/// - The unchanged resource, if it is too early to decide.
+/// - The same resource, if this host cannot tell yet whether the export was withdrawn.
 /// - `None`, if the resource leaves the graph without being undone.
 fn of_this_run(
     context: &Context<'_>,
@@ -199,7 +200,7 @@ fn removal(
 /// Each collected resource gets a removal if its rule has `gone: remove`, except in these cases:
 /// - This host exported the resource. After a restart, this host's own exports can look withdrawn
 ///   until the agent publishes them again.
-/// - The removal has a field that may be secret. Secrets must not reach the disk.
+/// - The opposite resource has a field that may hold a secret. Secrets must not reach the disk.
 ///
 /// The result also keeps the unfinished removals from the previous list, the parameter `before`.
 pub(super) fn pending(

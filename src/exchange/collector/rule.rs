@@ -269,8 +269,8 @@ pub(super) fn take(
     };
     consent_to_kind(&rule.declared, one).map_err(|why| refuse(address.id(), why))?;
     one.fields().map_err(|why| refuse(address.id(), why))?;
-    // Preparing the template variables copies the export's data. Skip that work if the rule has no
-    // templates to render, that is, if both `name` and `set` are absent.
+    // The export's data must be copied to build the template variables. Skip that work if the rule
+    // has no templates to render, that is, if both `name` and `set` are absent.
     let seen = match rule.name.is_none() && rule.set.is_empty() {
         true => TemplateValues { open: Vars::of_host(me), opened: None },
         false => one.seen(me),

@@ -35,8 +35,8 @@ pub struct WantedExport {
     pub sealing: Sealing,
     /// The reason why the export cannot be published, as a line `CODE SUBJECT: TEXT`.
     pub problem: Option<String>,
-    /// The local resource that must start to run before the export is published, if any. Until
-    /// then, the store keeps the earlier version of the export.
+    /// If set, the export waits for this local resource. The export is published only after a run
+    /// of the resource has started. Until then, the store keeps the earlier version of the export.
     pub awaits: Option<ResourceId>,
 }
 

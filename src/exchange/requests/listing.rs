@@ -85,7 +85,7 @@ impl Row {
     }
 }
 
-/// The data in the store, one snapshot for each prefix.
+/// Data that was read from the store. Each [`Snapshot`] holds the entries under one key prefix.
 #[derive(Clone, Debug, Default)]
 pub struct StoredSite {
     /// The export records, possibly of one channel or kind only.

@@ -36,7 +36,7 @@ impl StoredRecord {
     }
 }
 
-/// The checksum of all records in one topic.
+/// The checksum of a host's export records with the same channel and kind.
 #[derive(Debug, Default)]
 struct Total {
     sum: Sum,
@@ -66,9 +66,9 @@ pub(super) struct Host {
     settled: BTreeMap<Address, StoredRecord>,
     pub(super) publisher: Option<(Option<Publisher>, i64)>,
     pub(super) present: Option<Present>,
-    /// The etcd leases that let the host's exports outlive the host for a limited time. The map key
-    /// is that time in seconds. For example, all exports that expire 60 seconds after the host
-    /// stops share the lease under the key 60.
+    /// The etcd leases for the host's exports. Each lease keeps exports alive for a limited time
+    /// after the host stops. The map key is that time in seconds. For example, all exports that
+    /// expire 60 seconds after the host stops share the lease under the key 60.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
     /// Whether the store has the key `h/HOST`, which holds operator settings such as the host's
     /// labels.

@@ -1,4 +1,5 @@
-//! Tests that the roster lists the complete export sets of online hosts. The order in which changes
+//! Tests for [`Roster`], an agent's list of the exports of online hosts. A host's exports must
+//! appear in the list only after all of those exports have arrived. The order in which changes
 //! arrive must not matter.
 
 use proptest::prelude::*;
@@ -152,9 +153,9 @@ fn any_history() -> impl Strategy<Value = Vec<History>> {
     let name = prop_oneof![Just("a"), Just("b"), Just("/c")];
     // Give each export record a version number (generation) from 1 to 4. Each host also has a
     // publisher record, which holds the last version that the host finished publishing. The roster
-    // does not use an export record while its version is higher than that. The publisher records of
-    // h1 and h2 end at version 5 (see below), so all exports of these two hosts are used in the
-    // end.
+    // uses an export record only after the publisher record has reached the export record's
+    // version. The publisher records of h1 and h2 end at version 5 (see below), so all exports of
+    // these two hosts are used in the end.
     let value = (1..5u64, any::<bool>(), 0..8u8).prop_map(|(generation, permanent, odd)| {
         let life = if permanent { Life::Permanent } else { Life::Session };
         match odd {
@@ -228,8 +229,8 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
 
 /// The exports in `roster`, except those of h10.
 ///
-/// h10 is left out because it never writes a publisher record, which marks a host's exports as
-/// complete. So the exports of h10 can depend on the order in which changes arrive.
+/// A host writes a publisher record to mark its exports as complete. The host h10 never writes that
+/// record. So the exports of h10 can depend on the order in which changes arrive.
 fn settled(roster: &Roster) -> Vec<Arc<Export>> {
     let all = roster.exports();
     all.iter().filter(|export| export.address.from != host("h10")).cloned().collect()

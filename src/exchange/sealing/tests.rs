@@ -1,5 +1,5 @@
-//! Tests which hosts can decrypt sealed fields. Also tests forged exports, and that messages reveal
-//! no secrets.
+//! Tests which hosts can decrypt sealed fields. Some tests cover forged exports. Other tests check
+//! that no message reveals a secret.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -232,7 +232,8 @@ fn copied_seal_does_not_open() {
     fails(Export { labels, ..whole.clone() }, "another label");
 }
 
-/// A forged export, such as a hostile host could write. Its sealed data decrypts to `plain`.
+/// Builds a forged export. A hostile host could write such an export. The sealed data decrypts to
+/// `plain`.
 fn forged(names: &[&str], plain: &[u8]) -> Export {
     let export = sealed(&wanted(&["lb1"]));
     let names: BTreeSet<String> = names.iter().map(|name| (*name).to_owned()).collect();

@@ -201,7 +201,8 @@ impl SiteRecords {
         }
     }
 
-    /// Replaces everything below this prefix with the snapshot.
+    /// Drops an entry if its key starts with `prefix`. Then adds all entries from the parameter
+    /// `snapshot`.
     pub fn replace(&mut self, prefix: &str, snapshot: Snapshot) {
         self.entries.retain(|key, _| !key.starts_with(prefix));
         self.entries.extend(snapshot.entries.into_iter().map(|entry| (entry.key.clone(), entry)));

@@ -1,8 +1,9 @@
 //! Lists which resource kinds each host may export, and to which channels. A channel is a namespace
 //! for exports. The host's etcd permissions are derived from this list.
 //!
-//! Powerful kinds such as `exec` are listed only if a rule of the export policy allows them. The
-//! list does not reflect restrictions on the names of exports.
+//! Powerful kinds such as `exec` are listed only if a rule of the export policy allows them. A
+//! policy rule may allow only certain export names. This list has no names, so the etcd permissions
+//! cover all names of a listed kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 

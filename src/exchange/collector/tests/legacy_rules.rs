@@ -394,7 +394,8 @@ fn any_export() -> impl Strategy<Value = Arc<Export>> {
         .prop_map(|(from, kind, name, content)| with_content(from, kind, name, content))
 }
 
-/// Keeps at most one export per address, as in a real list of live exports.
+/// Keeps at most one export for each combination of channel, kind, host and name. A real list of
+/// exports has no such duplicates either.
 fn one_per_address(exports: Vec<Arc<Export>>) -> Vec<Arc<Export>> {
     let mut by_address = BTreeMap::new();
     for export in exports {

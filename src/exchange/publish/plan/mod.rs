@@ -500,8 +500,9 @@ fn texts(value: &Value) -> usize {
 /// Other hosts must not apply the change while it is half finished. Each written record carries the
 /// new version number (generation) of the exports. A host that sees the new number waits until the
 /// change is complete. A deletion carries no number and would not make other hosts wait. So the
-/// first transaction must write a record. If the change has only deletions, this function adds the
-/// write of an empty record.
+/// first transaction must write a record. If the change has only deletions, the first transaction
+/// rewrites an unchanged record. If no such record exists, the transaction writes an empty record.
+/// The last transaction then deletes the empty record.
 fn parts(mut set: RecordChanges, reserve: usize, marker: impl Fn(&str) -> Op) -> Vec<Vec<Op>> {
     let mut at_the_end = None;
     if set.puts.is_empty() {

@@ -290,8 +290,8 @@ impl StoredFields {
         }
     }
 
-    /// Verifies the stored fields against the digest from their record, given in the parameter
-    /// `declared`. Returns the export's content if the digest matches.
+    /// Verifies the stored fields against a digest. The parameter `declared` is the digest from the
+    /// export's record. Returns the export's content if the digest matches.
     fn check(self, declared: &str, about: About<'_>) -> Result<(Content, Option<Body>), Content> {
         let (found, content, body) = match self {
             StoredFields::Inline(fields) => {
@@ -421,7 +421,8 @@ pub(crate) fn digest_with(fields: String, about: About<'_>) -> String {
 
 /// The maximum size of one export's fields after encoding them as JSON, in bytes.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
-/// The size of one piece of a body, in bytes. Two pieces fit into one transaction.
+/// The size of one piece, in bytes. The fields of a large export are stored in pieces (see
+/// [`Body`]). Two pieces fit into one transaction.
 pub const CHUNK_BYTES: usize = 500 << 10;
 
 /// A reference to an export's fields, used when they are too large to fit into the export's record.
@@ -459,7 +460,8 @@ pub fn pieces(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     bytes.chunks(CHUNK_BYTES)
 }
 
-/// Parses the fields in a body, if the bytes match its size and digest.
+/// Parses `bytes` as the fields of a large export. The parameter `body` gives the expected size and
+/// digest of the bytes. If the size or the digest differs, the content is marked as broken.
 pub fn content_of(body: &Body, bytes: &[u8]) -> Content {
     if bytes.len() != body.size || sha256(bytes) != body.digest {
         return broken("the body does not match the digest and size in the record");
