@@ -58,9 +58,9 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
     pub(crate) graph: Arc<Graph>,
-    /// False if a problem, such as a conflict, blocks an export that this host may have applied
-    /// earlier. While this flag is false, the agent must not purge unmanaged files, because they
-    /// may belong to the blocked export.
+    /// Whether the graph is complete enough to purge unmanaged files. A conflict or another problem
+    /// can block an export. This host may still have files from the blocked export. In that case,
+    /// the flag is false, and the agent must not purge.
     pub(crate) is_whole: bool,
     /// True if the planner updated the previous graph instead of compiling a new one. In that case,
     /// only the fields and meta parameters of collected resources can have changed. The graph file

@@ -41,7 +41,7 @@ pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Resu
     Ok(())
 }
 
-/// Like [`write()`], but runs on a thread that may block.
+/// Calls [`write()`] on a separate thread, so that the async runtime is not blocked.
 ///
 /// # Errors
 /// As [`write()`].

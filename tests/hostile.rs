@@ -15,8 +15,8 @@ use nix::sys::stat::Mode;
 use support::{PROGRAM, Site, state_of, wait_for};
 
 /// The limit for the peak memory of a process, in KiB. An agent that manages one file needs a tenth
-/// of this limit. The limit also leaves room for a few copies of the largest graph file, which the
-/// program makes while it reads the file.
+/// of this limit. The program makes a few copies of a graph file in memory while reading it. The
+/// limit leaves room for these copies, even with the largest graph file.
 const MEMORY_MAX_KIB: u64 = 256 << 10;
 
 /// Time limit for the program's response on a busy machine, in seconds.

@@ -2,8 +2,8 @@
 //! path comes from another host, so it is not trusted.
 //!
 //! A symbolic link cannot lead out of that directory, even if it is created during a run. The path
-//! is opened one component at a time, and each directory stays open. A `..` in a link's target
-//! returns to the previous open directory, and fails if there is none.
+//! is opened one component at a time, and each directory stays open. A `..` in a link's target goes
+//! back to the parent directory. The lookup fails if that parent is outside the allowed directory.
 
 use std::ffi::OsString;
 use std::io;
@@ -52,8 +52,8 @@ struct Outside {
 }
 
 impl ConfinedPath<'_> {
-    /// Opens `directory`, which is an ancestor of the path. Returns an `O_PATH` handle for calls
-    /// such as `openat`.
+    /// Opens `directory`, an ancestor of `self.path`. Returns an `O_PATH` handle for calls such as
+    /// `openat`.
     pub(super) fn directory(&self, directory: &Path) -> io::Result<OwnedFd> {
         let Some(within) = self.within else { return directory::directory(directory) };
         if !self.path.starts_with(within) {

@@ -102,8 +102,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     reader.done(Arc::new(Kv { key, value, mapped, skip }) as Arc<dyn Resource>)
 }
 
-/// Returns the key in the store and the value of the field `mapped`. If `mapped` is true, each host
-/// has its own key, and the caller must append the host name.
+/// Returns the resource's key in the store. Also returns the flag `mapped`. If this flag is true,
+/// each host has its own key. The caller must then append the host name to the key.
 fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     let key = reader.text("key").unwrap_or(id.name());
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))

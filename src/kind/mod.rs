@@ -319,8 +319,8 @@ pub struct Context {
     /// it.
     pub ways: OpenDirectories,
     /// If set, the resource's path must be inside this directory. The directory's path is absolute
-    /// and normalized. A collect rule can set this limit, because the exporting host can influence
-    /// the resource's path.
+    /// and normalized. A collect rule can set this limit. The limit stops an exporting host from
+    /// choosing a path outside the directory.
     pub within: Option<Arc<Path>>,
     /// When this token is cancelled, the run kills the processes that it started and returns soon.
     pub cancel: CancellationToken,
@@ -348,7 +348,8 @@ impl SentValues {
         self.lock().1.insert(key, why);
     }
 
-    /// Returns and removes the values to send.
+    /// Returns all values from earlier calls to [`SentValues::put`]. The values are then no longer
+    /// stored in `self`.
     pub fn take(&self) -> Fields {
         std::mem::take(&mut self.lock().0)
     }

@@ -22,8 +22,8 @@ const ANNOUNCED_MAX: usize = 1024;
 pub struct OwnMoves(Arc<Mutex<HashMap<OsString, u64>>>);
 
 impl OwnMoves {
-    /// Removes a temporary file's name from the list. Returns the ID of the watch that must ignore
-    /// the event for this file's rename.
+    /// Removes a renamed temporary file from the list. Returns the ID of a watch. That watch must
+    /// ignore the inotify event for the rename.
     pub fn take(&self, temporary: &OsStr) -> Option<u64> {
         self.lock().remove(temporary)
     }

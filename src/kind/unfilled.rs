@@ -24,9 +24,9 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
     Arc::new(Unfilled { why, planned })
 }
 
-/// Like [`unfilled`], but for a value that the sending resource cannot provide, such as command
-/// output that is too long. Returns a placeholder that runs instead of the receiving resource. The
-/// placeholder fails with an error message that ends in `why`.
+/// Returns a placeholder for use when a resource cannot send a value. For example, a command's
+/// output may be too long to send. The placeholder runs instead of the receiving resource, and
+/// fails. The error message ends with the text `why`.
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
     let why = format!("`{field}` comes from {from}, whose `{key}` {why}");
     Arc::new(Unfilled { planned: why.clone(), why })

@@ -1,5 +1,5 @@
-//! Checks of the behaviour that every [`Store`] must have. Tests run the checks on the memory store
-//! and on etcd. The first check that fails is returned as an error.
+//! This module checks the required behaviour of every [`Store`]. Tests run the checks on the memory
+//! store and on etcd. The first failure is returned as an error.
 
 use std::time::Duration;
 

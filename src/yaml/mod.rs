@@ -28,7 +28,8 @@ pub use self::partial::seams::Seams;
 pub use self::rules::policy::{policy, policy_text};
 use self::tree::parser::Document;
 
-/// The largest text that is accepted, in bytes. This is enough for a hundred thousand small files.
+/// The maximum size of a YAML text, in bytes. A graph of this size can declare a hundred thousand
+/// small `file` resources.
 pub const TEXT_BYTES_MAX: usize = 32 << 20;
 
 /// Reads a file. One call finds all mistakes, and lists them in the order of the file. It checks

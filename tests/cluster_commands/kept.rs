@@ -1,5 +1,5 @@
-//! `cluster snapshot`, `recover`, `rejoin` and `state reset`: data comes back after a loss, and
-//! nothing is deleted.
+//! Tests for `cluster snapshot`, `recover`, `rejoin` and `state reset`. The tests check that lost
+//! data can be restored, and that these commands delete nothing.
 
 use std::path::Path;
 use std::time::Duration;

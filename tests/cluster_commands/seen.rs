@@ -72,7 +72,7 @@ fn status_without_quorum_names_missing_hosts_and_next_step() {
     assert_eq!(said.code, 3, "{}", said.all());
     assert!(said.err.starts_with("error: cannot explain the membership: "), "{}", said.err);
     // Restart the host while the other voters stay down. Without a quorum, its etcd serves no
-    // clients. The host's status must still report this voter as up.
+    // clients. The host must still count itself as a running voter in its status.
     hosts[0].kill();
     hosts[0].join(5, None);
     hosts[0].until("it counts itself", |report| {

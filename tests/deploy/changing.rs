@@ -196,8 +196,8 @@ fn template_of_a_rule_that_fails_on_a_host_fails_the_deploy() {
         collect:\n- {rule: r, hosts: [h2], kind: kv, gather: {kind: file, name: all, \
         path: OUT/h2/all, content: '{% for e in exports %}{{ e.host_labels.ip }}{% endfor %}'}}\n";
     cluster.write("site.yaml", graph);
-    // Ignore the exit code. h2 may report success at first, because the template does not fail
-    // until h2 has received an export.
+    // Ignore the exit code. The template fails only after h2 has received an export. Until then, h2
+    // may report success.
     cluster.deploy(&[]).says("deploy 2  stored");
     cluster.until("h2 fails", |states| states["h2"] == "failed");
     cluster.deploy(&[]).exits(6).says("h2        1 resource failed: file[all]");

@@ -144,7 +144,8 @@ impl Cluster {
         });
     }
 
-    /// Waits until the host states in `deploy status` meet the condition.
+    /// Waits until `good` returns true. The function `good` receives the state of each host from
+    /// `deploy status`.
     pub(crate) fn until(&self, what: &str, good: impl Fn(&BTreeMap<String, String>) -> bool) {
         let what = || {
             let logs = self.agents.iter().map(|(name, agent)| format!("{name}:\n{}", agent.log()));
@@ -299,7 +300,7 @@ impl Cluster {
         self.with_store(read).expect("etcd answers").revision
     }
 
-    /// All changes below a prefix after this revision.
+    /// Returns all changes after `revision`. Only keys with the given prefix are included.
     pub(crate) fn changes(&self, prefix: &str, revision: i64) -> Vec<Change> {
         self.with_store(|store| async move {
             let end = format!("{prefix}-test-ends");

@@ -91,8 +91,9 @@ fn rejecting_host_keeps_its_graph_which_follows_exports() {
     assert_eq!(cluster.file("h2", "motd").as_deref(), Some("two"));
 }
 
-/// Writes an invalid graph for h2 directly to the store, as another version of `quorate deploy`
-/// might. h2 must reject the deploy, keep its previous graph, and continue to collect.
+/// Writes an invalid graph for h2 directly to the store. Another version of `quorate deploy` could
+/// store such a graph. The host h2 must reject the deploy, keep its previous graph, and continue to
+/// collect.
 #[test]
 fn host_rejects_stored_deploy_that_does_not_compile() {
     let cluster = collecting();

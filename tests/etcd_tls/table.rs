@@ -142,7 +142,8 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
 }
 
 /// Whether a host can get the CA key by pretending to run an etcd member. The parameter `name` is
-/// the name of the pretending host. The parameter `one` is the agent that really runs the member.
+/// the name of the pretending host. The member actually belongs to another host. The first
+/// parameter is the agent of that other host.
 ///
 /// The store records which host runs each member. This function overwrites the member's record, so
 /// that the record names the pretending host. The function then requests the CA key with that

@@ -100,7 +100,7 @@ fn member_rejoins_after_its_database_was_overwritten() {
     });
 }
 
-/// Gives h3 a copy of the etcd data of h2. h3 must rejoin as a new member. Otherwise, two etcd
+/// Copies the etcd data from h2 to h3. The host h3 must rejoin as a new member. Otherwise, two etcd
 /// processes would vote with the same member ID.
 #[test]
 fn member_rejoins_if_it_has_data_of_another() {

@@ -234,8 +234,8 @@ fn three_commands_create_a_cluster_with_unique_names() {
         })
         .collect();
     for (host, agent) in hosts.iter().zip(&agents) {
-        // Find the state directory that `--tmp-prefix` created. Then link to it from
-        // `host.state()`, where the test helpers look for it.
+        // Find the state directory that `--tmp-prefix` created. The test helpers expect the
+        // directory at `host.state()`, so create a symbolic link there.
         let made: PathBuf = wait_with(
             LONG,
             || agent.log(),

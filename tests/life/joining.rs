@@ -65,8 +65,9 @@ fn stand_in(host: &Host, does: &str) -> PathBuf {
     path
 }
 
-/// Checks that a broken host does not block other hosts from joining. `bad` starts h2 with an etcd
-/// that never serves clients. h3 and h4 start later, and must be voters within 40 s.
+/// Checks that a broken host does not block other hosts from joining. The function `bad` starts h2
+/// with a broken etcd. This etcd never serves clients. The hosts h3 and h4 start later, and must be
+/// voters within 40 s.
 fn others_join_in_spite_of(what: &str, bad: impl FnOnce(&Host, &Host) -> Agent) {
     let [seed, joiner, next, last] = ["h1", "h2", "h3", "h4"].map(Host::new);
     let first = seed.start(&[]);

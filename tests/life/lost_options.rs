@@ -149,8 +149,8 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     let takes = |at: usize| options.get(at + 1).is_some_and(|next| !next.starts_with("--"));
     let mut options = options.to_vec();
     match wrong {
-        // Drop all options except `--hostname`. A real host would keep its name, because it takes
-        // the name from the machine. A test host needs this option instead.
+        // Drop all options except `--hostname`. A test host needs `--hostname` to keep its name. A
+        // real host would take its name from the machine.
         Wrong::AllMissing => options.truncate(2),
         Wrong::Missing(flag) => {
             let at = at(flag);
@@ -173,8 +173,8 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     [&options[..], graph].concat()
 }
 
-/// Lists the mistakes to try on the command line `words`: missing, empty, changed and added
-/// options.
+/// Lists the mistakes to test: missing, empty, changed and added options. The parameter `words` is
+/// the correct command line.
 fn wrongs(words: &[String]) -> Vec<Wrong> {
     let options = &words[..words.len() - 2];
     let mut all = vec![Wrong::AllMissing];

@@ -68,9 +68,9 @@ fn member_is_listed_at_its_new_address_after_a_move() {
 
 /// Tests a host that learns of its removal only after its agent has started.
 ///
-/// h3 is removed while it is down, and the test then delays the news in two ways. h1 and h2 get new
-/// peer URLs, so that the etcd of h3 cannot reach them. Their etcd processes are also frozen while
-/// h3 starts, so that the agent of h3 gets no answer from them.
+/// The test removes h3 while h3 is down. Two steps keep h3 from learning of the removal too early.
+/// First, h1 and h2 get new peer URLs, so that the etcd of h3 cannot reach them. Second, the test
+/// freezes etcd on h1 and h2 while h3 starts, so that the agent of h3 gets no answer.
 #[test]
 fn member_removed_while_away_rejoins_in_same_process() {
     let (mut hosts, agents) = three();

@@ -27,8 +27,8 @@ const TROUBLE: u64 = 300_000;
 const END: u64 = 600_000;
 /// The cluster ID that all simulated members report.
 pub(crate) const CLUSTER: u64 = 7;
-/// The initial length of the simulated Raft log. The log is so long that a new learner cannot be
-/// promoted before it has caught up.
+/// The initial length of the simulated Raft log. A learner can count as ready while it is up to
+/// 5,000 entries behind. With a short log, even a learner without data would count as ready.
 const LOG: u64 = 10_000;
 
 /// A small random number generator (splitmix64). A seed gives the same numbers on every machine.
@@ -267,9 +267,9 @@ impl World {
                 continue;
             }
             let since = *self.hosts[i].reached_since.get_or_insert(self.now);
-            // The host counts as reached only after it has been reachable for 4.5 s. The controller
-            // could miss a shorter period: it checks once a second, and can be busy for three
-            // seconds.
+            // Update `reached_at` only after 4.5 s of continuous contact with the leader. The
+            // controller could miss a shorter contact. The controller checks once a second, and can
+            // be busy for three seconds.
             if self.now - since > 4_500 {
                 self.hosts[i].reached_at = self.now;
             }
@@ -509,9 +509,9 @@ impl World {
 
     /// Deletes the data of a member, but only if the cluster can tolerate the loss.
     ///
-    /// Does nothing while the cluster shrinks. The controller's data can be two seconds old, so the
-    /// controller might remove a healthy voter before it notices the data loss. Two voters would
-    /// then be gone at once, and the cluster could lose its quorum.
+    /// Does nothing while the cluster shrinks. The controller's view of the cluster can be two
+    /// seconds old. The controller might therefore remove a healthy voter before noticing the data
+    /// loss. Two voters would then be gone at once, and the cluster could lose its quorum.
     fn lose_disk(&mut self, i: usize) {
         let voters = self.etcd.voters();
         let whole = |id: &u64| self.hosts.iter().any(|h| h.folder.data == Some(*id));

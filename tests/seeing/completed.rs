@@ -55,8 +55,8 @@ impl Desk {
         let site = Site::new();
         std::fs::create_dir(site.path("bin")).expect("a folder");
         std::os::unix::fs::symlink(PROGRAM, site.path("bin/quorate")).expect("a link");
-        // This file matches the glob `kv[ab]`. A completion script that fails to quote the name of
-        // that export would offer `kva` instead.
+        // The test graph has an export named `kv[ab]`. A completion script must quote this name.
+        // Otherwise, the shell would treat the name as a glob and offer the file `kva`.
         std::fs::write(site.path("kva"), "").expect("a file");
         Desk(site)
     }

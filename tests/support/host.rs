@@ -145,12 +145,12 @@ impl Host {
         }
     }
 
-    /// Starts the host's agent with these arguments after `run`.
+    /// Starts the host's agent. Passes `words` as arguments to `quorate run`.
     pub(crate) fn start_with(&self, words: &[String]) -> Agent {
         self.spawn(self.command(words))
     }
 
-    /// The command that starts the host's agent, with these arguments after `run`.
+    /// Builds the `quorate run` command for the host's agent, with `words` as the arguments.
     pub(crate) fn command(&self, words: &[String]) -> Command {
         let mut command = Command::new(PROGRAM);
         command.arg("run").args(words).env("QUORATE_ETCD", etcd());

@@ -102,9 +102,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         // - The source of a copy did not have the expected size (`unsteady`).
         // - This attempt used a cached directory handle (`kept`), which may be out of date.
         //
-        // Check the path again to see whether it has changed. The next attempt must open a fresh
-        // directory handle, so this check must not put a handle into the cache `job.ways`. The
-        // check uses a temporary cache instead.
+        // Check the path again to see whether it has changed. Use a temporary cache for this check,
+        // so that the cache `job.ways` stays empty. The next attempt will then open a fresh
+        // directory handle.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {

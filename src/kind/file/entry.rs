@@ -325,8 +325,10 @@ impl<'a> DirEntry<'a> {
     }
 }
 
-/// Opens a file as the source of a copy. A symbolic link is followed only if root or the agent's
-/// user controls it. The caller must check that the result is a regular file.
+/// Opens a file as the source of a copy. The caller must check that the result is a regular file.
+///
+/// Only trusted symbolic links are followed, such as links owned by root. The module [`directory`]
+/// has the exact rules.
 pub(in crate::kind) fn open_source(path: &Path) -> io::Result<(File, fs::Metadata)> {
     let file = directory::file(path)?;
     let found = file.metadata()?;
@@ -356,8 +358,9 @@ fn stuck(what: &str, same: bool) -> io::Result<()> {
     )))
 }
 
-/// Copies `from` from its current position to its end. Fails unless that part is exactly `bytes`
-/// long. Holes in a sparse file are preserved.
+/// Copies the rest of the file `from` into the file `to`. The copy starts at the current read
+/// position. The remaining data must be exactly `bytes` long, or the function fails. Holes in a
+/// sparse file are preserved.
 fn pour(from: &mut File, to: &mut File, bytes: u64, cancel: &CancellationToken) -> io::Result<()> {
     let about = from.metadata()?;
     let has_holes = about.is_file() && about.blocks() * BLOCK < about.len();

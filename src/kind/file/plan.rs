@@ -215,7 +215,8 @@ impl Action {
     }
 }
 
-/// Why the path cannot be changed safely. In messages, this text follows the path.
+/// Why the path cannot be changed safely. The error texts below omit the path. The caller prints
+/// the path in front of the error text.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Problem {
     #[error("does not exist; to create it, add `state: exists`")]
@@ -398,8 +399,8 @@ pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Actio
 /// Describes the steps for the user, for example `content written, mode set to 0644 (was 0600)`.
 pub(super) fn describe(actions: &[Action], wanted: &Wanted) -> String {
     let words = actions.iter().map(|action| match action {
-        // If this is not the first action, write `file created` instead of `created`. The message
-        // `removed, created` would not show what was created.
+        // After another action, write `file created` instead of `created`. For example, a file may
+        // replace a directory. The message `removed, file created` then shows the new type.
         Action::MakeFile(_) | Action::Write { new: true, .. } if actions[0] != *action => {
             "file created".to_owned()
         }

@@ -293,7 +293,7 @@ impl Running {
         }
         // Other programs must not see the agent's join token.
         command.env_remove("QUORATE_TOKEN");
-        // Other programs must not use the agent's systemd notification socket either.
+        // Only the agent may use its systemd notification socket.
         command.env_remove("NOTIFY_SOCKET");
         command.args(&line.args).envs(&line.env).process_group(0).kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());

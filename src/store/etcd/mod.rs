@@ -50,9 +50,10 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// member can block a write for 7 s. The short limit lets the call retry instead of waiting that
 /// long.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How many attempts of a call have the short time limit [`ATTEMPT_TIMEOUT`]. These attempts
-/// together last about as long as a leader election, so the call reaches a new leader quickly.
-/// After them, the time limit doubles with each attempt, in case the store is just slow.
+/// The number of short attempts per call. Each short attempt has the time limit
+/// [`ATTEMPT_TIMEOUT`]. These attempts together last about as long as a leader election, so the
+/// call reaches a new leader quickly. After them, the time limit doubles with each attempt, in case
+/// the store is just slow.
 const SHORT_ATTEMPTS: u32 = 4;
 /// The maximum size of an answer from etcd. The client library's default of 4 MiB is too small for
 /// some pages of a range.
@@ -445,8 +446,8 @@ fn classify_status(code: i32, message: &str) -> Failure {
     const OUT_OF_RANGE: i32 = 11;
     const UNAUTHENTICATED: i32 = 16;
     match code {
-        // The login token has expired. Switching opens a new gRPC channel, which includes a new
-        // login.
+        // The login token has expired. After a `Failure::Switch`, the client opens a new gRPC
+        // channel and logs in again.
         UNAUTHENTICATED if message.contains("invalid auth token") => {
             Failure::Switch(message.to_owned())
         }

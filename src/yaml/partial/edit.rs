@@ -140,8 +140,8 @@ struct Cut<'a> {
     old: Range<usize>,
     /// The part to parse again, as it appears in the edited file.
     text: &'a str,
-    /// Two lines that stand for `resources:` and for the key of the kind, such as `file:`. They are
-    /// put in front of `text` before parsing.
+    /// Two dummy YAML lines, `r:` and `k:`. Both lines are put in front of `text` before parsing.
+    /// They replace the real parent keys, such as `resources:` and `file:`.
     context: String,
     /// A dummy entry (`- ~`) that is appended to `text` before parsing. Empty if `text` reaches the
     /// end of the file.

@@ -47,8 +47,7 @@ pub struct Part {
     program: Program,
     seams: Seams,
     /// The top-level YAML keys, such as `resources`, in this part of the graph file. The list has
-    /// only keys from the original text. It omits the parent keys that [`KeyPath::heading`] adds in
-    /// front of a piece.
+    /// only keys from the original text. The extra keys from [`KeyPath::heading`] are not listed.
     keys: Vec<String>,
     /// The keys below `resources`, such as `file`. The list omits keys that [`KeyPath::heading`]
     /// adds.

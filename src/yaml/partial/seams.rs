@@ -96,9 +96,9 @@ pub(crate) fn entries(node: &Node) -> Option<&[Entry]> {
     }
 }
 
-/// Returns the byte offset of each entry's line, and the indentation of the dashes. Returns `None`
-/// unless each entry starts on the line of its `- `, with only spaces before the dash. Also returns
-/// `None` if the dashes are not all in the same column.
+/// Returns the byte offset of each entry's line, and the indentation of the dashes. Each entry must
+/// start on the same line as its dash, as in `- name: a`. Only spaces may come before a dash. All
+/// dashes must be in the same column. For any other layout, the function returns `None`.
 pub(crate) fn starts(text: &str, items: impl Iterator<Item = Span>) -> Option<(Vec<usize>, usize)> {
     let (mut all, mut indent) = (Vec::new(), None);
     for item in items {

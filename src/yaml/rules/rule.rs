@@ -337,8 +337,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the key `max_drop` or `hold`. `max_drop` is the percentage of exports that may
-    /// disappear at once. `hold` is how long the rule keeps its previous exports if more than that
-    /// disappear.
+    /// disappear at once. If more exports disappear, the rule keeps its previous exports for a
+    /// while. The key `hold` sets the length of this period.
     fn shrinking(&mut self, key: &str, value: &Node, expect: &mut Expect) {
         let Some(text) = scalar::text(key, value, self.sink) else { return };
         if key == "hold" {

@@ -3,7 +3,8 @@
 //!
 //! Callers must check with [`Mended::alters`] that the rewrite did not change a scalar value.
 
-/// A text in a form that the parser accepts, with the positions of the changes.
+/// A YAML text after [`mend`] has rewritten it for the parser. The struct also records where the
+/// text was changed.
 #[derive(Debug, Default)]
 pub(crate) struct Mended {
     pub(crate) text: String,

@@ -183,7 +183,8 @@ impl<'a> Builder<'a> {
             match event {
                 Event::DocumentStart(_) => documents += 1,
                 Event::Nothing | Event::StreamStart | Event::StreamEnd | Event::DocumentEnd => {}
-                // Accept a final `---`. It starts an empty document, so no content is lost.
+                // Accept a `---` at the end of the file. The document after this marker is empty
+                // and can safely be ignored.
                 Event::Scalar(text, ScalarStyle::Plain, 0, None)
                     if documents > 1 && text.is_empty() => {}
                 _ if documents > 1 => return self.second_document(span),

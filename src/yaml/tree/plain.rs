@@ -57,7 +57,8 @@ impl<'a> Line<'a> {
     }
 }
 
-/// A list or map that is not complete yet. The number is the column of its entries.
+/// A list or map that is not complete yet. The number is the indentation of the list's dashes or
+/// the map's keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Open {
     List(usize),

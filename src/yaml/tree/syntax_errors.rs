@@ -37,7 +37,8 @@ pub(crate) fn named(text: &str) -> Option<String> {
     found.map(|(c, name)| format!("{name} (U+{:04X})", u32::from(c)))
 }
 
-/// Converts a parser error at `span`, with a better message if the cause is found.
+/// Converts a parser error to a [`Diagnostic`]. The parameter `span` is the position of the error.
+/// If this function finds the cause, the diagnostic gets a more helpful message.
 pub(crate) fn syntax(text: &str, span: Span, info: &str) -> Diagnostic {
     let plain = Diagnostic::error(span, format!("not valid YAML: {info}"));
     // Sometimes the parser reports an error one line after the actual mistake. So search both the

@@ -1,4 +1,4 @@
-//! Tests of `recv`, with special kinds that send values.
+//! Tests for `recv`. The tests define their own resource kinds to send values.
 
 use std::sync::Arc;
 
