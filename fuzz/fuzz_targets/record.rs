@@ -1,7 +1,14 @@
-//! Decodes arbitrary bytes as each type of value in the store: an export's record and body, a
-//! host's publisher and presence records, the export policy, and a deploy. Invalid bytes must be
-//! rejected with a reason. A decoded value must survive a round trip. This fuzz target recomputes
-//! the record's digest, because almost every input would otherwise fail the digest check.
+//! Feeds arbitrary bytes to the decoders for values in the store:
+//! - the record of an export
+//! - the body of an export
+//! - the publisher record of a host
+//! - the presence record of a host
+//! - the export policy
+//! - a deploy
+//!
+//! Invalid bytes must be rejected with a reason. A decoded value must survive a round trip. This
+//! fuzz target recomputes the record's digest, because almost every input would otherwise fail the
+//! digest check.
 
 #![no_main]
 

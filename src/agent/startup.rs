@@ -289,7 +289,8 @@ impl RunningAgent {
         let RunningAgent { temporary, agent, membership, .. } = self;
         let Agent { settings, state_dir, mut executor, exchange, shutdown, mut signals, .. } =
             agent;
-        // Do not report a restart to systemd as a stop, since the process keeps running.
+        // Notify systemd only if the agent really stops. A restart uses `exec`, so the process
+        // keeps running.
         if shutdown.restart().is_none() {
             systemd::report_stop();
         }

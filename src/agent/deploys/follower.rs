@@ -1,5 +1,5 @@
-//! Follows the deploys in the store, and sends the deploy that this host should run to the agent's
-//! loop.
+//! Follows the deploys in the store, and selects the deploy for this host. Sends the selected
+//! deploy to the agent's loop.
 //!
 //! A new deploy starts with a trial: after applying it, the host must still reach its cluster. The
 //! new deploy replaces the previous one in the state directory only after it passes the trial. If
@@ -63,8 +63,9 @@ struct FollowerState {
     wanted: Option<RunningDeploy>,
     loading: Option<BoxFuture<'static, Result<Prepared, String>>>,
     trial: Option<BoxFuture<'static, bool>>,
-    /// The time at which a starting agent stops waiting for the store, and applies the deploy from
-    /// its state directory instead. `None` once the agent has a graph or this time has passed.
+    /// A starting agent waits for the store until this time. After this time, the agent falls back
+    /// to the saved deploy in its state directory. `None` once the agent has a graph or this time
+    /// has passed.
     fallback: Option<Instant>,
     retry: Option<Instant>,
     /// The last logged error.
@@ -205,8 +206,9 @@ impl Follower {
         self.saved.send_replace(state.running.clone());
     }
 
-    /// Gives up the running deploy after a failed trial, and switches back to the previous deploy
-    /// from the state directory. This host will not apply the failed deploy again.
+    /// Reverts to the previous deploy. The running deploy has failed its trial: the host could not
+    /// reach the cluster after applying that deploy. The state directory still holds the previous
+    /// deploy. This host will not apply the failed deploy again.
     async fn abandon(&self, state: &mut FollowerState) {
         let Some(deploy) = state.running.clone() else { return };
         let (id, saved) = (deploy.id, self.saved.borrow().clone());
@@ -223,11 +225,11 @@ impl Follower {
             "lost contact with the cluster after deploy {id}; reverting to the previous deploy"
         );
         state.abandoned.push(deploy.clone());
-        // The new deploy has failed its trial, so the code below reverts to the previous deploy.
-        // Reverting fails if the previous deploy no longer compiles. In that case, the new deploy
-        // keeps running, and should be saved once the store is reachable again. So start a second
-        // trial, which waits for the store without a time limit. If reverting succeeds,
-        // `graph_changed` cancels the second trial.
+        // The new deploy has failed its trial: the host could not reach the store. The code below
+        // reverts to the previous deploy. But the previous deploy may no longer compile, and then
+        // the new deploy keeps running. For that case, keep waiting for the store, without a time
+        // limit. The new deploy is saved when the store answers. If reverting succeeds,
+        // `graph_changed` cancels the wait.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;

@@ -37,7 +37,8 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// Creates the value for a deploy that this host rejects. `why` is the reason.
+    /// Creates a `Prepared` that marks `deploy` as rejected by this host. The parameter `why` is
+    /// the reason.
     fn rejected(deploy: &RunningDeploy, why: String) -> Self {
         let (deploy, loaded) = (Some(deploy.clone()), Err(FileRefused::new(why)));
         Prepared { deploy, inputs: BTreeSet::new(), loaded, is_substitute: false }
@@ -77,7 +78,8 @@ pub(super) enum DeployEvent {
     /// convergence before this event.
     Saved,
     /// The deploy with this ID was rolled back. A rollback can make this host switch to an older
-    /// deploy. The `Prepared` event for that deploy always arrives before this event.
+    /// deploy. In that case, `Prepared` always arrives first, with the older deploy. `RolledBack`
+    /// arrives afterwards.
     RolledBack(Option<u64>),
 }
 
@@ -105,7 +107,8 @@ pub(super) struct DeployFollower {
 }
 
 impl DeployFollower {
-    /// Starts to follow deploys. `None` if the agent has a graph file or no cluster.
+    /// Starts to follow deploys. Returns `None` if the agent has a graph file. Also returns `None`
+    /// if the agent runs without a cluster.
     pub(super) fn start(
         settings: &Settings,
         store: &Arc<dyn Store>,

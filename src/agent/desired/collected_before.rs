@@ -5,8 +5,8 @@
 //! lost, or if the agent restarts without `--collect`.
 //!
 //! To detect these cases, this module records in the state directory whether the host has collected
-//! exports. As long as collected resources may be missing, `purge` spares the files that were
-//! already in the directory when it first ran. It still removes files that appear later.
+//! exports. While the graph may be incomplete, `purge` spares old files. A file is old if it
+//! existed at the first run of `purge`. Newer files are still removed.
 
 use std::path::Path;
 
@@ -22,7 +22,8 @@ const OTHERS: &str = "others";
 /// `--collect`.
 const RULES: &str = "--collect";
 
-/// Whether and how this host has collected exports since its state directory was created.
+/// Records two facts: whether this host has collected exports of other hosts, and whether this host
+/// has collected with `--collect`. Both facts cover the time since the state directory was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CollectedBefore {
     /// Whether this host has collected exports of other hosts.

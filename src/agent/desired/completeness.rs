@@ -71,8 +71,8 @@ impl Completeness {
         there && wanted.is_subset(&self.known_once)
     }
 
-    /// Whether this host has finished reading the exports that its rules select. Only then does a
-    /// graph made from `view` contain all of them.
+    /// Whether this host has finished reading the exports that its rules select. Until then, a
+    /// graph may lack some exports, because `view` may be incomplete.
     pub(in crate::agent) fn is_whole(
         &mut self,
         view: &ExportsView,

@@ -316,8 +316,9 @@ impl Follower {
             return;
         };
         let prefix = part.prefix.clone();
-        // Used after the `match` to detect that the connection was lost or restored. The publisher
-        // must be notified of both, even if the event has no record of this host.
+        // The code after the `match` uses this value to detect a lost or restored connection. The
+        // publisher must be notified whenever the connection is lost or restored, even if the event
+        // changes none of this host's keys.
         let answered = part.answers;
         match &message {
             FollowEvent::Reset(snapshot) => {
@@ -480,9 +481,9 @@ impl Follower {
         views.send_if_modified(|view| {
             let first = !view.known && doubt.is_none();
             // While the store appears to be replaced or rolled back, the view keeps its old
-            // exports. So the view must also keep its old list of fully read topics. Otherwise, the
-            // view would list a newly read topic but none of its exports, and the topic would look
-            // empty.
+            // exports. `slots` must match those exports, so keep the old `slots` too. `slots` lists
+            // the topics (channel and kind) that the host has fully read. A new topic in `slots`
+            // would look empty, because the view lacks the exports of that topic.
             let (slots, partial) = match doubt {
                 Some(_) => (view.slots.clone(), view.partial),
                 None => (slots, partial),

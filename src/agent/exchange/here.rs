@@ -1,6 +1,6 @@
 //! Connects the agent's event loop to the tasks that exchange exports with other hosts. Through
-//! this module, the loop sets which exports to publish and which to watch for. It also gets the
-//! labels of this host here.
+//! this module, the loop sets which exports to publish and which to watch for. This module also
+//! gives the loop the labels of this host.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -33,8 +33,9 @@ pub(in crate::agent) struct Exchange {
     noop: bool,
     /// How many exports this host wants to publish.
     pub(in crate::agent) wanted: usize,
-    /// The delayed exports, each waiting for its local resource to start running. Maps the ID of
-    /// the resource to the index of its export in `tasks.publish`.
+    /// An export can be tied to a resource on this host. Such an export is not published until the
+    /// resource starts to run. This map holds the waiting exports. The key is the ID of the
+    /// resource. The value is the index of the export in `tasks.publish`.
     awaited: HashMap<ResourceId, usize>,
 }
 

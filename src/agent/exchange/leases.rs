@@ -28,8 +28,8 @@ impl Leases {
     /// seconds, and all exports with the same TTL share one lease. Returns the time of the next
     /// refresh.
     ///
-    /// The store has one key for each lease, so that a restarted agent can find its leases. The
-    /// parameter `there` lists these keys by TTL. This method:
+    /// The store has one key for each lease, so that a restarted agent can find its leases. The map
+    /// `there` describes the existing keys: it maps each TTL to its lease. This method:
     /// - reuses the lease of a wanted TTL that has a key,
     /// - creates a lease and a key for any other wanted TTL,
     /// - deletes the key of a TTL that is no longer wanted.

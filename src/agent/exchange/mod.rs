@@ -78,9 +78,9 @@ pub struct ExportsView {
     pub hosts: Arc<Vec<HostName>>,
     /// The topics (channel and kind) for which this view has all exports.
     pub slots: BTreeSet<ExportTopic>,
-    /// A digest that hosts compare to check that they have seen the same version of every host's
-    /// exports. It does not cover the content of the exports, so it does not depend on which topics
-    /// a host follows.
+    /// A digest of the version of each host's exports. Two hosts have the same digest if they have
+    /// seen the same versions. The digest does not cover the content of the exports. So two hosts
+    /// can compare digests even if they read different channels or kinds.
     pub digest: String,
     /// When the view became stale, in seconds since 1970.
     pub since: Option<u64>,

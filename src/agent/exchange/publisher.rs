@@ -581,9 +581,10 @@ impl Publisher {
         if let Some(last) = txns.last_mut() {
             last.then.extend(presence);
         }
-        // Skip the `garbage` transactions, which delete unused data, if this commit writes the
-        // host's presence key. They would fail, because they run last and require an unchanged
-        // presence key (`guard`).
+        // The `garbage` transactions delete unused data, and run last. Like every transaction here,
+        // they require an unchanged presence key (`guard`). If `claims` is true, an earlier
+        // transaction writes the presence key. The `garbage` transactions would then fail, so skip
+        // them.
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
             txn.when.push(guard.clone());

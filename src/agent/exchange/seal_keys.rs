@@ -19,8 +19,8 @@ use crate::store::follow::{FollowEvent, follow};
 /// its keys have been read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SealKeys {
-    /// Used to check that the store has this host's public key. Holds only that key until `all` is
-    /// set. After that, it is a copy of `all`.
+    /// Used to check that the store has this host's public key. While the field `all` is `None`,
+    /// this field holds only this host's key. Afterwards, both fields hold the same keys.
     pub(super) own: Option<Arc<Keys>>,
     /// The public key of each host. The agent does not fetch these keys until this host has an
     /// export to encrypt.

@@ -57,8 +57,10 @@ impl Sealer {
     }
 
     /// Seals the exports that need it. Returns `None` until the keys are known. `since` is the
-    /// revision at which etcd authentication was enabled. Sets `clean` to false after encrypting,
-    /// because the result then differs from the exports in the store.
+    /// revision at which etcd authentication was enabled.
+    ///
+    /// The flag `clean` means that the store already holds the wanted exports. Newly encrypted
+    /// exports are not in the store yet, so this method sets the flag to false after encrypting.
     pub(super) fn seal(
         &mut self,
         wanted: Vec<WantedExport>,

@@ -33,8 +33,8 @@ const AUTH_RETRY: Duration = Duration::from_secs(2);
 const CHANGE_DELAY: Duration = Duration::from_millis(500);
 
 /// Starts a task that watches the store for the host labels, the policy, and the list of
-/// decommissioned hosts. The task ends when the returned receiver is dropped. The first value comes
-/// from the cache file, if there is one.
+/// decommissioned hosts. The task ends when the returned receiver is dropped. If a cache file
+/// exists, the task first sends the cached data to the receiver.
 ///
 /// A record in the store says whether etcd authentication is enabled, but any client could forge
 /// it. So the task confirms the record by asking etcd through `cluster`.
@@ -114,7 +114,8 @@ async fn read_file(file: Option<&Path>) -> SiteRecords {
     }
 }
 
-/// Writes the site data to the cache file, so that the agent can restart without the store.
+/// Writes the host labels, the decommissioned hosts and the policy to the cache file. The agent can
+/// then restart without the store.
 async fn write_file(file: Option<&Path>, known: &SiteRecords) {
     let (Some(file), Some(bytes)) = (file, known.keep()) else { return };
     let written = write_from_task(file, bytes, Survives::Restart);

@@ -36,8 +36,7 @@ struct Unsynced {
     begun: bool,
     /// Whether a sync is running.
     busy: bool,
-    /// The error, if a sync has failed. Data that resources wrote may then be missing from the
-    /// disk.
+    /// The error, if a sync has failed. Some written data may then be missing from the disk.
     failure: Option<String>,
 }
 
@@ -99,8 +98,7 @@ impl DiskSync {
         self.unsynced.is_done()
     }
 
-    /// The error, if a sync has failed. Data that resources wrote may then be missing from the
-    /// disk.
+    /// The error, if a sync has failed. Some written data may then be missing from the disk.
     pub(crate) fn failure(&self) -> Option<&String> {
         self.unsynced.failure.as_ref()
     }

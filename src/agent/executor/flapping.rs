@@ -45,7 +45,7 @@ struct RecentChanges {
     /// Whether the last run undid a change by another program or host.
     fights: bool,
     /// The generation of the vertex, which changes when the resource is edited. A new generation
-    /// resets the counter `back`.
+    /// resets the count of undone changes (the field `back`).
     generation: u64,
 }
 
@@ -95,9 +95,9 @@ impl Flapping {
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // A run that changed nothing is not counted. Such a run does not prove that the
-            // conflict is over, because the agent's own repair can trigger it. `delay` has already
-            // incremented `soon` for this run, so decrement it again.
+            // This run changed nothing. The conflict may still go on, because the agent's own
+            // repair can trigger such a run. So ignore the run. `Self::delay` has already added the
+            // run to the counter `one.soon`. Subtract the run again.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);
             });
@@ -137,7 +137,8 @@ impl Flapping {
     }
 }
 
-/// Returns the delay for a resource that has run `soon` times in quick succession.
+/// Returns the delay before the next run of a resource. The parameter `soon` is the number of runs
+/// in quick succession.
 fn delay_after(soon: u32) -> Duration {
     match soon.saturating_sub(FREE) {
         0 => Duration::ZERO,

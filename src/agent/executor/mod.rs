@@ -115,7 +115,7 @@ pub(super) struct EventSources {
     pub(super) paths: Option<mpsc::Receiver<WatchEvent>>,
     /// Events from `watchcmd` commands, for example when such a command prints a line.
     pub(super) commands: CommandEvents,
-    /// Watch events for the etcd keys that are managed by resources.
+    /// Some resources manage etcd keys. This channel receives the events for those keys.
     pub(super) keys: mpsc::Receiver<FollowEvent>,
     /// The connection to the store was lost, and no key changes have arrived since.
     pub(super) is_store_lost: bool,
@@ -135,7 +135,7 @@ struct EngineState {
 /// Events that other parts of the agent wait for.
 #[derive(Default)]
 struct Awaited {
-    /// Whether to add each resource that starts running to the field `turns`.
+    /// If true, the field `turns` records each resource when the resource starts to run.
     reports_turns: bool,
     /// Resources that have started running since the last call of [`Executor::take_turns`].
     turns: Vec<ResourceId>,
@@ -249,8 +249,9 @@ impl Executor {
         std::mem::take(&mut self.awaited.turns)
     }
 
-    /// Sets the collected resources that are being removed from this host. Each of these IDs
-    /// appears in [`ExecutorNews::removed`] once the removal of that resource has succeeded.
+    /// Asks the executor to report the removal of some collected resources. The parameter `of`
+    /// holds their IDs, and replaces the previous set. Each ID appears in [`ExecutorNews::removed`]
+    /// once the resource has been removed from this host.
     pub(super) fn report_removals(&mut self, of: BTreeSet<ResourceId>) {
         self.awaited.removals = of;
     }
@@ -510,9 +511,9 @@ impl Executor {
             let lost = self.watches.error_of(&vertex).is_some();
             self.watches.remove(&vertex).await;
             let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();
-            // Notify the engine only if the old or the new watch has an error. A file change
-            // between removing the old watch and adding the new one needs no event: the run that
-            // starts below will see it.
+            // Notify the engine only if the old or the new watch has an error. A file may change
+            // while the watch is being replaced. Such a change needs no event, because the run
+            // below will see the change.
             let news = lost || self.watches.error_of(&vertex).is_some();
             armed = event.filter(|_| news);
         }

@@ -51,8 +51,9 @@ impl ReceivedValues {
         if let Some(before) = before.filter(|before| before.received == received) {
             return ResourceForRun { result: before.result.clone(), rearm: false };
         }
-        // Remember the old watches, to detect below whether the new values change them. `watched`
-        // is `None` if the previous values were invalid. The watches are then always replaced.
+        // Remember the old watches, to detect below whether the newly received values change the
+        // watches. The previous build of the resource may have failed because of invalid values.
+        // Then there is nothing to compare, and the watches are always replaced.
         let armed = before.map_or(Some(&vertex.resource), |before| before.result.as_ref().ok());
         let watched = armed.map(|resource| resource.watches());
         let mut fields = vertex.fields.clone();

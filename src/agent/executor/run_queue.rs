@@ -87,7 +87,8 @@ impl Executor {
         }
     }
 
-    /// The result of a run that never began.
+    /// Creates the `Finished` event for a queued run. The run was cancelled or timed out before it
+    /// could start.
     fn never_began(&mut self, waiting: QueuedRun) -> Event {
         let late = self.runs.late.remove(&waiting.run);
         let (result, failed) = result_of_unstarted(late);

@@ -155,8 +155,8 @@ impl GraphFile {
         self.read.begin(move || read::load_again(&path, rules.as_deref(), &before));
     }
 
-    /// Schedules a retry of the failed resources for when the running read of the graph file ends.
-    /// SIGHUP needs this order: first reload the file, then retry.
+    /// Schedules a retry of the failed resources. The retry starts after the agent has finished
+    /// reading the graph file. SIGHUP needs this order: first reload the file, then retry.
     ///
     /// Returns false if no read is in progress. In that case, the caller must start the retry
     /// itself.

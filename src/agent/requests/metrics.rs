@@ -28,7 +28,7 @@ const CONNECTIONS_MAX: usize = 16;
 const REQUEST_BYTES_MAX: usize = 8192;
 /// The time limit for a connection.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The pause after a connection could not be accepted.
+/// How long the server waits after it fails to accept a connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The listening server. Dropping this value stops the server.

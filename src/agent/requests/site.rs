@@ -29,7 +29,8 @@ use crate::exchange::{Address, Site};
 use crate::ident::{HostName, counted, encode_segment};
 use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
 
-/// How many times a change is attempted if other agents change the same data.
+/// The maximum number of attempts to update a record in the store. An attempt fails if another
+/// agent writes the record at the same time.
 const TRIES: usize = 5;
 /// How many records are removed in one transaction. etcd allows 128 operations.
 const AT_ONCE: usize = 100;
@@ -483,14 +484,15 @@ impl SiteRequests {
             let Some(first) = of_host.first() else { continue };
             let host = name(&first.from)?;
             let presence = keys::presence(&host);
-            // Delete only if the host's presence key is unchanged since `rows` were read from the
-            // snapshot `parts`. An agent writes that key when it starts, and a running agent must
-            // keep its exports. Comparing with a fresh read of the key would miss an agent that
-            // started after the snapshot.
+            // A running agent must keep its exports. An agent writes its presence key when it
+            // starts. So delete the exports only if the presence key is unchanged. Take the
+            // expected state of the key from `parts`, because `rows` also came from `parts`. Do not
+            // read the key again: an agent may have started in the meantime, and its new key would
+            // then count as unchanged.
             let guard = match online.get(presence.as_str()).copied() {
-                // The host is online but decommissioned. (`Self::purge` skips online hosts that are
-                // not decommissioned.) Other hosts ignore the exports of a decommissioned host, so
-                // removing them is safe.
+                // The host is online. `Self::purge` includes an online host only if the host is
+                // decommissioned. Nobody collects the exports of a decommissioned host, so the
+                // exports can safely be removed.
                 Some(revision) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };

@@ -7,7 +7,8 @@
 //! - `{"watch":"status"}` returns a line now and after each change, at most a few times a second. A
 //!   slow client misses intermediate states.
 //! - `{"cluster":REQUEST}` queries or changes the membership.
-//! - `{"site":REQUEST}` queries or changes the site data in the store.
+//! - `{"site":REQUEST}` queries or changes shared data in the store, such as host labels and the
+//!   export policy.
 //! - `{"accept":WHAT}` makes the agent trust a replaced store, or lets a collect rule drop more
 //!   exports than its `max_drop` allows.
 //!
@@ -131,8 +132,9 @@ impl Socket {
     /// Creates the socket in `folder` and listens on it. An existing socket is replaced: it must be
     /// left over from a killed agent, because the caller holds the directory's lock.
     ///
-    /// `changes` signals that watching clients may need an update. `operator` answers cluster
-    /// requests, and is `None` on a standalone agent.
+    /// A client can watch the agent's status. The channel `changes` wakes the server when such a
+    /// client may need an update. `operator` answers cluster requests, and is `None` on a
+    /// standalone agent.
     pub(crate) fn listen(
         folder: &Path,
         changes: watch::Receiver<u64>,

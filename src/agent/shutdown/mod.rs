@@ -82,8 +82,8 @@ impl Shutdown {
     }
 
     /// Returns the exit code of the process. A second SIGINT or SIGTERM changes the code. The
-    /// caller passes the current `stage`, because that signal may have arrived after the agent's
-    /// loop ended.
+    /// parameter `stage` says how far signals have advanced the shutdown. `self.stage` may be
+    /// outdated, because it misses any signal after the end of the agent's loop.
     pub(super) fn exit_code(&self, stage: ShutdownStage) -> u8 {
         stage.exit_code(self.code)
     }

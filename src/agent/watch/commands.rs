@@ -33,8 +33,8 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause before a command is restarted.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The minimum time for which a restarted command must run before its last error is cleared.
-/// Printing a line clears the error sooner.
+/// The minimum time for which a restarted command must run before its last error is cleared. If the
+/// command prints a line, the error is cleared sooner.
 ///
 /// The command must also run for at least as long as the pause before its restart. This keeps the
 /// error of a repeatedly failing command visible. For example, after a pause of 4 s, the command

@@ -73,7 +73,8 @@ pub struct WatchRequest {
     pub id: u64,
     /// An absolute path without `.` or `..`.
     pub path: Arc<Path>,
-    /// Whether to watch only the path, its direct entries too, or its whole tree.
+    /// How much to watch. There are three choices: the path alone, the path with its direct
+    /// entries, or the whole tree.
     pub scope: Scope,
 }
 
@@ -302,8 +303,9 @@ impl FileWatcher {
         tokio::time::sleep(MOMENT).await;
     }
 
-    /// Returns why the path registered under `id` is not fully watched. Also starts polling the
-    /// path if the kernel's limit on watches is the cause, and stops polling it otherwise.
+    /// Returns why the path registered under `id` is not fully watched. The reason may be the
+    /// kernel's limit on watches. In that case, this method starts polling the path. In all other
+    /// cases, this method stops polling the path.
     fn error(&mut self, id: u64) -> Option<WatchError> {
         let error = self.registry.error(id);
         match self.registry.wanted(id) {
@@ -485,7 +487,8 @@ async fn until(at: Option<Instant>) {
 struct Pending {
     order: VecDeque<u64>,
     known: HashSet<u64>,
-    /// The IDs in the queue for which the changed file may still be open for writing.
+    /// A subset of the queued watch IDs. An ID is in this set if the changed file may still be open
+    /// for writing.
     unclosed: HashSet<u64>,
 }
 

@@ -1,9 +1,10 @@
 //! A thread pool for resources that make blocking calls. The pool uses one thread for each
 //! processor. It adds more threads only while the existing ones hang.
 //!
-//! The agent's event loop is a future that any thread can poll. A pool thread delivers its results
-//! by polling that future directly. During the poll, the event loop takes the results and often
-//! submits the next job. The same thread then runs that job, so no other thread has to wake up.
+//! The agent's event loop is a future that any thread can poll. A pool thread stores the result of
+//! a job in the pool. Then the thread runs the event loop itself, by polling the future. The event
+//! loop takes the stored results and often submits the next job. The same thread then runs that
+//! job, so no other thread has to wake up.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -152,8 +153,9 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Waits for results, and takes all that are available.
     pub(crate) async fn finished(&self) -> Vec<T> {
         let mut notified = pin!(self.shared.finished.notified());
-        // Look for results on every poll, even without a notification. A pool thread usually
-        // delivers its results by polling the event loop directly, and does not notify.
+        // A pool thread usually does not signal `self.shared.finished`. Instead, the thread stores
+        // its results and then polls the event loop, including this future. So check for stored
+        // results each time this future is polled.
         poll_fn(|context| {
             loop {
                 let done = self.shared.lock().take();
@@ -291,9 +293,10 @@ impl<T: Send + 'static, S> Shared<T, S> {
             state = guard;
             let Some((number, job)) = job else { break };
             if state.waiting.is_empty() && state.first_began.is_some() {
-                // Report the results of earlier jobs now, because `job` could hang and delay them.
-                // While jobs are queued, an idle thread notices a hang and reports the delayed
-                // results. But the queue is now empty, so no idle thread would do that.
+                // The pool still holds unreported results of earlier jobs. Report these results
+                // now, because `job` could hang. The pool checks for hanging jobs only while more
+                // jobs are queued, and the queue is now empty. So the results could stay unreported
+                // during the whole hang.
                 cache = None;
                 state = self.report(state);
             }

@@ -1,8 +1,8 @@
 //! Lets any thread poll the future of the agent's event loop.
 //!
-//! A thread that has finished a run polls that future directly. The next run can then start without
-//! waking another thread. If a second thread requests a poll meanwhile, it sets a flag instead of
-//! waiting. The first thread then polls once more.
+//! A thread runs a resource, and then polls the event loop's future directly. The next run can then
+//! start without waking another thread. If a second thread requests a poll meanwhile, it sets a
+//! flag instead of waiting. The first thread then polls once more.
 
 use std::any::Any;
 use std::future::Future;

@@ -330,7 +330,8 @@ async fn slow_reader_gets_an_event_for_every_id() {
     }
     for round in 0..20 {
         for id in 0..count {
-            // Append for speed: some file systems flush a truncated file to disk on close.
+            // Appending is faster than overwriting. Overwriting truncates the file, and some file
+            // systems then flush the file to disk on close.
             let mut file =
                 fs::File::options().create(true).append(true).open(scene.path(&format!("f{id}")));
             writeln!(file.as_mut().unwrap(), "{round}").unwrap();
