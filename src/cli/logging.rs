@@ -108,7 +108,8 @@ impl<'writer> FormatFields<'writer> for QuotedFields {
 
 struct QuotingVisitor<'a> {
     line: DefaultVisitor<'a>,
-    /// The message, until it is written. It needs a bar only if a field follows.
+    /// Holds the message until it is written. The message ends with the separator `|` only if a
+    /// field follows.
     message: Option<(Field, String)>,
 }
 

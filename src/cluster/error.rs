@@ -270,7 +270,7 @@ pub enum StartError {
         /// Why no usable etcd program was found.
         why: String,
     },
-    /// `--no-server` was given without a cluster to use.
+    /// The user passed `--no-server`, but did not specify a cluster with `--seeds`.
     #[error("--no-server needs --seeds; pass the client URLs of an existing cluster")]
     NoSeeds,
     /// The state directory does not exist and cannot be created.

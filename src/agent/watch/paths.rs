@@ -83,9 +83,9 @@ enum Watch {
 /// A directory to watch.
 #[derive(Debug, Default)]
 struct Dir {
-    /// The reference count. A watch on the file `/a/b/f` holds a reference to `/a/b`. While `/a/b`
-    /// has any references, it holds one to its parent `/a`, and so on. A watch on a directory's
-    /// entries holds a reference to that directory itself.
+    /// The reference count. A watch on the file `/a/b/f` adds 1 to the count of `/a/b`. A watch on
+    /// the entries of `/a/b` also adds 1 to that count. Each directory with a count above 0 adds 1
+    /// to the count of its parent.
     requests: usize,
     /// How many recursive watches ([`Scope::Tree`]) include this directory as a subdirectory. For
     /// example, a recursive watch on `/a` adds 1 to this field for `/a/b`, but not for `/a` itself.
@@ -405,8 +405,8 @@ impl PathRegistry {
     }
 
     /// Whether a path passed to [`PathRegistry::add`] needs this directory. For example, the path
-    /// `/a/b` needs `/` and `/a`. It also needs `/a/b` itself, unless its scope is `Scope::Entry`.
-    /// Returns false for a directory that was only found by listing a watched tree.
+    /// `/a/b` needs `/` and `/a`. With any scope other than `Scope::Entry`, the directory `/a/b` is
+    /// needed too. Returns false for a directory that was only found by listing a watched tree.
     fn is_requested(&self, path: &Path) -> bool {
         self.dirs.get(path).is_some_and(|dir| dir.requests > 0)
     }
@@ -516,8 +516,9 @@ impl PathRegistry {
     /// The fast path of [`PathRegistry::event`], for the usual event about a plain file. Returns
     /// `None` if the event needs the slow path.
     ///
-    /// An event about a watched directory needs the slow path. So does a plain file that has the
-    /// same name as any watched directory, because this method compares only names, for speed.
+    /// An event about a watched directory needs the slow path. For speed, this method compares only
+    /// names. A plain file therefore also takes the slow path if any watched directory has the same
+    /// name.
     fn entry_event_only(&self, wd: Wd, happened: Happened, name: &OsStr) -> Option<BTreeSet<u64>> {
         let simple = matches!(happened, Happened::Entry | Happened::Content);
         if !simple || self.last_names.contains_key(name) {

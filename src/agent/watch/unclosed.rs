@@ -33,7 +33,7 @@ impl Unclosed {
         self.check_at
     }
 
-    /// Removes and returns the files without a recent write.
+    /// Returns the watch IDs of the files without a recent write, and stops tracking these files.
     pub(super) fn at_rest(&mut self, now: Instant) -> BTreeSet<u64> {
         let rests = |written: &Instant| *written + PAUSE <= now;
         let ids = self.written.iter().filter(|(_, at)| rests(at)).map(|(id, _)| *id).collect();

@@ -83,7 +83,7 @@ pub(crate) struct WatchNews {
     /// The new state of the vertex's watches, or `None` if the state is unchanged.
     /// `Some(Some(error))` reports a new error, and `Some(None)` means that all watches now work.
     pub(crate) watching: Option<Option<String>>,
-    /// Something that the vertex watches has changed.
+    /// Whether a watch of this vertex has reported a change.
     pub(crate) happened: bool,
 }
 
@@ -190,7 +190,8 @@ impl Watches {
         self.unwatched.insert(id, (message, now + POLL));
     }
 
-    /// Whether the graph file or the `--collect` file has no watch and must be polled now.
+    /// Whether it is time to poll a source file. The source files are the graph file and the
+    /// `--collect` file. The agent polls a source file only if the file has no watch.
     pub(crate) fn source_due(&mut self, now: Instant) -> bool {
         let due = self.unwatched.values_mut().filter(|(_, at)| *at <= now);
         due.map(|(_, at)| *at = now + POLL).count() > 0

@@ -16,10 +16,10 @@ use crate::deploy::{DeployRecord, Deploys, RolledBack};
 use crate::ident::{HostName, shown};
 
 pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {
-    // Choose which deploys to undo before taking the deploy lock. Suppose two people run a rollback
-    // at the same time, both to undo deploy 7. Both commands choose 7, and the second one fails
-    // because the deploys have changed. If it chose after getting the lock, it would undo deploy 6
-    // by mistake.
+    // First choose which deploys to undo. Take the deploy lock only afterwards. Suppose two people
+    // run a rollback at the same time, both to undo deploy 7. Both commands choose 7, and the
+    // second one fails because the deploys have changed. With the two steps swapped, the second
+    // command would undo deploy 6 by mistake.
     let before = read_deploys(&*connected.store).await?;
     let ids = before.roll_back(to).map_err(failed)?;
     let (newest, states) = roll_back((&before, &ids), output, connected).await?;

@@ -34,8 +34,8 @@ impl Known {
     pub(super) async fn read(store: &dyn Store) -> Result<Self, CommandError> {
         let site = [hosts_prefix(), policy::key(), users::key()];
         let hosts = [keys::convergence_prefix(), PerHost::Host.all(), records::members()];
-        // Read the deploys after the hosts' states. In this order, the list includes every new
-        // deploy that a host has reported.
+        // Read the hosts' states first and the deploys last. A host's state may mention a new
+        // deploy. The later read is then sure to include that deploy.
         let prefixes = [&site[..], &hosts, &exchange::export_prefixes(), &[deploy::prefix()]];
         let mut snapshots = store.ranges(&prefixes.concat()).await.map_err(silent)?.into_iter();
         let mut next = || snapshots.next().unwrap_or_default();

@@ -1,6 +1,6 @@
-//! Command-line flags of the etcd process, and the etcd versions that support them. The agent does
-//! not rely on a flag's default if that default differs between etcd versions, or could make etcd
-//! create a new cluster by accident.
+//! Command-line flags of the etcd process, and the etcd versions that support them. Some defaults
+//! differ between etcd versions. Other defaults could make etcd create a new cluster by accident.
+//! The agent does not rely on any of these defaults.
 
 use std::path::Path;
 

@@ -152,7 +152,7 @@ impl Check {
     /// Whether the snapshot is complete and its hash correct.
     pub fn whole(self) -> bool {
         // A complete file consists of the database and then the hash. The database's size is a
-        // multiple of 512 bytes, so the remainder must be exactly the size of the hash.
+        // multiple of 512 bytes. So the file size modulo 512 must equal the size of the hash.
         self.bytes % 512 == HASH as u64 && self.hash.finalize().as_slice() == self.tail
     }
 }

@@ -37,7 +37,7 @@ pub fn owner(head: &[u8]) -> Option<Owner> {
     Some(Owner { member: field(ids, 1)?.number, cluster: field(ids, 2)?.number })
 }
 
-/// Reads the last raft state from a whole log.
+/// Returns the last raft state in a log file. `log` must hold all bytes of the file.
 pub fn end(log: &[u8]) -> Option<WalEnd> {
     let state = of_kind(records(log), STATE).last()?;
     let number = |at| field(state, at).map_or(0, |field| field.number);
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(owner(&LOG), Some(ids));
     }
 
-    /// Builds a record of this type, as etcd frames it.
+    /// Builds a record of type `kind` in etcd's log format, with header and padding.
     fn record(kind: u8, holds: &[u8]) -> Vec<u8> {
         let mut record = vec![0x08, kind, 0x10, 0x00, 0x1a, holds.len() as u8];
         record.extend(holds);

@@ -85,9 +85,9 @@ pub fn next(
     // which the controller read the cluster, say 100. The promotion and the addition of the learner
     // are planned from the same read, so both would get 100. Give the addition 101 instead.
     //
-    // The number 101 cannot be assigned twice. The controller writes to the store at the start and
-    // at the end of the promotion. So it will see at least revision 102 when it next reads the
-    // cluster.
+    // No later change will get 101 too. The controller writes to the store at the start of the
+    // promotion, and again at the end. These two writes raise the revision from 100 to at least
+    // 102. The controller reads the cluster again only after both writes.
     Some(ChangeRecord { seq: promotion.seq + 1, ..next })
 }
 
@@ -176,7 +176,7 @@ fn noted(seen: &Topology, host: &str) -> Option<MemberRecord> {
     key_of(host, seen.agent(host)?)
 }
 
-/// Creates the history entry for a closed ticket.
+/// Creates the history entry for a completed or cancelled membership change.
 pub fn ended(ticket: &ChangeRecord, outcome: &str, now_seconds: u64) -> HistoryRecord {
     HistoryRecord { change: ticket.clone(), outcome: outcome.into(), ended: now_seconds }
 }

@@ -80,9 +80,9 @@ impl Explanation {
     /// Returns `true` if no host is in the middle of joining.
     ///
     /// A learner counts as joining until it has caught up and is ready. A ready learner counts as
-    /// joined, because it may stay a learner for a long time. If the controller were about to
-    /// promote that learner, it would not have written this explanation: it writes one only when it
-    /// has no change to make.
+    /// joined. Waiting for its promotion could take a long time. The controller writes an
+    /// [`Explanation`] only when there is no change to make. So the controller is not about to
+    /// promote the learner.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

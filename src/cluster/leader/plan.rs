@@ -19,7 +19,7 @@ pub struct Plan {
     pub steps: Vec<String>,
     /// The number of voters now.
     pub from: usize,
-    /// The number of voters at the end.
+    /// The number of voters once all steps of the plan are done.
     pub to: usize,
     /// The failure tolerance now.
     pub tolerance_from: usize,
@@ -56,8 +56,9 @@ fn follow(seen: &DecisionInput) -> (Plan, DecisionInput) {
         Plan { from: before.voters, tolerance_from: before.tolerance(), ..Plan::default() };
     let mut fresh = u64::MAX;
     while plan.steps.len() < STEPS {
-        // Assume that joining learners become ready. The plan can ignore failed joins, because the
-        // controller would just repeat the same step with a spare.
+        // Assume that joining learners become ready. If a join fails, the controller just tries
+        // again with a spare. A successful retry gives the same number of voters, so the plan
+        // leaves out failed joins.
         for learner in now.learners.iter_mut().filter(|one| one.lost.is_none()) {
             (learner.ready, learner.stable) = (true, true);
         }

@@ -65,8 +65,9 @@ pub enum Event {
     /// The current command is blocked. For example, a member rejects this host, or a seed belongs
     /// to another cluster. The event's message gives the reason. The command keeps trying.
     Barred,
-    /// The key that reserves this host's name in the store has expired or was written again. The
-    /// host's offer to run etcd expires together with that key, so the offer must be written again.
+    /// The agent has lost the lease on this host's name, or has reserved the name with a new lease.
+    /// The host's offer to run etcd expires with the old lease. So the agent must write the offer
+    /// again.
     Claim,
     /// The controller asks this host to start etcd as a new member. `None` means that the store
     /// holds no such request.

@@ -212,8 +212,8 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         assert_eq!(tell(&mut one, 2, &[Done, Unlisted]), [removed, Kill]);
     }
     // `Unlisted` is ignored while a host creates or joins a cluster. A joining host does not need
-    // this event. If it is removed, it sees that the controller has deleted its nomination (the
-    // request to start etcd).
+    // this event. When the controller removes a joining host, the controller also deletes the
+    // host's nomination (the request to start etcd). The host notices that deletion.
     for phase in [Phase::Bootstrapping, Phase::Joining] {
         assert_eq!(starting(phase).step(seconds(5), Unlisted), [], "{phase:?}");
     }

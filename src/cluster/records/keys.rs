@@ -103,7 +103,7 @@ pub enum PerHost {
     Volunteer,
     /// The nomination of a host, which tells its agent to start etcd as a new member.
     Nominate,
-    /// A request to remove a host's member.
+    /// A request to remove a host's etcd server from the cluster.
     Leave,
     /// A planned absence of a host.
     Away,
@@ -327,8 +327,8 @@ pub struct ChangeRecord {
     pub by: String,
     /// When the change began, in seconds since 1970; for display only.
     pub started: u64,
-    /// The reason, as text. The controller also reads this text: certain fixed texts tell it that
-    /// the host is being removed after a failed join.
+    /// The reason for the change, as text. To recognise a removal after a failed join, the
+    /// controller compares this field with the texts of `RemovalReason::FAILURES`.
     pub why: String,
     /// After this number of seconds, a controller cancels the change.
     #[serde(default = "change_deadline")]

@@ -47,7 +47,7 @@ pub struct Cluster {
     pub created: Option<u64>,
     /// How many times the cluster was recovered from a lost quorum.
     pub epoch: Option<u64>,
-    /// The desired size; `None` until it was read from the store.
+    /// The desired number of voters. `None` until the agent has read the number from the store.
     pub desired: Option<u16>,
     /// The number of voters.
     pub voters: usize,
@@ -138,7 +138,7 @@ pub struct Health {
     pub lag: u64,
     /// The size of the member's data.
     pub db_bytes: u64,
-    /// How many of `db_bytes` are in use.
+    /// How many bytes of the member's database are in use.
     pub db_used_bytes: u64,
 }
 
@@ -157,7 +157,7 @@ impl Health {
     }
 }
 
-/// The facts that the reporting agent knows.
+/// The input for a report. The reporting agent collects this data.
 pub struct Facts<'a> {
     /// Seconds since 1970.
     pub now: u64,

@@ -3,8 +3,9 @@
 
 use crate::cluster::records::keys::ChangeKind;
 
-/// Marks a place where a test can inject a crash. The variable `QUORATE_FAULT` selects the place by
-/// its name, `step`. For example, `point("spawned")` reacts to these values:
+/// Marks a place where a test can inject a crash. The parameter `step` gives the place a name. A
+/// test puts that name in the environment variable `QUORATE_FAULT`. For example, `point("spawned")`
+/// reacts to these values:
 ///
 /// - `spawned`: the agent is killed.
 /// - `spawned@FILE`: the agent is killed if it can delete `FILE`. Only one agent can delete the

@@ -16,12 +16,12 @@ use crate::store::{Change, Entry, Store, StoreError};
 /// Then they start to use the store. This is enough time for seven hosts to form a cluster.
 pub(super) const FORMS: Duration = Duration::from_secs(3);
 
-/// Decides when tasks outside the cluster module may start to use the store. They always wait for
-/// the first attempt to claim the host name.
+/// Decides when tasks outside the cluster module may start to use the store. These tasks always
+/// wait until the agent has tried once to reserve its host name in the store.
 ///
-/// On a new host, they also wait until the cluster has stopped adding members. Many hosts may have
-/// started together, and their requests would slow down the members that are joining. This second
-/// wait is skipped with an external etcd.
+/// On a new host, the tasks also wait until the cluster has stopped adding members. Many hosts may
+/// have started together, and their requests would slow down the members that are joining. This
+/// second wait is skipped with an external etcd.
 pub(super) async fn run(agent: Arc<Context>) {
     let new = agent.folder.remembered_endpoints().is_empty();
     let mut named = agent.signals.named.subscribe();

@@ -280,7 +280,7 @@ async fn note_absence(agent: &Context) -> bool {
     noted
 }
 
-/// Moves the leadership to another voter that answers, if this member leads.
+/// If this member is the leader, moves the leadership to another reachable voter.
 async fn hand_over(agent: &Context, serving: &Serving) -> bool {
     let Some(own) = agent.rpc.probe(&agent.own_url).await else { return false };
     if own.leader != serving.member {

@@ -13,7 +13,7 @@ pub const BACKDATED: u64 = HOUR;
 /// if it cannot renew the certificate.
 pub const WARN: u64 = 14 * DAY;
 
-/// The time in which a certificate is valid, in seconds since 1970.
+/// The start and end of a certificate's validity period. Both times are in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
     /// The start of the period.

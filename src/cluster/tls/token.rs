@@ -1,6 +1,6 @@
-//! The text format of join tokens, and the check whether a token can still be exchanged for a
-//! certificate. An unknown ID and a wrong secret cause the same error, so a forger cannot tell
-//! which part was wrong.
+//! Defines the text format of join tokens. Also checks whether a host can still exchange a token
+//! for a certificate. An unknown ID and a wrong secret cause the same error, so a forger cannot
+//! tell which part was wrong.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -177,7 +177,8 @@ pub enum JoinRefusal {
         /// The name.
         name: String,
     },
-    /// A deployer sent a token for hosts, or a host sent a token for deployers.
+    /// The token is of the wrong kind. A host needs a join token, and `quorate deploy` needs a
+    /// deployer token.
     #[error(
         "this token is {}; create another with `quorate cluster token{}`",
         if *deployer {
@@ -360,8 +361,9 @@ mod tests {
         assert_eq!(host, Judged::Refuse(JoinRefusal::OtherUse { deployer: true }));
         let deployer = judge(Some(&record), &token.secret, ("deployer:ann", "k"), now);
         assert!(matches!(deployer, Judged::Admit(_)), "{deployer:?}");
-        // An older agent ignores the field `deployer`, and hashes the secret as for a join token.
-        // That hash does not match the record, so the agent treats the token as unknown.
+        // The record of a deployer token holds the hash of `deployer:SECRET`. An older agent
+        // ignores the field `deployer` and hashes only `SECRET`. The two hashes differ, so the
+        // older agent treats the token as unknown.
         let unaware = TokenRecord { deployer: false, ..record };
         let host = judge(Some(&unaware), &token.secret, ("h2", "k"), now);
         assert_eq!(host, Judged::Refuse(JoinRefusal::Unknown));

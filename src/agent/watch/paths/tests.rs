@@ -375,8 +375,8 @@ proptest! {
         }
     }
 
-    /// Makes random changes in watched trees. Each change must be reported. The watches must cover
-    /// exactly the root and the existing directories of the trees.
+    /// Makes random changes in watched trees. Each change must be reported. Each existing directory
+    /// in or above a watched tree must have a watch. No other directory may have a watch.
     #[test]
     fn every_change_in_a_tree_is_reported(
         steps in prop::collection::vec((0..4u8, 0..14usize), 1..60),

@@ -15,8 +15,8 @@ const LEADERLESS: Duration = Duration::from_secs(3);
 /// After etcd has run this long, the restart backoff is reset.
 const HEALTHY: Duration = Duration::from_secs(60);
 
-/// If creating a cluster fails, the agent moves etcd's data to `archive/`. This word becomes part
-/// of the name of the archived directory.
+/// If creating a cluster fails, the agent moves etcd's data to a new directory in `archive/`. The
+/// name of that directory contains this constant.
 const UNFOUNDED: &str = "unfounded";
 
 /// Texts for the status.

@@ -194,9 +194,9 @@ impl Membership {
     /// Whether the state machine needs [`Event::Claim`] from the I/O layer. True while the host
     /// offers to run etcd.
     ///
-    /// The offer has the same lease as the key that reserves this host's name, so both expire
-    /// together. [`Event::Claim`] reports that the key has expired or was written again. The state
-    /// machine then writes the offer again.
+    /// The agent reserves this host's name in the store with a lease. The offer uses the same
+    /// lease. [`Event::Claim`] reports that the agent has lost the lease or has obtained a new
+    /// lease. The state machine then writes the offer again.
     pub fn awaits_claim(&self) -> bool {
         matches!(self.stage, Stage::Offered { .. })
     }

@@ -180,9 +180,9 @@ type Request = (Command, oneshot::Sender<io::Result<Child>>);
 
 /// A dedicated thread that starts all child processes.
 ///
-/// The kernel sends a child its parent-death signal when the *thread* that started the child ends,
-/// even if the agent keeps running. tokio's threads can end early, so a child that they started
-/// could be stopped by accident.
+/// The kernel sends SIGTERM to a child process when its parent ends (`PR_SET_PDEATHSIG`). Here the
+/// parent is a single *thread*, not the whole agent. A tokio thread can end while the agent keeps
+/// running. The kernel would then stop the children of that thread.
 pub(crate) struct Spawner {
     requests: std::sync::mpsc::Sender<Request>,
 }

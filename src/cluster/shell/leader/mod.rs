@@ -126,8 +126,8 @@ fn settings(agent: &Context) -> clocks::Settings {
     }
 }
 
-/// Reads the input for a membership decision through the local etcd, as a newly elected controller
-/// would.
+/// Asks the local etcd for the state of the cluster, and builds the input for a membership
+/// decision. A newly elected controller would see the same input.
 pub(super) async fn observation(agent: &Context) -> Option<DecisionInput> {
     let own = agent.rpc.probe(&agent.own_url).await?;
     let records = records(&agent.store).await.ok()?;
@@ -468,8 +468,9 @@ async fn order(
     Ok(LookOutcome::Acted)
 }
 
-/// Carries out the membership change described in `ticket`. If a second change follows directly,
-/// returns its record and the revision of that record.
+/// Carries out the membership change described in `ticket`. After a promotion, the controller may
+/// start to add the next learner immediately. In that case, this function returns the record of the
+/// new change and the revision of that record.
 ///
 /// If the request to etcd fails, etcd may still have applied it. The controller's next check finds
 /// out.

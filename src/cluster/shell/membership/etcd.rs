@@ -117,7 +117,8 @@ pub(crate) fn look(
     })
 }
 
-/// Compares the status of the etcd at this host's URL with the IDs in the state directory.
+/// Converts `probe` to a [`Health`]. `probe` is the answer from the etcd at this host's URL. That
+/// etcd counts as ours if its cluster ID and member ID match the IDs in the state directory.
 pub(crate) fn health(agent: &Context, probe: &MemberStatus) -> Health {
     let known = agent.folder.identity();
     let fits = |known: Option<u64>, found: u64| known.is_none_or(|k| k == found);

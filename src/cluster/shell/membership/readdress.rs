@@ -9,9 +9,9 @@ use crate::cluster::shell::etcd::rpc::Member;
 
 /// If this member's peer URLs have changed, asks another voter to correct them in the member list.
 ///
-/// To detect a change, the function compares the URLs with those saved in the state directory. It
-/// does not ask the other voters, because that could delay every start: they may have no quorum
-/// until this member runs.
+/// The check for a change is local: the function compares the current URLs with the URLs in the
+/// state directory. A check over the network could delay every start, because the other voters may
+/// have no quorum until this member runs.
 pub(crate) async fn through_others(agent: &Context) {
     let identity = agent.folder.identity();
     if same(&identity.peer, &agent.addresses.peer) {

@@ -121,9 +121,9 @@ async fn records(agent: &Context) -> Option<Records> {
 /// Reads the state of the cluster that is needed to check a requested change. The controller
 /// publishes this state in the store, as an [`Explanation`].
 ///
-/// An explanation that was written during an election may say "no quorum". It must be outdated,
-/// because reading it from the store needed a quorum. So the function waits briefly for a newer
-/// explanation.
+/// During an election, the controller may write an explanation with the state "no quorum". But a
+/// read from the store succeeds only with a quorum. So if this function reads "no quorum", the
+/// explanation is outdated. The function then waits briefly for a newer explanation.
 async fn context(agent: &Context) -> Result<RequestContext, Answer> {
     for look in 1..=LOOKS {
         let Some(records) = records(agent).await else {

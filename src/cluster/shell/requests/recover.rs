@@ -1,6 +1,6 @@
-//! `quorate cluster recover` on a host with a running agent. The agent stops, recovers its state
-//! directory and starts again. If the recovery is certain to fail, the agent rejects it without
-//! stopping.
+//! Handles the command `quorate cluster recover` on a host with a running agent. The agent stops,
+//! recovers its state directory and starts again. If the recovery is certain to fail, the agent
+//! rejects it without stopping.
 
 use super::Served;
 use crate::cluster::recovery::{Recovery, Survey, Survivor};
@@ -24,9 +24,10 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             // that. A host that uses `--cert-file` keeps no certificate there, so its recovery
             // would fail.
             //
-            // The recovery needs no answers from the voters if the option `--from` names the host
-            // whose data to use. So a host that uses `--cert-file` fills in its own name for that
-            // option. It does so only if `lost()` has confirmed that the quorum is lost.
+            // The option `--from HOST` avoids this failure. With that option, the recovery uses the
+            // data of HOST and needs no answers from the voters. So on a host with `--cert-file`,
+            // `--from` defaults to this host. The default applies only if `lost()` has confirmed
+            // that the quorum is lost.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);
@@ -101,7 +102,7 @@ async fn lost(agent: &Context, named: &Option<String>) -> Result<bool, String> {
     .map(|()| true)
 }
 
-/// Returns another host that answers and knows a leader.
+/// Returns the host name of another voter, if that voter is reachable and reports a leader.
 async fn others_lead(agent: &Context) -> Option<String> {
     let view = agent.status.borrow().cluster.clone()?;
     let others = view.members.iter().filter(|one| one.role == Role::Voter);

@@ -81,7 +81,8 @@ pub(crate) async fn make(
     }
 }
 
-/// Asks all known hosts once, all at the same time, and waits up to `patience` for each.
+/// Asks each known host once for its member list and its etcd status. Asks the hosts in parallel,
+/// and waits up to `patience` for each host.
 async fn contact(
     rpc: &Rpc,
     known: &[String],

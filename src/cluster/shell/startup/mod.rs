@@ -88,8 +88,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     };
     let mut first = startup::decide(facts);
     // Do not start etcd if it is too new to upgrade the existing data directly. Exception: if the
-    // cluster has no leader, the other members may need this member for a quorum. In that case,
-    // start etcd anyway and let it check the data itself.
+    // cluster has no leader, start etcd anyway and let etcd check the data. The other members may
+    // need this member for a quorum.
     if contact.led
         && matches!(first, Start::Spawn | Start::FoundAgain)
         && let Some(why) = server.cannot_follow(&folder)

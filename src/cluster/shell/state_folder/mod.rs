@@ -344,8 +344,9 @@ impl StateFolder {
     }
 }
 
-/// Whether the agent created this archive automatically, and not for a user's command. Automatic
-/// archives are named `SECONDS.NANOSECONDS-REASON`, with any reason except `before-restore`.
+/// Whether the agent created this archive automatically, and not for a user's command. An automatic
+/// archive has a name of the form `SECONDS.NANOSECONDS-REASON`. A restore creates an archive with
+/// the suffix `-before-restore`. Such an archive does not count as automatic.
 fn is_automatic(archive: &Path) -> bool {
     let name = archive.file_name().unwrap_or_default().to_string_lossy();
     let parts = name.split_once('-').and_then(|(at, why)| Some((at.split_once('.')?, why)));

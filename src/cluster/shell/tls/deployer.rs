@@ -24,8 +24,9 @@ pub struct Deployer {
 }
 
 impl Deployer {
-    /// Gets the first certificate for the deployer `name`, using the token in `token_file`. Asks
-    /// one seed after another. Rejects a token file that other users can read.
+    /// Gets the first certificate for the deployer `name`. A deployer is a machine that runs
+    /// `quorate deploy` without an agent. The function sends the token in `token_file` to one seed
+    /// after another. Rejects a token file that other users can read.
     ///
     /// # Errors
     /// No seed answers, or one rejects the token.

@@ -12,8 +12,8 @@ use crate::cluster::shell::{Context, now_seconds};
 use crate::cluster::tls::join::{self, Grant, Request};
 use crate::cluster::tls::{TlsError, names};
 
-/// The words that complete the error message "URL uses a different CA than ...". A joining host
-/// trusts only the CA that its join token specifies.
+/// Part of the error message "URL uses a different CA than the join token". A joining host trusts
+/// only the CA that its join token specifies.
 const TRUSTED: &str = "the join token";
 /// The pause before this host asks all seeds again.
 const AGAIN: Duration = Duration::from_millis(250);

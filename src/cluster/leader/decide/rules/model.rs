@@ -262,9 +262,14 @@ pub(super) fn check_allowed(seen: &DecisionInput, action: &Action) {
     }
 }
 
-/// Checks that this member may be removed. It must not be the leader (I7). If it is a voter, it
-/// must be dead, leaving, manually added or surplus (I5), and the cluster must keep its minimum
-/// size.
+/// Checks that this member may be removed. The member must not be the leader (I7). Removing a voter
+/// must not shrink the cluster below its minimum size. Removing a voter also needs one of these
+/// reasons (I5):
+///
+/// - The voter is dead.
+/// - The voter is leaving.
+/// - The voter was added manually.
+/// - The cluster has more voters than desired.
 pub(super) fn check_removed(seen: &DecisionInput, id: u64) {
     assert_ne!(id, seen.leader, "I7: the leader is removed while leading: {seen:?}");
     let Some(voter) = seen.voters.iter().find(|v| v.id == id) else { return };
@@ -490,7 +495,7 @@ fn common_clusters_get_the_designed_action() {
     // Dead voters are removed if two of five voters are dead, or if one of four is dead.
     removes(first(&[up(), up(), up(), dead, dead], wants(5)), 4);
     removes(first(&[up(), up(), up(), dead], wants(5)), 4);
-    // With two hosts, the second one stays a learner, unless even sizes are allowed.
+    // With two hosts, the second host stays a learner. It becomes a voter only with `allow_even`.
     let added = Some(Action::AddLearner { host: "1".into() });
     assert_eq!(first(&[up(), Host::Spare], wants(5)), added);
     assert_eq!(first(&[up(), ready], wants(5)), None);

@@ -97,8 +97,8 @@ fn elect(model: &mut Model, dice: &mut Dice) {
     }
 }
 
-/// Simulates one round of the controller. In a round, the controller opens a change or continues
-/// the change that is already open.
+/// Simulates one round of the controller. In a round, the controller either starts a membership
+/// change or continues an unfinished change.
 fn turn(model: &mut Model, dice: &mut Dice) {
     let before = model.observe();
     let Some(action) = model.ticket.clone() else {
