@@ -32,8 +32,8 @@ pub(crate) const NODE_IMAGE: &str = "localhost/quorate-node";
 /// The name of the image with the network tools. Helper containers use these tools to inject faults
 /// such as packet loss.
 pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";
-/// The image name for the local engine, which runs nodes without containers. In that engine, an
-/// "image" is a folder with copies of the programs that the nodes run.
+/// The image name for nodes that run as plain processes. For such nodes, an "image" is a folder
+/// with copies of the programs that the nodes run.
 pub(crate) const LOCAL_IMAGE: &str = "local/quorate-node";
 
 /// The text that starts the header of a chapter.

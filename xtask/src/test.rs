@@ -450,7 +450,8 @@ struct Tally {
 
 /// The variable that sets how many tests of a program run at once.
 const THREADS: &str = "RUST_TEST_THREADS";
-/// Tests that mostly wait run on at least this many threads, even on a machine with few processors.
+/// Some tests spend most of their time waiting. These tests get at least this many threads, even on
+/// a machine with few processors.
 const MIN_WAITING: usize = 4;
 
 /// Failed tests are run a second time only if there are at most this many.

@@ -86,7 +86,8 @@ impl Files {
         Ok(Files { events, all })
     }
 
-    /// Waits until all files have this content. Returns how long after `began` each file got it.
+    /// Waits until all files contain `text`. Returns one duration per file: the time from the
+    /// instant `began` until the file contained `text`.
     pub(super) fn until_all_hold(
         &self,
         text: &str,

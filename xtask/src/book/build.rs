@@ -276,8 +276,8 @@ mod with_mdbook {
     }
 
     impl Preprocessor for Recorded {
-        // book.toml configures an external preprocessor with this name. Because the names are
-        // equal, mdBook runs this code instead of the external command.
+        // book.toml configures an external preprocessor named `quorate`. This preprocessor has the
+        // same name, so mdBook runs this code instead of the external command.
         fn name(&self) -> &str {
             "quorate"
         }

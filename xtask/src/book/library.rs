@@ -34,8 +34,8 @@ pub(crate) type Files = BTreeMap<String, FileRecord>;
 /// A page of the book: its path and its parsed text.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
-    /// The path of the page, relative to the book's `src`. For an example, the path of its README,
-    /// relative to [`Library::root`].
+    /// The path of the page, relative to the book's `src`. If the page is the README of an example
+    /// project, the path is relative to [`Library::root`].
     pub(crate) path: String,
     /// The chapter on this page.
     pub(crate) chapter: Chapter,
@@ -299,8 +299,10 @@ fn head(root: &Path) -> Option<String> {
 /// page's path below `src`: `a/intro.md` gives `a-intro`.
 ///
 /// If the page starts with an `{{#include}}` of `examples/NAME/README.md`, the name is `NAME`. The
-/// page and the example then share one recording. `first` is the path of the file that the page's
-/// first line comes from.
+/// page and the example then share one recording.
+///
+/// If the page starts with an include, the parameter `first` is the path of the included file.
+/// Otherwise, `first` equals `path`.
 fn name_of(path: &str, first: &str) -> String {
     let example = first.strip_prefix("examples/").and_then(|rest| rest.strip_suffix("/README.md"));
     let own = path.split_once("/src/").map_or(path, |(_, own)| own);

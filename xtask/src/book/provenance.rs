@@ -111,7 +111,8 @@ pub(crate) fn begin(library: &Library) -> Stamp {
     stamp
 }
 
-/// Adds the results of the chapters to the stamp, and writes the provenance file.
+/// Adds the results of the chapters to `stamp`, and writes the provenance file. A [`Stamp`] records
+/// when, where and with which programs the book was verified.
 pub(crate) fn finish<'a>(
     library: &Library,
     mut stamp: Stamp,

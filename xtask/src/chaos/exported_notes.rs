@@ -31,8 +31,9 @@ collect:
     )
 }
 
-/// The content of the file that each node exports, such as `note before seed 7.` for seed 7. The
-/// parameter `when` says whether the export happens "before" or "after" the faults.
+/// Each node exports a file. This function returns the file's content. The content includes the
+/// random seed of the test run. The parameter `when` says whether the export happens "before" or
+/// "after" the faults.
 pub(super) fn text(when: &str, seed: u64) -> String {
     format!("note {when} seed {seed}.")
 }

@@ -419,8 +419,9 @@ async fn trouble(
     Ok((refused, attempts))
 }
 
-/// Runs a deploy or a rollback. Takes ownership of the temporary directory to deploy, so that the
-/// directory is not deleted before the command has ended.
+/// Runs a deploy or a rollback. The parameter `_directory` holds the temporary directory with the
+/// files of the deploy. Dropping that value deletes the directory, so this function keeps the value
+/// until the command has ended.
 ///
 /// Ignores the exit code: while faults are active, the command is expected to fail at times. For
 /// example, there may be no quorum or no running node.

@@ -1,4 +1,5 @@
-//! A line of the history file: one schedule, the programs that it ran with, and its results.
+//! Defines the lines of the history file. Each line describes one test with a random sequence of
+//! faults. The line holds the faults, the versions of the tested programs, and the results.
 //! `--resume` uses these lines to continue an interrupted run.
 
 use std::collections::BTreeMap;

@@ -88,8 +88,9 @@ pub(super) fn warn() {
 /// this function.
 ///
 /// # Errors
-/// Fails if the chosen engine is unavailable. With [`Choice::Auto`], an unreachable container
-/// engine is ignored if the local engine (plain processes) has a cluster or an image.
+/// Fails if the chosen engine is unavailable. With [`Choice::Auto`], the function ignores an
+/// unreachable container engine in one case: a cluster or an image exists for nodes that run as
+/// plain processes.
 pub(super) async fn all(choice: Choice) -> anyhow::Result<Vec<Engine>> {
     match choice {
         Choice::Docker => return Ok(vec![Engine::connect().await?]),

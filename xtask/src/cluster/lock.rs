@@ -32,8 +32,8 @@ pub(crate) fn owned(owner: &Owner) -> Owned {
     }
 }
 
-/// Returns the kernel's boot ID and the ID of this pid namespace. Pids can be compared only if both
-/// IDs are equal.
+/// Returns the kernel's boot ID and the ID of this pid namespace. Two pids are comparable only if
+/// they come from the same boot and the same pid namespace.
 fn place() -> String {
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let namespace = std::fs::read_link("/proc/self/ns/pid").unwrap_or_default();

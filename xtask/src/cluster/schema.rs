@@ -185,8 +185,8 @@ fn nullable(kind: &str) -> Value {
     json!({"type": [kind, "null"]})
 }
 
-/// The first difference between a value and its schema. The text includes the JSON path of the
-/// difference. `None` if the value matches.
+/// Returns a message about the first difference between a value and its schema. The message
+/// includes the JSON path of the difference. Returns `None` if the value matches.
 pub(super) fn differs(schema: &Value, value: &Value, place: &str) -> Option<String> {
     let wrong = |what: String| Some(format!("{place}: {what}"));
     if let Some(constant) = schema.get("const")

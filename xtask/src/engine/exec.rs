@@ -32,8 +32,8 @@ pub(crate) struct Terminal {
 }
 
 impl Engine {
-    /// Runs a command in a node that is a plain process. The command uses the toolkit's own
-    /// terminal. Returns `None` if the node is a container; use [`Engine::terminal`] then.
+    /// Runs a command in a node. The node must be a plain process. The command uses the toolkit's
+    /// own terminal. Returns `None` if the node is a container; use [`Engine::terminal`] then.
     pub(crate) async fn interact(&self, id: &str, request: &ExecRequest) -> Option<Answer<i64>> {
         match &self.backend {
             Backend::Docker(_) => None,

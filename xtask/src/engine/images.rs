@@ -10,8 +10,8 @@ use super::objects::{gone, labels};
 use super::{Answer, Backend, Engine, EngineError, Image, Labels, Trouble};
 
 impl Engine {
-    /// Creates an image for the local engine, which runs nodes without containers. Such an image is
-    /// a folder with copies of the programs. The parameter `tag` is the image's name.
+    /// Creates an image for nodes that run as plain processes. Such an image is a folder with
+    /// copies of the programs. The parameter `tag` is the image's name.
     pub(crate) fn store_programs(
         &self,
         tag: &str,

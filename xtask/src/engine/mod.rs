@@ -1,10 +1,12 @@
 //! Wraps the API of a container engine (Docker or Podman) in simple types. The submodule `local`
 //! offers the same operations for nodes that are plain processes.
 //!
-//! Only this module uses bollard, the Docker client library. Errors are distinguished by status
-//! code, never by text. bollard 0.21 sends no API version with its requests, so each container
-//! engine uses its own newest API version. To work with older engines too, requests use only fields
-//! that exist in API version 1.41.
+//! Only this module uses bollard, the Docker client library. This module distinguishes errors by
+//! status code, never by text.
+//!
+//! Version 0.21 of bollard sends no API version with its requests, so each container engine uses
+//! its own newest API version. To work with older engines too, requests use only fields that exist
+//! in API version 1.41.
 
 use std::collections::BTreeMap;
 use std::fmt;

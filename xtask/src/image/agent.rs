@@ -74,8 +74,9 @@ impl Memory {
     }
 }
 
-/// Returns the path of the agent binary that the user specified. Without one, returns a binary that
-/// is already built and up to date. `None` if a build is needed.
+/// Returns the path of the agent binary. A path from the user takes precedence. Otherwise, the
+/// function looks for an up-to-date binary from an earlier build. Returns `None` if a build is
+/// needed.
 pub(crate) fn fresh(given: &Given) -> Option<PathBuf> {
     if let Some(path) = &given.agent {
         return Some(path.clone());

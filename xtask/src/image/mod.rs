@@ -58,7 +58,7 @@ struct Build {
     plan: bool,
 }
 
-/// An image that can be loaded into a container engine or the local engine.
+/// An image for the nodes, ready to be loaded. The nodes can be containers or plain processes.
 pub(crate) struct Prepared {
     /// The digest of the image's layers.
     pub(crate) key: String,
@@ -70,7 +70,7 @@ pub(crate) struct Prepared {
     archive: Option<Vec<u8>>,
 }
 
-/// An image that is loaded into a container engine or the local engine.
+/// The result of loading an image for the nodes. The nodes can be containers or plain processes.
 pub(crate) struct Loaded {
     /// Size in bytes.
     pub(crate) size: i64,

@@ -52,7 +52,8 @@ fn digest(given: &Given) -> anyhow::Result<String> {
     Ok(digest.finalize()[..6].iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Copies the binaries of the agent and etcd into the local engine, where they serve as an image.
+/// Copies the binaries of the agent and etcd into a folder. The folder serves as the image when
+/// nodes run as plain processes.
 pub(super) async fn ensure(engine: &Engine, image: &Prepared) -> anyhow::Result<Loaded> {
     let labels = Labels::from([(super::IMAGE_KEY.to_owned(), image.key.clone())]);
     engine.store_programs(&image.tag, labels, &programs(&image.given))?;

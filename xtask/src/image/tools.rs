@@ -19,8 +19,9 @@ const FOLDERS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 /// quick if the engine already has the image.
 ///
 /// Set the parameter `late` if the helper must delay packets. The image then also contains
-/// `netshim`, a fallback for kernels without `netem`. Only a Linux machine can build `netshim`. An
-/// image that is built on another operating system lacks it, so delays require `netem`.
+/// `netshim`, a fallback for kernels without `netem`. Only a Linux machine can build `netshim`. On
+/// other operating systems, this function builds the image without `netshim`. The helper can then
+/// delay packets only if the kernel has `netem`.
 ///
 /// # Errors
 /// A program is missing or built for another architecture, or `netshim` does not build.

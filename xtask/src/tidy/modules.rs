@@ -36,8 +36,9 @@ pub(super) struct Row {
 }
 
 impl Tables {
-    /// Returns the dependency rules for the crate that contains `path`, and the crate's prefix in
-    /// [`Tables::owners`]. The prefix is `"xtask "` for the toolkit and empty for the agent.
+    /// Finds the crate that contains `path`. Returns two values: the crate's dependency rules and a
+    /// prefix. In [`Tables::owners`], the crate's module names start with this prefix. The prefix
+    /// is `"xtask "` for the toolkit and empty for the agent.
     pub(super) fn rows_of(&self, path: &str) -> (&Rows, &'static str) {
         if path.starts_with("xtask/") { (&self.xtask, "xtask ") } else { (&self.agent, "") }
     }
@@ -86,8 +87,8 @@ fn quoted(cell: &str) -> Vec<String> {
     cell.split('`').skip(1).step_by(2).map(Into::into).collect()
 }
 
-/// Parses a cell that lists which modules may use a library: `` `graph`, xtask `tidy` `` becomes
-/// `graph` and `xtask tidy`.
+/// Parses a table cell with module names. These modules may use a library. The function splits the
+/// cell at commas and removes the backticks. Example results are `graph` and `xtask tidy`.
 fn owners_in(cell: &str) -> BTreeSet<String> {
     cell.split(',').map(|part| part.replace('`', "").trim().to_owned()).collect()
 }

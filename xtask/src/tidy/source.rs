@@ -76,8 +76,8 @@ impl Source {
         of_tests.map(module).collect()
     }
 
-    /// Every path in code outside tests: in `use`, in expressions and types, and in the arguments
-    /// of macros.
+    /// Returns all Rust paths in this file, such as `std::fs::read`. Skips test code. The search
+    /// covers `use` declarations, expressions, types and macro arguments.
     pub(super) fn names(&self) -> Vec<Named> {
         let mut names =
             Names { module: self.module.clone(), inside: Vec::new(), found: Vec::new() };

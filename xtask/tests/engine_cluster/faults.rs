@@ -1,5 +1,5 @@
-//! Network partitions can be created and listed. They survive a restart, and healing leaves nothing
-//! behind.
+//! Tests creating and listing network partitions. A partition must stay active when a node
+//! restarts. The command `heal` must restore the original routes of the nodes.
 
 use std::net::TcpStream;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! `cargo xtask cluster` with a real container engine.
+//! These tests run `cargo xtask cluster` with a real container engine.
 //!
 //! To find leftovers, the tests query the container engine directly instead of trusting the
 //! toolkit. Without an engine, the tests are skipped with a message. They fail instead if `CI` or

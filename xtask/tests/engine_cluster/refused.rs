@@ -209,9 +209,9 @@ fn engine_impossible_faults_change_nothing() {
         let output = command.env("PATH", path).output().unwrap();
         forget_new(&before.2);
         assert_eq!(output.status.code(), Some(7), "{output:?}");
-        // When `ls` replaces `nft`, it treats the nftables rule as a file name. The error is
-        // usually "no such file", but some container file systems report "name too long". Accept
-        // both.
+        // One test case installs the program `ls` under the name `nft`. This fake `nft` treats the
+        // nftables rule as a file name. The error is usually "no such file", but some container
+        // file systems report "name too long". Accept both.
         let other = "error: loss is not possible here: /usr/sbin/nft: cannot access ";
         let printed = said(&output);
         // The first `delay` command in a checkout builds `netshim`. In that case, a message about

@@ -28,8 +28,8 @@ fn engine_bad_network_survives_a_restart_and_heals() {
     let back = text.split(", ").find_map(|part| part.strip_suffix(" packets received"));
     let lost = 1000 - back.unwrap_or(&text).parse::<u32>().unwrap();
     eprintln!("{lost} of 1000 probes were lost");
-    // Expect about 30 % loss. h3 sends the pings and loses only incoming packets, so only the
-    // replies are dropped.
+    // The fault drops 30 % of the incoming packets of h3. Node h3 sends the pings, so the fault
+    // affects only the replies. About 300 of the 1000 pings should therefore get no reply.
     assert!((250..=350).contains(&lost), "{text}");
     let text = demo.expect(0, &["rate", "h2", "--kbit", "2048"]);
     assert!(text.contains("sends 2048 kbit/s at most") && text.contains("node sent "), "{text}");

@@ -30,8 +30,8 @@ const MANY: usize = 300;
 const QUIET: Duration = Duration::from_secs(2);
 /// The key prefixes for deploy data and for deploy records.
 const KEYS: [&str; 2] = ["/quorate/1/deploy-data/", "/quorate/1/deploy/"];
-/// The etcd keys to which the baseline measurement writes a copy of a deploy: one for its data, and
-/// one for its record.
+/// The baseline measurement copies a deploy to these two etcd keys. The first key gets the deploy's
+/// data. The second key gets the deploy's record.
 const PLAIN: [&str; 2] = ["/plain/data", "/plain/record"];
 
 /// A directory to deploy. Each agent copies the deployed files into its working directory.

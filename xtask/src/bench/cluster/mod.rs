@@ -131,8 +131,10 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
     println!("{:28} {:>6}      min   median      p95      max  ms", "", "rounds");
     for (name, measure) in chosen {
         bench.programs.timers = (name == "G16").then_some(SHORT);
-        // Run the benchmarks A25 and A27 without TLS. Their many agents may run as different users,
-        // because of the per-user inotify limit. Those users cannot read the private TLS keys.
+        // Run the benchmarks A25 and A27 without TLS. These benchmarks start many agents, and each
+        // agent needs an inotify instance. Linux limits the instances per user, so the benchmarks
+        // sometimes spread the agents over several users. Those users cannot read the private TLS
+        // keys.
         let unused = bench.programs.certificates.take_if(|_| ["A25", "A27"].contains(&name));
         if let Err(why) = measure(&bench) {
             let kept = folder.keep();

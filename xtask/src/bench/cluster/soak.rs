@@ -43,7 +43,8 @@ const FAULTS: [Fault; 4] = [Fault::Kill, Fault::Leave, Fault::Stop, Fault::Freez
 /// which resets the count.
 const ETCD_EVERY: Duration = Duration::from_secs(90);
 
-/// Runs the cluster; fails if memory, open files or history grew.
+/// Runs a cluster and injects faults. Fails if an agent's memory use or number of open files grew
+/// too much. Also fails if etcd ends up with too many keys under the prefix [`HISTORY`].
 pub(super) fn under_faults(bench: &Bench) -> anyhow::Result<()> {
     let (programs, over, every) = (&bench.programs, bench.options.over, bench.options.every);
     let mut hosts = Host::set(HOSTS, &bench.fresh()?)?;

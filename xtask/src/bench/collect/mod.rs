@@ -150,8 +150,11 @@ impl Bench {
 
     /// Adds latency rows to the table. The first two rows are p50 and p99 over all hosts and
     /// rounds. If there are several hosts (`n` > 1), a third row shows how long the slowest host
-    /// took, as the median over all rounds. `limit` is the baseline, measured with one plain watch
-    /// per host.
+    /// took, as the median over all rounds.
+    ///
+    /// The parameter `limit` holds the times of the baseline measurement. That measurement replaces
+    /// each agent with an etcd client. The client only watches a key and writes each change to a
+    /// file.
     fn add_times(
         &mut self,
         names: [&'static str; 3],

@@ -89,7 +89,8 @@ impl Programs {
     /// form for the error message, here `quorate cluster size 3`.
     ///
     /// Chapters must include the program name, because this module recognises commands by that
-    /// name. Without it, an outdated command would go unnoticed.
+    /// name. The module cannot check a command without the program name. Such a command could
+    /// become outdated, and no check would fail.
     fn shortened(&self, code: &str) -> Option<String> {
         let mut words = code.split_whitespace();
         let (verb, next) = (words.next()?, words.next()?);
@@ -101,8 +102,9 @@ impl Programs {
     }
 }
 
-/// Detects a subcommand that is written on its own, such as `size` on a page that also has
-/// `quorate cluster size`. Returns that longer form for the error message.
+/// Detects a subcommand without its parent commands. For example, `code` is only `size`, and the
+/// same page mentions `quorate cluster size`. The function then returns `quorate cluster size` for
+/// the error message.
 fn alone(code: &str, named: &[Named<'_>]) -> Option<String> {
     let verb = |one: &&Named<'_>| {
         let above = one.command.strip_suffix(code).unwrap_or_default();

@@ -21,8 +21,8 @@ const WILDCARD: &str = "[..]";
 struct Text {
     /// The anchor. `None` for files and hidden blocks.
     id: Option<String>,
-    /// The heading above the block. The check passes if the heading on the page contains the
-    /// expected text.
+    /// The heading above the block. The check compares this field in two `Text` values. The heading
+    /// from the page must contain the expected heading.
     place: String,
     /// The text that the block displays.
     text: String,

@@ -142,9 +142,9 @@ impl Verbs {
     }
 
     /// Searches at any depth for a subcommand named `verb`, and returns its parent commands. The
-    /// search skips a subcommand unless it accepts the word `next` as a flag or as its own
-    /// subcommand. For example, if `verb` is `snapshot` and `next` is `restore`, the search finds
-    /// `cluster snapshot restore` and returns `["cluster"]`.
+    /// parameter `next` must name a flag or a child command of that subcommand. For example, if
+    /// `verb` is `snapshot` and `next` is `restore`, the search finds `cluster snapshot restore`
+    /// and returns `["cluster"]`.
     pub(crate) fn above(&self, verb: &str, next: &str) -> Option<Vec<&str>> {
         let takes = |one: &Verbs| one.below.contains_key(next) || one.flags.contains_key(next);
         if self.below.get(verb).is_some_and(takes) {

@@ -66,8 +66,9 @@ fn timeless(line: &str) -> String {
     words.map(|(_, word)| word).collect::<Vec<_>>().join(" ")
 }
 
-/// One point on the timeline. If `lane` is set, a resource on that node reached a state. Otherwise,
-/// the point is an event: the chapter ran a `host` block.
+/// One point on the timeline. Each node has a lane in the timeline. If `lane` is set, the point
+/// shows that a resource on the lane's node reached a state. Otherwise, the point is an event: the
+/// chapter ran a `host` block.
 struct Drawn<'a> {
     lane: Option<usize>,
     at: f64,

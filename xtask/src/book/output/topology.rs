@@ -118,9 +118,10 @@ pub(crate) fn same(one: &[String], other: &[String]) -> bool {
     plain(one) == plain(other)
 }
 
-/// Whether a recorded picture of the cluster (`then`) matches the current picture (`now`). A
-/// running node without an agent also matches `down`, because older recordings use that word for
-/// it.
+/// Whether a recorded picture of the cluster (`then`) matches the current picture (`now`).
+///
+/// Older recordings show a running node without an agent as `down`. The function accepts that old
+/// label too.
 pub(crate) fn fits(then: &[String], now: &[String]) -> bool {
     let older = |line: &String| match line.strip_suffix(State::NoAgent.word()) {
         Some(node) => format!("{node}{}", State::Down.word()),

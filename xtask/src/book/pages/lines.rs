@@ -62,8 +62,9 @@ pub(super) fn is_help(command: &str) -> bool {
     command.split_whitespace().last().is_some_and(|word| ["-h", "--help"].contains(&word))
 }
 
-/// Guesses whether `next` continues `line` in a wrapped help text. It does if it is indented like
-/// the paragraph, and its first word would not have fitted on `line`.
+/// Guesses whether `next` continues `line` in a wrapped help text. Two conditions must hold. First,
+/// `next` is indented like the paragraph. Second, the first word of `next` is too long to fit at
+/// the end of `line`.
 ///
 /// The parameter `first` is the first line of the paragraph, such as `--flag  Description`. The
 /// parameter `start` is the offset at which the description begins in that line.

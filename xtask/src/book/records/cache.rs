@@ -20,8 +20,8 @@ const FILE: &str = "cache.json";
 /// An environment variable that identifies one run of `cargo xtask test`. That command sets the
 /// variable for the `xtask` commands that it starts.
 ///
-/// `cargo xtask test` checks the projects in `examples/` first. The book contains the same examples
-/// as chapters. This variable lets `book verify` skip the examples that have just passed.
+/// `cargo xtask test` checks the projects in `examples/` first. Each example is also a chapter of
+/// the book. This variable lets `book verify` skip the examples that have just passed.
 pub(crate) const TEST_RUN: &str = "QUORATE_TEST_RUN";
 
 /// The results of chapters, by name.

@@ -77,7 +77,8 @@ mod tests {
     use crate::book::records::{StepRecord, compare};
 
     /// Rewrites a chapter as `book bless` would if the chapter's first command had printed `lines`.
-    /// Returns the new chapter, which expects these lines, and the simulated output.
+    /// Returns two values: the new chapter and the simulated output. The new chapter expects
+    /// `lines`.
     fn blessed(before: &Chapter, lines: &[&str]) -> (Chapter, Seen) {
         let command = match &before.blocks[0].action {
             Action::Console(console) => console.steps[0].command.clone(),

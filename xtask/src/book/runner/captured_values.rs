@@ -38,14 +38,14 @@ pub(crate) fn line(command: &str, values: &BTreeMap<String, String>) -> Line {
     line
 }
 
-/// Replaces each `${NAME}` in a command. The shell quoting around `${NAME}` decides which parameter
-/// is inserted:
+/// Replaces each `${NAME}` in a command. The shell quoting around `${NAME}` decides which argument
+/// of this function is inserted:
 ///
-/// - Between single quotes, the function inserts the parameter `value`. It holds the captured text
+/// - Between single quotes, the function inserts `value`. This argument holds the captured text
 ///   with its single quotes escaped.
-/// - In a here-document with a quoted delimiter, the function inserts the parameter `raw`. It holds
+/// - In a here-document with a quoted delimiter, the function inserts `raw`. This argument holds
 ///   the captured text without any escaping.
-/// - Elsewhere, the function inserts the parameter `variable`. It holds a reference to a shell
+/// - Elsewhere, the function inserts `variable`. This argument holds a reference to a shell
 ///   variable, such as `${captured_NAME}`.
 ///
 /// The first two cases need the text itself, because a shell does not expand variables there.

@@ -151,9 +151,9 @@ fn as_usual(text: &str, own: &str) -> String {
     text.replace(own, BOOK_NAME)
 }
 
-/// Builds a cluster name of at most 20 characters from the start of the chapter's name and a hash.
-/// The hash covers the chapter's full name and the process ID. It keeps the clusters apart if two
-/// chapter names begin with the same letters.
+/// Builds a cluster name of at most 20 characters. The name contains the first 10 characters of the
+/// chapter's name, and a hash. The hash covers the chapter's full name and the process ID. The hash
+/// keeps the clusters apart if two chapter names begin with the same letters.
 pub(crate) fn cluster_name(chapter: &str, pid: u32) -> String {
     let short: String = chapter.chars().take(10).collect();
     let digest = digest(&[chapter.to_owned(), pid.to_string()]);

@@ -304,9 +304,9 @@ impl Author<'_> {
 /// Returns the index of the first block that has changed since the recording. A block also counts
 /// as changed if it shows a changed file. If nothing has changed, returns the number of blocks.
 ///
-/// The index refers to `chapter.blocks`. That list contains neither deleted blocks nor code blocks
-/// without attributes. If the first change concerns such a block, the function returns the index of
-/// the next block in the list.
+/// The index refers to `chapter.blocks`. That list holds only the current code blocks with
+/// attributes. The first change can be outside the list: for example, a block was deleted. The
+/// function then returns the index of the first listed block after the change.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
     let same = chapter.fences.iter().zip(&record.fences);
     let same = same.take_while(|(now, then)| now.digest == **then).count();

@@ -18,7 +18,7 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// The maximum length of a request's first line. Browsers send far shorter lines.
 const MAX_LINE: u64 = 8 * 1024;
 
-/// The maximum number of open connections. This is more than one browser needs.
+/// The maximum number of open connections. A single browser needs fewer connections.
 const MOST_OPEN: usize = 64;
 /// The URL path of the event stream that notifies the browser of changes.
 const NEWS: &str = "/news";

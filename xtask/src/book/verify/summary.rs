@@ -12,8 +12,9 @@ use crate::book::records::compare::Drift;
 struct Counts {
     /// All blocks except `provenance` blocks.
     total: usize,
-    /// Blocks that failed a check. A block fails if its output is unexpected. It also fails if the
-    /// block or the file that it shows was edited after the recording.
+    /// Blocks that failed a check. A block fails if its output is unexpected. A block also fails if
+    /// somebody edited the block after the recording. Editing a file shown in the block has the
+    /// same effect.
     drifted: usize,
     /// Blocks that ran and passed all checks.
     matched: usize,

@@ -115,7 +115,7 @@ async fn read(
 }
 
 /// Waits until a node runs again. Returns `false` if the node was removed. This function polls,
-/// because the local engine sends no events.
+/// because a node may be a plain process. The toolkit gets no events for such a node.
 async fn runs_again(engine: &Engine, id: &str) -> Answer<bool> {
     loop {
         tokio::time::sleep(LOOK).await;

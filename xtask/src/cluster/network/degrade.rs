@@ -64,8 +64,9 @@ pub(crate) async fn worsen(
         let seen = match scene.wear(&new, &tools, stop).await {
             Ok(seen) => seen,
             Err(failure) => {
-                // Undo the new fault on all nodes, and restore their older faults. Read the clock
-                // first, so that `take_back` does not restore a fault that has just expired.
+                // Undo the new fault on all nodes, and restore their older faults. An older fault
+                // may have expired in the meantime. `take_back` uses `scene.now` to skip expired
+                // faults, so update that time first.
                 scene.now = lock::now();
                 for new in &made {
                     scene.take_back(new, &tools).await?;

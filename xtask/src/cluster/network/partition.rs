@@ -139,7 +139,8 @@ impl<'a> Scene<'a> {
             return Ok(());
         }
         if self.engine.is_local() && !wanted.iter().any(|cut| cut.node == node) {
-            // The local engine cannot block traffic between its nodes, so there is nothing to undo.
+            // These nodes are plain processes. The toolkit cannot block their traffic, so there is
+            // nothing to undo.
             return Ok(());
         }
         let host = names::node(node);

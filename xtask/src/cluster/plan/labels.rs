@@ -9,8 +9,15 @@ pub(crate) const SCHEMA: &str = "dev.quorate.schema";
 pub(crate) const CLUSTER: &str = "dev.quorate.cluster";
 /// Host name of the node.
 pub(crate) const NODE: &str = "dev.quorate.node";
-/// The purpose of the object: `voter`, `spare`, `network`, `marker`, `state`, `cut`, `wear` (packet
-/// loss, delay or rate limit) or `helper`.
+/// The purpose of the object. The values are:
+///
+/// - `voter` or `spare`: a node.
+/// - `helper`: a helper container.
+/// - `network`: the cluster's network.
+/// - `state`: a volume with a node's state.
+/// - `marker`: a volume that marks the cluster as fully created.
+/// - `cut`: a volume that records a blocked connection.
+/// - `wear`: a volume that records packet loss, a delay or a rate limit.
 pub(crate) const ROLE: &str = "dev.quorate.role";
 /// Digest of the object's settings.
 pub(crate) const SPEC: &str = "dev.quorate.spec";
@@ -48,8 +55,8 @@ pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
 /// The label that names the unreachable node of a network cut. The toolkit records each cut as an
 /// empty volume with this label. On the same volume, the label [`NODE`] names the sending node.
 pub(crate) const PEER: &str = "dev.quorate.peer";
-/// How a network cut blocks the traffic: `drop`, `reject` or `unplug`. This label is on the empty
-/// volume that stands for the cut.
+/// How a network cut blocks the traffic: `drop`, `reject` or `unplug`. The toolkit creates an empty
+/// volume to record each cut, and puts this label on the volume.
 pub(crate) const MODE: &str = "dev.quorate.mode";
 /// The strength of a network fault (packet loss, delay or rate limit), as numbers separated by
 /// spaces. The toolkit records each such fault as an empty volume with this label.
@@ -59,7 +66,7 @@ pub(crate) const AMOUNT: &str = "dev.quorate.amount";
 pub(crate) const UNTIL: &str = "dev.quorate.until";
 /// The job of a helper container. For a helper of node h1, the value is:
 ///
-/// - `h1` if the helper removes the node's network cuts when they expire.
+/// - `h1` if the helper unblocks the node's connections when a partition expires.
 /// - `h1/wear` if the helper handles a fault that degrades the network, such as packet loss. Such a
 ///   helper either ends the fault when it expires, or delays packets.
 /// - Empty for any other helper.

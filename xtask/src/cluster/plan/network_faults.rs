@@ -374,8 +374,8 @@ impl Shown {
             Kind::Loss(percent) => {
                 let (sent, share) = (f64::from(self.sent), f64::from(percent) / 100.0);
                 let lost = f64::from(self.sent - self.back);
-                // Tolerate four standard deviations plus two packets. The extra packets matter at
-                // low percentages, where only a few packets are lost.
+                // Tolerate four standard deviations plus two packets. The fixed margin of two
+                // matters at low percentages, because the standard deviation is small there.
                 let spread = 4.0 * (sent * share * (1.0 - share)).sqrt() + 2.0;
                 (lost - sent * share).abs() <= spread && (lost > 0.0 || percent == 0)
             }

@@ -160,7 +160,7 @@ impl View {
         self.desired().map_or(self.voters, |said| said.min(self.nodes.len()))
     }
 
-    /// The desired size that the agents report.
+    /// The desired number of voters, as reported by the agents.
     pub(crate) fn desired(&self) -> Option<usize> {
         let said = self.asked()?.agent["cluster"]["desired"].as_u64()?;
         usize::try_from(said).ok()

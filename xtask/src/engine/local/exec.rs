@@ -1,4 +1,5 @@
-//! Runs commands in the folder of a local node, with the node's programs.
+//! Runs commands for nodes without containers. A command starts in the node's folder, and uses the
+//! node's copies of programs such as quorate and etcd.
 
 use std::process::Stdio;
 

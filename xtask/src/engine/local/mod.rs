@@ -1,11 +1,11 @@
 //! An engine without containers: nodes are plain processes of this machine, on loopback addresses.
 //!
-//! Containers, networks, volumes and images are files below one folder. They have the same names
-//! and labels as in a real engine, so that the toolkit's commands work the same way with both
-//! engines. Each node has a folder as its disk. The agent's state and configuration directories are
-//! redirected into that folder. Any other absolute path in a command refers to this machine's real
-//! file system. Nodes have no network of their own, so network faults are not possible. Memory and
-//! processor time cannot be limited.
+//! This module stores containers, networks, volumes and images as files below one folder. These
+//! objects have the same names and labels as in Docker or Podman. The toolkit's commands therefore
+//! work the same way with and without containers. Each node has a folder as its disk. The agent's
+//! state and configuration directories are redirected into that folder. Any other absolute path in
+//! a command refers to this machine's real file system. Nodes have no network of their own, so
+//! network faults are not possible. Memory and processor time cannot be limited.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -41,7 +41,8 @@ const LONGEST_SOCKET: usize = 107;
 /// If a command contains one of these paths, the path is redirected into the node's folder.
 const MAPPED: [&str; 2] = [project::STATE, project::CONFIGURATION];
 
-/// The local engine, which keeps all its objects in one folder.
+/// Runs nodes as plain processes instead of containers. One folder holds the files of all nodes,
+/// networks, volumes and images.
 #[derive(Clone, Debug)]
 pub(crate) struct Local {
     root: PathBuf,
@@ -54,14 +55,14 @@ struct Made {
     created: i64,
 }
 
-/// A volume as the local engine stores it: only a name and labels.
+/// The JSON record that describes a volume. The record holds only a name and labels.
 #[derive(Debug, Serialize, Deserialize)]
 struct Marked {
     name: String,
     labels: Labels,
 }
 
-/// The metadata of an image, as the local engine stores it in `image.json`.
+/// The metadata of an image. The file `image.json` holds this metadata.
 #[derive(Debug, Serialize, Deserialize)]
 struct Stored {
     tag: String,
@@ -101,7 +102,7 @@ impl Local {
         Ok(Local { root })
     }
 
-    /// The version, architecture and kernel that the local engine reports.
+    /// Reports this machine's architecture and kernel. The version is always "plain processes".
     pub(crate) fn about(&self) -> About {
         let kernel = nix::sys::utsname::uname();
         let kernel = kernel.map(|u| u.release().to_string_lossy().into_owned());
@@ -114,8 +115,8 @@ impl Local {
         }
     }
 
-    /// Reports this machine's processors and memory. The local engine cannot limit how much of them
-    /// a node uses.
+    /// Reports this machine's processors and memory. Nodes are plain processes here, so the toolkit
+    /// cannot limit their processor time or memory.
     pub(crate) fn machine(&self) -> Machine {
         let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -174,8 +175,8 @@ impl Local {
         let id = spec.subnet.replace('/', "-");
         let refused = |text: String| EngineError { trouble: Trouble::Refused, message: text };
         if let Some(base) = spec.subnet.strip_suffix("0/24") {
-            // Check that the first node's etcd port is free. A server may be using this subnet
-            // without a reservation.
+            // Check that the first node's etcd port is free. This function reserves a subnet only
+            // by creating a file. Another program can still listen on an address in the subnet.
             let address = format!("{base}11:{ETCD_PORT}");
             if TcpListener::bind(&address).is_err() {
                 return Err(refused(format!("{address} is in use")));
@@ -260,8 +261,8 @@ impl Local {
         Ok(Some(i64::try_from(size).unwrap_or(i64::MAX)))
     }
 
-    /// Stores copies of the programs as the image with this tag. Nodes run the copies, so
-    /// rebuilding a program does not affect existing nodes.
+    /// Creates an image with this tag. The image is a folder with a copy of each program. Nodes run
+    /// the copies, so rebuilding a program does not affect existing nodes.
     pub(crate) fn store_image(
         &self,
         tag: &str,
@@ -328,7 +329,7 @@ impl Local {
     }
 }
 
-/// Gives access to the files of one node of the local engine.
+/// Gives access to the files of one node. The node runs as a plain process.
 struct Node {
     folder: PathBuf,
     images: PathBuf,

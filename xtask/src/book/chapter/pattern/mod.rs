@@ -46,8 +46,8 @@ pub(crate) struct Pattern {
 pub(crate) enum Op {
     /// The expected line matches the actual line.
     Keep(usize, usize),
-    /// A `...` wildcard matches a range of actual lines. The fields are the index of the wildcard,
-    /// the start of the range, and its exclusive end.
+    /// The expected line is the wildcard `...`, and matches a range of output lines. The fields are
+    /// the index of the wildcard, the start of the range, and its exclusive end.
     Gap(usize, usize, usize),
     /// The expected line was replaced by another line.
     Replace(usize, usize),

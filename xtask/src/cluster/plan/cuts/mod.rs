@@ -4,8 +4,8 @@
 //!
 //! The route is on the sending node, and diverts packets for the peer to the loopback device. The
 //! sender gets no answer, as with a broken link. A blackhole route would be less realistic, because
-//! the sender would get an error at once. A packet filter is not used, because it would share its
-//! tables with the container engine's rules.
+//! the sender would get an error at once. The toolkit does not use packet filter rules for cuts.
+//! This keeps the cuts separate from the container engine's own filter rules.
 
 use std::collections::BTreeSet;
 
@@ -323,7 +323,8 @@ pub(crate) fn reached(lines: &[String]) -> Vec<String> {
     lines.iter().filter(open).map(node).collect()
 }
 
-/// A short description of a node's cuts, for a table. `-` if it has none.
+/// Describes the blocked network connections of a node, for a table cell. Returns `-` if no
+/// connection is blocked.
 pub(crate) fn words(node: u8, cuts: &BTreeSet<Cut>) -> String {
     let has = |node: u8, peer: u8| cuts.iter().any(|cut| (cut.node, cut.peer) == (node, peer));
     if has(node, node) {
