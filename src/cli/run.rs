@@ -20,8 +20,8 @@ If you stop the agent with SIGTERM, the host stays a member of the cluster. With
 the host leaves the cluster.
 
 QUORATE_LOG filters the log, for example `quorate=debug` or `warn,quorate::agent=trace`. With \
---log-format json, the agent adds the fields `resource`, `kind` and `run` while it applies a \
-resource. The field `run` is a number that changes each time the resource is applied.
+--log-format json, log lines about a resource have the fields `resource`, `kind` and \
+`run`. The field `run` is a number that changes each time the resource is applied.
 
 Examples:
   quorate run yaml site.yaml

@@ -102,8 +102,8 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     }
     if let Some(voter) = found.others.first().filter(|_| !found.votes) {
         return Err(format!(
-            "{0} was only a learner, but the voter {1} answers. Run this command on {1} instead, \
-             or pass `--from {0}` to discard any newer data on {1}.",
+            "the voter {1} may have newer data than the learner {0}. Run this command on {1} \
+             instead, or pass `--from {0}` to discard any newer data on {1}.",
             own.host, voter.host
         ));
     }
@@ -215,7 +215,7 @@ mod tests {
         let follower = |others: &[(u64, u64)]| Survey { votes: false, ..found(3, others) };
         assert_eq!(judge(&follower(&[])), Ok(()));
         let said = judge(&follower(&[(4, 50)])).unwrap_err();
-        assert!(said.starts_with("h1 was only a learner, but the voter h2 answers"), "{said}");
+        assert!(said.starts_with("the voter h2 may have newer data than the learner"), "{said}");
         let named = Survey { named: Some("h1".into()), ..follower(&[(4, 50)]) };
         assert_eq!(judge(&named), Ok(()));
         let quorum = Survey { named: Some("h1".into()), ..follower(&[(4, 50), (4, 50)]) };

@@ -22,7 +22,7 @@ pub fn declared_cycles(edges: &[EdgeSpec]) -> Vec<Diagnostic> {
     let (mut found, mut forwards) = (Vec::new(), true);
     for edge in edges {
         if edge.from == edge.to {
-            let message = format!("{} cannot run before itself", edge.from);
+            let message = format!("{} has an edge to itself", edge.from);
             let itself = Diagnostic::error(edge.to_span, message);
             found.push(itself.with_help("remove this edge, or name another resource in `to`"));
             continue;

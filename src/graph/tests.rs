@@ -111,11 +111,8 @@ fn every_mistake_of_every_resource_is_listed_where_it_stands() {
     let mistakes = compile_with(KINDS, &wrong, &[]).expect_err("there are mistakes in it");
     let shown: Vec<(usize, &str)> =
         mistakes.iter().map(|one| (one.span.start, one.message.as_str())).collect();
-    let expected = [
-        (0, "thing[b]: is bad"),
-        (2, "thing[a] cannot run before itself"),
-        (9, "thing[b]: is bad"),
-    ];
+    let expected =
+        [(0, "thing[b]: is bad"), (2, "thing[a] has an edge to itself"), (9, "thing[b]: is bad")];
     assert_eq!(shown, expected);
 }
 

@@ -91,7 +91,7 @@ fn plan(old: Option<&[u8]>, length: usize, refresh: bool) -> Action {
         Ok(text) if old.iter().all(|byte| ALPHABET.contains(byte)) => match refresh {
             true => Action::Make("password replaced"),
             false if text.len() == length => Action::Keep(text.to_owned()),
-            false => Action::Make("password of the wrong length replaced"),
+            false => Action::Make("password set to a new value because `length` has changed"),
         },
         _ => Action::Damaged,
     }

@@ -258,7 +258,7 @@ impl Resource for Tar {
             if let (false, Some(path)) = (apply, tar.inputs.values().find(missing)) {
                 let path = path.display();
                 let words =
-                    format!("content set to a new archive (its input {path} is still missing)");
+                    format!("content set to an archive of {path} as soon as that path exists");
                 return Ok(Outcome::WouldChange(words));
             }
             let at = ConfinedPath { path: &tar.path, within: within.as_deref() };

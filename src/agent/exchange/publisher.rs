@@ -719,7 +719,7 @@ fn name_in_use(host: &HostName, by: &Rival) -> String {
     let by = match by {
         Rival::Instance(instance) => format!("instance {}", shown(instance)),
         Rival::Copy => "another agent with a copy of this state directory".to_owned(),
-        Rival::Unknown => "another agent that this host cannot identify".to_owned(),
+        Rival::Unknown => "another agent".to_owned(),
     };
     format!(
         "XE05 host name {host} is already used by {by}; nothing is published; start one of the \

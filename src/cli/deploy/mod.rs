@@ -136,7 +136,7 @@ struct Submit {
     /// Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
-    /// After applying the deploy, each host must reach the cluster within this time. Otherwise, the
+    /// After applying the deploy, each host must contact the store within this time. Otherwise, the
     /// host reverts to its previous deploy. The value 0 disables this check [default: 120]
     #[arg(long, value_name = "SECONDS")]
     return_after: Option<u32>,
@@ -215,7 +215,8 @@ enum Verb {
         connection: Connection,
     },
     /// Write the files of a deploy to a new directory
-    #[command(after_help = format!("Examples:\n  quorate deploy get 1 old/\n\n{READ_EXIT_CODES}"))]
+    #[command(after_help = format!("Examples:\n  quorate deploy get 1 old/  save deploy 1 in the directory old/\n\n\
+         {READ_EXIT_CODES}"))]
     Get {
         /// The number of the deploy
         #[arg(value_name = "NUMBER")]

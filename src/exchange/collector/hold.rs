@@ -181,7 +181,10 @@ impl Holds {
                 (declared.mention(), if *count == 1 { "export" } else { "exports" });
             let kept = match holding {
                 0 => "nothing applied".to_owned(),
-                _ => format!("keeping the previous set of {holding}"),
+                _ => format!(
+                    "keeping the {} collected earlier",
+                    crate::ident::counted(holding, "export")
+                ),
             };
             messages.push(format!(
                 "{} {label}: found {count} {exports}, expected {wanted}; {kept}",
@@ -205,11 +208,7 @@ impl SuddenDrop {
             return None;
         }
         self.until.get_or_insert(now.saturating_add(hold));
-        Some(format!(
-            "at least {} % of the previous number ({})",
-            100_usize.saturating_sub(percent),
-            self.good
-        ))
+        Some(format!("at least {} % of {}", 100_usize.saturating_sub(percent), self.good))
     }
 }
 

@@ -48,7 +48,7 @@ pub(super) enum Kind {
     OneWay,
     /// Some packets to a node are lost
     Loss,
-    /// Network replies to a node are delayed
+    /// A node receives its network packets late
     Delay,
     /// A node's outgoing bandwidth is limited
     Rate,

@@ -19,9 +19,9 @@ impl Engine {
         programs: &BTreeMap<&'static str, PathBuf>,
     ) -> Answer<()> {
         match &self.backend {
-            Backend::Docker(_) => {
-                Err(EngineError::other("only the local engine can store programs"))
-            }
+            Backend::Docker(_) => Err(EngineError::other(
+                "programs can be stored only for nodes that run as processes",
+            )),
             Backend::Local(local) => local.store_image(tag, labels, programs),
         }
     }
@@ -110,5 +110,5 @@ impl Engine {
 }
 
 fn unpacked() -> EngineError {
-    EngineError::other("the local engine cannot load or tag container images")
+    EngineError::other("cannot load or tag container images without Docker or Podman")
 }

@@ -108,7 +108,7 @@ fn odd_one(n: usize, desired: usize) -> String {
         false => String::new(),
     };
     let (even, odd) = (n + 1, counted(n, "voter"));
-    format!("stays a spare: {even} voters would tolerate no more failures than {odd}{gain}")
+    format!("stays a spare: {even} voters are no safer than {odd}{gain}")
 }
 
 fn of_barred(barred: &UnusableReason) -> String {
@@ -144,9 +144,7 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
             .into();
     }
     if !seen.can_promote() {
-        return "cannot become a voter yet: the larger cluster would have too few reachable voters \
-            for a quorum"
-            .into();
+        return "cannot become a voter yet: too few voters are reachable".into();
     }
     if learner.stable {
         "waits for its turn to become a voter".into()
@@ -202,7 +200,7 @@ fn too_many(seen: &DecisionInput, voter: &Voter, action: Option<&Action>) -> Opt
         return None;
     }
     let reason = nothing_goes(seen).or_else(|| cannot_go(seen, voter))?;
-    Some(format!("is not needed (desired size {wanted}), but stays: {reason}"))
+    Some(format!("stays a voter, although the desired cluster size is {wanted}: {reason}"))
 }
 
 /// Returns why a voter cannot be removed, or `None` if it can.

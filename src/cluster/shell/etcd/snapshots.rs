@@ -143,8 +143,8 @@ async fn has_room(agent: &Context, url: &str, folder: &Path) -> Result<(), Strin
         missing => {
             let taken: u64 = sizes(folder).iter().map(|(_, size)| size).sum();
             Err(format!(
-                "not enough disk space for both etcd and a new snapshot: another {} must be free \
-                 in {} (existing snapshots use {}); remove old snapshots or other files",
+                "another {} must be free in {} (existing snapshots use {}); remove old snapshots \
+                 or other files",
                 bytes(missing),
                 folder.display(),
                 bytes(taken)

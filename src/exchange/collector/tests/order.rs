@@ -86,7 +86,9 @@ fn too_few_exports_keep_last_set() {
     assert_eq!(kept.resources, good.resources);
     assert_eq!(
         kept.messages,
-        ["XC08 rule `r`: found 1 export, expected at least 2; keeping the previous set of 2"]
+        [
+            "XC08 rule `r`: found 1 export, expected at least 2; keeping the 2 exports collected earlier"
+        ]
     );
     site.exports.push(lost);
     assert_eq!(site.run(), good, "the message ends when the export returns");
@@ -109,7 +111,9 @@ fn too_many_exports_keep_last_set() {
     assert_eq!(ids(&found), ["file[a]"]);
     assert_eq!(
         found.messages,
-        ["XC08 rule `r`: found 2 exports, expected at most 1; keeping the previous set of 1"]
+        [
+            "XC08 rule `r`: found 2 exports, expected at most 1; keeping the 1 export collected earlier"
+        ]
     );
 }
 
@@ -282,8 +286,8 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
     };
     assert_eq!(step(10, 0, &[]), (10, vec![], None, false));
     assert_eq!(step(5, 1, &[]), (5, vec![], None, false), "a drop by half is allowed");
-    let wanted = "XC08 rule `r`: found 1 export, expected at least 50 % of the previous number \
-        (5); keeping the previous set of 5";
+    let wanted = "XC08 rule `r`: found 1 export, expected at least 50 % of 5; keeping the 5 \
+        exports collected earlier";
     assert_eq!(step(1, 2, &[]), (5, vec![wanted.to_owned()], Some(62), true));
     assert_eq!(step(1, 61, &[]).0, 5);
     assert_eq!(step(1, 62, &[]), (1, vec![], None, false), "the set was kept for a minute");

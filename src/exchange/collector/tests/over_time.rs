@@ -399,7 +399,8 @@ fn removal_continues_while_rule_keeps_its_last_set() {
     agent.hears(&[]);
     let found = agent.at(2);
     assert_eq!(found.resources, before.resources);
-    let held = "XC08 rule `r`: found 0 exports, expected at least 1; keeping the previous set of 1";
+    let held = "XC08 rule `r`: found 0 exports, expected at least 1; keeping the 1 export \
+        collected earlier";
     assert_eq!(found.messages, [held]);
 }
 

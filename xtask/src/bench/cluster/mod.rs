@@ -55,7 +55,7 @@ pub(super) struct Options {
     /// Rows of `collect`:
     ///   S11          an export reaches other hosts
     ///   S12          one host has many exports
-    ///   G14          one of ten thousand exports changes
+    ///   G14          a single change among ten thousand exports
     ///   containers*  an export reaches a host in another container
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "ROWS")]
     pub(super) rows: Vec<String>,

@@ -43,7 +43,7 @@ pub(super) struct Options {
     ///   S9  idle agent
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "NAMES")]
     only: Vec<String>,
-    /// With `engine`: numbers of resources; each number is measured separately [default:
+    /// With `engine`: graph sizes to measure, as numbers of resources [default:
     /// 100,1000,10000]
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS")]
     sizes: Vec<usize>,

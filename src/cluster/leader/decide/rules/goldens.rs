@@ -93,8 +93,8 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         (outcome(seen(1), waits), "add s"),
         (
             outcome(DecisionInput { desired: 5, ..seen(3) }, waits),
-            "s stays a spare: 4 voters would tolerate no more failures than 3 voters; with one \
-             more host, the cluster grows to 5 voters",
+            "s stays a spare: 4 voters are no safer than 3 voters; with one more host, the cluster \
+             grows to 5 voters",
         ),
         (outcome(seen(3), busy), "s waiting for another membership change to finish (removing h9)"),
         (
@@ -293,7 +293,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
         ),
         (
             outcome(DecisionInput { desired: 1, floor: 3, ..seen(3) }, |_| {}),
-            "h3 is not needed (desired size 1), but stays: the cluster keeps at least 3 voters",
+            "h3 stays a voter, although the desired cluster size is 1: the cluster keeps at least \
+             3 voters",
         ),
         (
             outcome(DecisionInput { desired: 1, ..seen(3) }, |_| {}),
