@@ -246,7 +246,7 @@ async fn whole_process_group_has_time_to_clean_up_on_cancel() {
     };
     tokio::time::timeout(PATIENCE, wait).await.unwrap();
     cancel.cancel();
-    assert!(run.await.unwrap().unwrap_err().contains("cancelled"));
+    assert!(run.await.unwrap().unwrap_err().contains("interrupted by the agent"));
     assert!(dir.path().join("cleaned").exists(), "the child was killed during its cleanup");
 }
 
@@ -262,7 +262,7 @@ async fn cancelling_kills_the_group() {
         cancel.cancel();
         pid
     });
-    assert!(result.unwrap_err().contains("cancelled"));
+    assert!(result.unwrap_err().contains("interrupted by the agent"));
     gone(pid).await;
 }
 
