@@ -215,8 +215,10 @@ enum Verb {
         connection: Connection,
     },
     /// Write the files of a deploy to a new directory
-    #[command(after_help = format!("Examples:\n  quorate deploy get 1 old/  save deploy 1 in the directory old/\n\n\
-         {READ_EXIT_CODES}"))]
+    #[command(after_help = format!(
+        "Examples:\n  quorate deploy get 1 old/  save deploy 1 in the directory old/\n\n\
+         {READ_EXIT_CODES}"
+    ))]
     Get {
         /// The number of the deploy
         #[arg(value_name = "NUMBER")]

@@ -136,7 +136,11 @@ async fn has_room(agent: &Context, url: &str, folder: &Path) -> Result<(), Strin
     let missing = || free_bytes(folder).map_or(0, |free| needed.saturating_sub(free));
     let gone = make_room(folder, missing(), 1);
     if !gone.is_empty() {
-        tracing::warn!(snapshots = %gone.join(", "), "removed {} to make room for a new one", counted(gone.len(), "old snapshot"));
+        tracing::warn!(
+            snapshots = %gone.join(", "),
+            "removed {} to make room for a new one",
+            counted(gone.len(), "old snapshot")
+        );
     }
     match missing() {
         0 => Ok(()),

@@ -86,9 +86,8 @@ fn too_few_exports_keep_last_set() {
     assert_eq!(kept.resources, good.resources);
     assert_eq!(
         kept.messages,
-        [
-            "XC08 rule `r`: found 1 export, expected at least 2; keeping the 2 exports collected earlier"
-        ]
+        ["XC08 rule `r`: found 1 export, expected at least 2; keeping the 2 exports collected \
+             earlier"]
     );
     site.exports.push(lost);
     assert_eq!(site.run(), good, "the message ends when the export returns");
@@ -111,9 +110,8 @@ fn too_many_exports_keep_last_set() {
     assert_eq!(ids(&found), ["file[a]"]);
     assert_eq!(
         found.messages,
-        [
-            "XC08 rule `r`: found 2 exports, expected at most 1; keeping the 1 export collected earlier"
-        ]
+        ["XC08 rule `r`: found 2 exports, expected at most 1; keeping the 1 export collected \
+             earlier"]
     );
 }
 
