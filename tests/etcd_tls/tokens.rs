@@ -221,7 +221,7 @@ async fn joining_host_waits_for_seed_that_is_not_up_yet() {
     stop_all([handle]).await;
     let second = started(with(Site::new("h2").config(&[&first.client_url()]), &made)).await;
     until(&second, "waiting", |s| {
-        s.reason.as_ref().is_some_and(|why| why.starts_with("waiting for a certificate: https://"))
+        s.reason.as_ref().is_some_and(|why| why.starts_with("waiting for a certificate (https://"))
     })
     .await;
     let handle = started(first.config(&[])).await;

@@ -144,7 +144,7 @@ impl Access {
         }
         let channel = Channel::Tonic(endpoint.connect_lazy());
         let connected = timeout(limit, Client::from_channel(channel, Some(connect))).await;
-        connected.unwrap_or_else(|_| Err(Error::Internal("no answer in time".into())))
+        connected.unwrap_or_else(|_| Err(Error::Internal("the request timed out".into())))
     }
 
     fn prepared(&self, url: &str) -> Result<Endpoint, Error> {

@@ -248,7 +248,7 @@ impl EtcdStore {
                 Ok(Ok((header, value))) if bound.owns(header.as_ref()) => return Ok(value),
                 Ok(Ok(_)) => Failure::Switch("an unexpected cluster or member answered".into()),
                 Ok(Err(error)) => classify(&error),
-                Err(_) => Failure::Switch("no answer in time".into()),
+                Err(_) => Failure::Switch("the request timed out".into()),
             };
             match failure {
                 Failure::Final(error) => return Err(error),

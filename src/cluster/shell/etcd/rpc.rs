@@ -229,7 +229,7 @@ impl Rpc {
         let mut client = self.client(url).await.ok_or("no connection")?;
         match timeout(DEFRAGMENT, client.defragment()).await {
             Ok(answer) => answer.map(drop).map_err(|error| error.to_string()),
-            Err(_) => Err("no answer in time".into()),
+            Err(_) => Err("the request timed out".into()),
         }
     }
 
@@ -262,7 +262,7 @@ impl Rpc {
             }
             Err(_) => {
                 self.forget(url);
-                Err("no answer in time".into())
+                Err("the request timed out".into())
             }
         }
     }

@@ -277,7 +277,7 @@ async fn asks(agent: &Context) -> Result<bool, String> {
                 return Ok(true);
             }
             Ok(Err(why)) => last = why.to_string(),
-            Err(_) => last = "no answer in time".to_owned(),
+            Err(_) => last = "the request timed out".to_owned(),
         }
     }
     Err(last)

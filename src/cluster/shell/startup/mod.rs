@@ -33,7 +33,7 @@ use crate::cluster::tls::join;
 use crate::cluster::{ClusterStatus, Role, StartError, startup};
 use crate::store::etcd::{Endpoints, EtcdStore};
 
-/// The time limit for claiming the host name during startup. If the store is slower, the start
+/// How long a starting agent tries to reserve its host name in the store. If the store is slower, the start
 /// continues and a background task claims the name later.
 const CLAIM: Duration = Duration::from_secs(2);
 /// If a task fails after the agent has run this long, the agent restarts. If a task fails earlier,

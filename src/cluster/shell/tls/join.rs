@@ -86,7 +86,7 @@ pub(in crate::cluster::shell) async fn obtained(agent: &Context, tell: &Tell) {
             },
             Err(Failed::Refused(why)) => tell.barred(why.to_string()),
             Err(Failed::Silent(why)) => {
-                tell.silent(format!("waiting for a certificate: {why}"));
+                tell.silent(format!("waiting for a certificate ({why})"));
             }
         }
         tokio::time::sleep(AGAIN).await;

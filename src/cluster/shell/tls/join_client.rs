@@ -61,10 +61,10 @@ async fn post_within<T: DeserializeOwned>(
     // Report the two timeouts differently. A connect timeout suggests that the network drops
     // packets. A response timeout suggests that the host is busy.
     let connected = timeout_at(deadline, TcpStream::connect((at.host.as_str(), at.port))).await;
-    let connected = connected.map_err(|_| silent("no connection in time"))?;
+    let connected = connected.map_err(|_| silent("the connection timed out"))?;
     let stream = connected.map_err(|why| silent(&why.to_string()))?;
     let asked = timeout_at(deadline, send(stream, at, path, body, with)).await;
-    let (status, bytes) = asked.map_err(|_| silent("no answer in time"))??;
+    let (status, bytes) = asked.map_err(|_| silent("the request timed out"))??;
     match status {
         StatusCode::OK => serde_json::from_slice(&bytes).map_err(|_| silent("unexpected answer")),
         StatusCode::SERVICE_UNAVAILABLE => Err(silent("it cannot reach the store")),
@@ -138,13 +138,13 @@ mod tests {
         // drops later packets.
         let silent = socket.listen(1).unwrap();
         let at = silent.local_addr().unwrap();
-        assert_eq!(asked(at.port()).await, "it: no answer in time");
+        assert_eq!(asked(at.port()).await, "it: the request timed out");
         let mut held = Vec::new();
         let moment = Duration::from_millis(300);
         while let Ok(Ok(one)) = timeout(moment, TcpStream::connect(at)).await {
             held.push(one);
         }
-        assert_eq!(asked(at.port()).await, "it: no connection in time");
+        assert_eq!(asked(at.port()).await, "it: the connection timed out");
         drop((held, silent));
         let gone = asked(at.port()).await;
         assert!(gone.contains("refused"), "{gone}");

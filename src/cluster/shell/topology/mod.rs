@@ -33,7 +33,7 @@ pub(super) async fn records(
     limit: Duration,
 ) -> Result<Records, StoreError> {
     let Ok(found) = timeout(limit, store.read_many(prefixes)).await else {
-        return Err(StoreError::Unavailable("no answer in time".into()));
+        return Err(StoreError::Unavailable("the request timed out".into()));
     };
     found.map(|(lists, revision)| Records::parse(prefixes, &lists, revision))
 }

@@ -149,7 +149,7 @@ impl Scene<'_> {
     }
 
     /// Deletes the records of the network faults in `gone`. Each record is an empty volume with
-    /// labels. This does not change the network of any node.
+    /// labels. Deleting a record does not change the network of any node.
     pub(crate) async fn unwear<'w>(
         &self,
         gone: impl Iterator<Item = &'w Wear>,
