@@ -33,8 +33,8 @@ use crate::cluster::tls::join;
 use crate::cluster::{ClusterStatus, Role, StartError, startup};
 use crate::store::etcd::{Endpoints, EtcdStore};
 
-/// How long a starting agent tries to reserve its host name in the store. If the store is slower, the start
-/// continues and a background task claims the name later.
+/// How long a starting agent tries to reserve its host name in the store. If the store is slower,
+/// the start continues and a background task reserves the name later.
 const CLAIM: Duration = Duration::from_secs(2);
 /// If a task fails after the agent has run this long, the agent restarts. If a task fails earlier,
 /// the agent exits, since the failure would probably recur.
