@@ -98,8 +98,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         (server, listen) = (Server::Nowhere(why), Listen::default());
         first = startup::decide(StartFacts { server: startup::Server::Nowhere, ..facts });
     }
-    tracing::trace!(?facts, "state at startup");
-    tracing::debug!("{}", first.describe());
+    tracing::debug!(?facts, ?first, "{}", first.describe());
     judge_seeds(first, &config, mistaken.first())?;
     refuse(first, (&server, facts.data), &folder, &contact)?;
     match first {
