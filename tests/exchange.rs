@@ -609,7 +609,8 @@ fn edited_export_arrives_soon_and_goes_with_withdraw() {
 fn foreign_etcd_that_ends_early_is_reported_with_members() {
     let (mut etcd, folder) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
     let agents = [Agent::start(folder.path(), &etcd, "h1", "graph: empty\n")];
-    wait_for("the client", &agents, || agents[0].log().contains("found | members=1"));
+    let found = "cluster members found | members=1";
+    wait_for("the client", &agents, || agents[0].log().contains(found));
     etcd.kill();
     let status = || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));

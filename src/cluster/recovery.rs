@@ -215,7 +215,7 @@ mod tests {
         let follower = |others: &[(u64, u64)]| Survey { votes: false, ..found(3, others) };
         assert_eq!(judge(&follower(&[])), Ok(()));
         let said = judge(&follower(&[(4, 50)])).unwrap_err();
-        assert!(said.starts_with("the voter h2 may have newer data than the learner"), "{said}");
+        assert!(said.starts_with("the voter h2 may have newer data than the learner h1"), "{said}");
         let named = Survey { named: Some("h1".into()), ..follower(&[(4, 50)]) };
         assert_eq!(judge(&named), Ok(()));
         let quorum = Survey { named: Some("h1".into()), ..follower(&[(4, 50), (4, 50)]) };

@@ -93,7 +93,8 @@ fn stopped_host_recovers_unless_a_quorum_is_possible() {
     );
     hosts[1].kill();
     // Retry, because a killed agent's etcd keeps running for a moment.
-    let (wanted, started) = ("2 of 3 voters (", std::time::Instant::now());
+    let wanted = "2 of 3 voters (h1, h2) can still form a quorum, so recovery is not needed";
+    let started = std::time::Instant::now();
     let said = loop {
         let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
         if said.err.contains(wanted) || started.elapsed() > LONG {

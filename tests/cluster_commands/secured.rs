@@ -60,8 +60,8 @@ fn cluster_with_own_authority_recovers() {
     hosts[0].kill();
     let said = recover(&hosts[0], &["--lost-quorum"]);
     assert_eq!(said.code, 3, "{}", said.all());
-    let asked = "3 of 3 voters (";
-    assert!(said.err.contains(asked), "asked with its certificate: {}", said.err);
+    let asked = said.err.contains("3 of 3 voters (") && said.err.contains("recovery is not needed");
+    assert!(asked, "asked with its certificate: {}", said.err);
     hosts[1].kill();
     hosts[2].kill();
     good(&recover(&hosts[0], &["--lost-quorum"]));
