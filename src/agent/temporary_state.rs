@@ -62,10 +62,7 @@ impl TemporaryState {
     /// exec.
     pub(super) fn hand_over(self) {
         if let Err(error) = fs::remove_file(self.0.join(MARK)) {
-            tracing::debug!(
-                "cannot keep the temporary state directory for the restart: \
-                {error}"
-            );
+            tracing::debug!("cannot keep the temporary state directory for the restart: {error}");
         }
         std::mem::forget(self);
     }

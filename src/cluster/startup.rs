@@ -120,8 +120,7 @@ impl Start {
             Start::DiskLost => "the etcd data is missing; asking to join as a new member",
             Start::FinishLeaving => "this host began to leave the cluster earlier; finishing now",
             Start::RefuseData => {
-                "cannot start the agent: the state directory has unknown etcd \
-                data"
+                "cannot start the agent: the state directory has unknown etcd data"
             }
             Start::RefuseLost => "cannot start: the etcd data is missing, and no host answers",
             Start::RefuseForeign => "cannot start: the seeds belong to another cluster",

@@ -191,8 +191,10 @@ impl ClusterHandle {
             tokio::select! {
                 ended = &mut self.task => {
                     if let Err(error) = ended {
-                        tracing::error!(%error, "the task that keeps this host in the cluster has \
-                            crashed");
+                        tracing::error!(
+                            %error,
+                            "the task that keeps this host in the cluster has crashed"
+                        );
                     }
                     return;
                 }

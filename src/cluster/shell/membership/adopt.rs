@@ -61,8 +61,10 @@ pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     let when = vec![Compare::Missing(keys::cluster())];
     let done = agent.store.txn(Txn { when, then: vec![put] }).await.ok()?;
     if done.applied {
-        tracing::info!(prefix = %crate::store::PREFIX, "initialized quorate's keys in an external \
-            etcd");
+        tracing::info!(
+            prefix = %crate::store::PREFIX,
+            "initialized quorate's keys in an external etcd"
+        );
         return Some(record);
     }
     // Another client wrote the record first.

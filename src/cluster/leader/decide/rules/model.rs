@@ -262,9 +262,9 @@ pub(super) fn check_allowed(seen: &DecisionInput, action: &Action) {
     }
 }
 
-/// Checks that this member may be removed. The member must not be the leader (I7). Removing a voter
+/// Checks that this member may be removed. The member must not be the leader. Removing a voter
 /// must not shrink the cluster below its minimum size. Removing a voter also needs one of these
-/// reasons (I5):
+/// reasons:
 ///
 /// - The voter is dead.
 /// - The voter is leaving.
