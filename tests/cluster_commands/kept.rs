@@ -93,7 +93,7 @@ fn stopped_host_recovers_unless_a_quorum_is_possible() {
     );
     hosts[1].kill();
     // Retry, because a killed agent's etcd keeps running for a moment.
-    let wanted = "2 of 3 voters (h1, h2) can still form a quorum, so recovery is not needed";
+    let wanted = "2 of 3 voters (h1, h3) can still form a quorum, so recovery is not needed";
     let started = std::time::Instant::now();
     let said = loop {
         let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
