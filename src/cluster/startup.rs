@@ -84,17 +84,18 @@ pub enum Start {
     /// Resume an interrupted creation of the cluster, with the stored UUID and token. This is safe,
     /// because no host can have joined yet.
     FoundAgain,
-    /// Contact the seeds and stored endpoints until one answers, then volunteer as a member.
+    /// Contact the seeds and stored endpoints until one answers. Then offer to become a member.
     Seek,
     /// Start etcd with the stored list of members.
     Spawn,
-    /// This host's etcd data is no longer valid. Archive it, then volunteer as a new member.
+    /// This host's etcd data is no longer valid. Archive it, then offer to join as a new member.
     Archive,
-    /// The etcd data are missing. Ask the cluster to remove this host's old member, then volunteer
-    /// as a new member.
+    /// The etcd data are missing. Ask the cluster to remove this host's old member, then offer to
+    /// join as a new member.
     DiskLost,
-    /// An earlier run began to leave the cluster. This host has lost its etcd data, but is still in
-    /// the member list. Ask the cluster to remove the old member, then volunteer as a new member.
+    /// This host began to leave the cluster before the agent last stopped. The host has lost its
+    /// etcd data, but is still in the member list. Ask the cluster to remove the old member, then
+    /// offer to join as a new member.
     FinishLeaving,
     /// Reject the start: the state directory has etcd data, but no record of a membership.
     RefuseData,
@@ -102,7 +103,8 @@ pub enum Start {
     RefuseLost,
     /// Reject the start: all hosts that answer belong to another cluster.
     RefuseForeign,
-    /// Reject the start: `--no-server` is set, but the host has no seeds and knows no cluster.
+    /// Reject the start: `--no-server` is set, but the host has neither seeds nor a saved cluster
+    /// to contact.
     RefuseNoSeeds,
     /// Reject the start: the host would create a cluster, but has no etcd.
     RefuseNoEtcd,
@@ -149,9 +151,9 @@ pub fn decide(facts: StartFacts) -> Start {
 
 /// The decision table: chooses how the agent starts.
 ///
-/// A member with data starts its etcd even if only hosts of another cluster answer. The member's
-/// real peers may just not be up yet. Starting does no harm, because etcd rejects peers with a
-/// different cluster ID.
+/// Suppose that a member has its data, but all hosts that answer belong to another cluster. The
+/// member still starts its etcd, because its real peers may just not be up yet. Starting does no
+/// harm, because etcd rejects peers with a different cluster ID.
 fn table(facts: StartFacts) -> Start {
     use Contact::{Answers, Foreign, Silent};
     // etcd must never run on another member's data, so treat such data as missing.

@@ -52,7 +52,7 @@ pub struct StateIdentity {
     pub member: Option<u64>,
     /// How far this host has got in joining or leaving the cluster.
     pub phase: Phase,
-    /// `name=url` of every member, as of the time when this host joined.
+    /// The member list at the time when this host joined. Each entry has the form `name=url`.
     #[serde(default)]
     pub initial_cluster: Vec<String>,
     /// The last advertised peer URLs.

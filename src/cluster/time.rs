@@ -59,15 +59,16 @@ pub fn parse_span(text: &str) -> Result<u64, String> {
     }
 }
 
-/// Formats the time that has passed since `at`. Times in the future count as now, since the clocks
-/// of hosts can differ.
+/// Formats the time that has passed since `at`. The clocks of hosts can differ, so `at` may be in
+/// the future. In that case, the result is `0 s`.
 pub fn ago(at: u64, now: u64) -> String {
     span(now.saturating_sub(at))
 }
 
 /// Converts days since 1 January 1970 to year, month and day.
 fn civil(days: u64) -> (u64, u64, u64) {
-    // This skips whole cycles of 400 years first, so that large numbers do not slow the loop down.
+    // The calendar repeats every 400 years (146,097 days). Skip whole cycles first, so that the
+    // loop stays short even for a distant date.
     let (mut year, mut left) = (1970 + days / 146_097 * 400, days % 146_097);
     loop {
         let length = 365 + u64::from(leap(year));

@@ -180,8 +180,8 @@ impl Deploys {
     /// Decides which deploy a host runs next.
     ///
     /// If the host's current deploy is missing from the store, the host keeps running it. The host
-    /// switches only when it gets a deploy with a higher number, or when an operator accepts the
-    /// loss (the parameter `accepted`).
+    /// switches when it gets a deploy with a higher number. It also gives up the missing deploy if
+    /// `accepted` is true, which means that an operator has accepted the loss.
     pub fn next_for(
         &self,
         host: &HostName,
@@ -201,8 +201,9 @@ impl Deploys {
         })
     }
 
-    /// Returns the number for the next deploy: one more than the highest number in use. That covers
-    /// the deploys in the store, and those that hosts are running (the parameter `running`).
+    /// Returns the number for the next deploy: one more than the highest number in use. A number is
+    /// in use if that deploy is in the store, or if a host still runs it. The parameter `running`
+    /// lists the deploys that hosts run.
     pub fn next_id(&self, running: impl IntoIterator<Item = u64>) -> u64 {
         let known = self.known.keys().chain(&self.unknown).copied().chain(running);
         known.max().unwrap_or_default().saturating_add(1)

@@ -13,8 +13,8 @@ const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const IDENTITY: &str = ".host.quorate";
 
 /// The extra name that the CA puts into the certificates of etcd members. Members require this name
-/// in each other's certificates. The names that identify hosts, such as `h1.host.quorate`, have the
-/// same suffix. A clash is impossible, because `_member` is not a valid host name.
+/// in each other's certificates. Each host has a name of the same form, such as `h1.host.quorate`.
+/// A host's name never equals this name, because `_member` is not a valid host name.
 pub const MEMBER: &str = "_member.host.quorate";
 
 /// A deployer is a person or program that may deploy. Its certificate identifies it by a name with

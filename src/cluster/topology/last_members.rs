@@ -31,7 +31,7 @@ struct Record {
     members: Vec<KnownMember>,
 }
 
-/// Converts the members that etcd listed.
+/// Converts the members in `view` to entries for `members.json`.
 pub fn of(view: &ClusterView) -> Vec<KnownMember> {
     let member = |one: &crate::cluster::MemberView| {
         Some(KnownMember {

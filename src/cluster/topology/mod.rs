@@ -81,8 +81,8 @@ pub struct Topology {
 
 impl Topology {
     /// Finds the name of the host on which an etcd member runs. Looks first for a nomination: the
-    /// record in which the controller asked a host to start this member. Without one, derives the
-    /// host from the member's name, or else from its peer URL.
+    /// record in which the controller asked a host to start this member. If there is no nomination,
+    /// the function uses the member's name. If that name is empty, it uses the member's peer URL.
     pub fn host_of(&self, id: u64) -> String {
         let mut orders = self.records.nominations.iter();
         if let Some((host, _)) = orders.find(|(_, order)| order.record.member == id) {
@@ -187,8 +187,8 @@ impl Topology {
         self.records.leaves.values().any(|wish| wish.record.member == member)
     }
 
-    /// Whether this member's etcd data is known to be lost or unusable. The host reports such a
-    /// loss in a request to remove the member from the cluster.
+    /// Whether this member's etcd data is known to be lost or unusable. After such a loss, the
+    /// member's host asks the cluster to remove the member, and gives the loss as the reason.
     pub fn has_discarded(&self, member: u64) -> bool {
         let mut requests = self.records.leaves.values().map(|wish| &wish.record);
         requests.any(|request| request.member == member && request.reason == keys::DISK_LOST)

@@ -29,7 +29,7 @@ pub enum Role {
     Learner,
     /// The host's etcd is a voter.
     Voter,
-    /// The host's etcd is a voter, but knows no leader.
+    /// The host's etcd is a voter, but currently has no leader.
     Waiting,
     /// The host is leaving the cluster.
     Leaving,
@@ -66,9 +66,11 @@ pub struct MemberView {
     pub id: String,
     /// `voter` or `learner`.
     pub role: Role,
-    /// The member answers with the right cluster ID and member ID, and knows a leader.
+    /// The member answers with the right cluster ID and member ID, and reports that it has a
+    /// leader.
     pub up: bool,
-    /// The member answers with the right cluster ID and member ID. It need not know a leader.
+    /// The member answers with the right cluster ID and member ID. Unlike `up`, this field does not
+    /// require the member to have a leader.
     #[serde(default)]
     pub answers: bool,
     /// When this host last saw the member start or stop answering, in seconds since 1970. Used only
@@ -103,7 +105,7 @@ impl MemberView {
 /// The cluster as this host sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterView {
-    /// The UUID of the cluster, made when it was created.
+    /// The UUID that the cluster got when it was created.
     pub uuid: String,
     /// The host whose etcd is the leader.
     pub leader: Option<String>,
@@ -167,8 +169,8 @@ impl ClusterView {
         Votes { voters: self.voters().count(), up }
     }
 
-    /// Whether the cluster is fully healthy: it has a quorum, and every member is a voter that
-    /// knows a leader. The field `note`, which reports problems, must also be `None`.
+    /// Whether the cluster is fully healthy: it has a quorum, and every member is a voter with `up`
+    /// set. The field `note`, which reports problems, must also be `None`.
     pub fn is_well(&self) -> bool {
         let well = |one: &MemberView| one.role == Role::Voter && one.up;
         self.quorum && self.note.is_none() && self.members.iter().all(well)
@@ -219,7 +221,7 @@ impl ClusterView {
     }
 }
 
-/// Returns the leader that most members report.
+/// Returns the leader's ID. If the members disagree, the most frequently reported ID wins.
 fn leader(members: &[Member]) -> Option<u64> {
     let mut named: BTreeMap<u64, usize> = BTreeMap::new();
     for status in members.iter().filter_map(|one| one.status.as_ref()) {

@@ -48,7 +48,7 @@ pub struct Keep {
 /// Forgets the cluster, so that the host can join another one. The host keeps its certificates.
 ///
 /// # Errors
-/// An agent uses the directory, or the file system reported an error.
+/// The directory is in use by an agent, or the file system reported an error.
 pub fn run(
     path: &Path,
     host: &HostName,
@@ -61,7 +61,7 @@ pub fn run(
 /// Moves the cluster's files to `archive/`, except for the files that `keep` selects.
 ///
 /// # Errors
-/// An agent uses the directory, or the file system reported an error.
+/// The directory is in use by an agent, or the file system reported an error.
 pub fn forget(path: &Path, host: &HostName, why: &str, keep: Keep) -> Result<Reset, StartError> {
     let folder = state_folder::open(path, host)?;
     folder.keep()?;

@@ -94,11 +94,13 @@ fn plain(presented: &str) -> String {
     inner.unwrap_or(presented).trim_matches('"').to_owned()
 }
 
-/// Returns the validity period of a certificate. rustls reveals the start and the end only in
-/// errors. This function provokes both errors, by verifying at a very early and a very late date.
+/// Returns the validity period of a certificate. rustls reveals the two dates only in its errors
+/// "not valid yet" and "expired". To provoke these errors, the function verifies the certificate at
+/// a very early date and at a very late date.
 pub(super) fn validity(certificate: &CertificateDer<'static>) -> Option<Validity> {
     let mut roots = RootCertStore::empty();
-    // The trusted CA does not matter here, since rustls checks the dates before the issuer.
+    // Use the certificate itself as the trusted CA. Any CA would do, because rustls checks the
+    // dates before it checks the issuer.
     roots.add(certificate.clone()).ok()?;
     let roots = Arc::new(roots);
     let chain = std::slice::from_ref(certificate);

@@ -26,7 +26,7 @@ pub struct Deployer {
 impl Deployer {
     /// Gets the first certificate for the deployer `name`. A deployer is a machine that runs
     /// `quorate deploy` without an agent. The function sends the token in `token_file` to one seed
-    /// after another. Rejects a token file that other users can read.
+    /// after another. It rejects the file if other users can read it.
     ///
     /// # Errors
     /// No seed answers, or one rejects the token.

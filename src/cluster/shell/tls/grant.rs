@@ -1,6 +1,6 @@
-//! Checks a request before a voter issues a certificate or sends the CA's key. The checks verify
-//! the sender's identity. They reject decommissioned hosts, revoked keys, and names that belong to
-//! other hosts.
+//! Checks a request before a voter issues a certificate or sends the CA's key. This module verifies
+//! the sender's identity. It also rejects decommissioned hosts, revoked keys, and names that belong
+//! to other hosts.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};
@@ -184,8 +184,8 @@ pub(super) async fn is_member(agent: &Context, host: &str, key: &str) -> Result<
     if claim.is_some_and(|claim| !claim.key.is_empty()) {
         return Err(unable("the controller has not recorded this member's key yet"));
     }
-    // Agents of earlier quorate versions do not report their keys. Accept such a host only if its
-    // etcd member is running.
+    // The host has reported no key, as is normal for earlier quorate versions. Accept the host only
+    // if its etcd member is running.
     let url = open.client.first().ok_or_else(refused)?;
     match agent.rpc.probe(url).await {
         Some(probe) if probe.member == open.id => Ok(()),

@@ -12,8 +12,8 @@ use crate::cluster::shell::{Context, now_seconds};
 use crate::cluster::tls::join::{self, Grant, Request};
 use crate::cluster::tls::{TlsError, names};
 
-/// Part of the error message "URL uses a different CA than the join token". A joining host trusts
-/// only the CA that its join token specifies.
+/// A joining host trusts only the CA that its join token specifies. If a seed uses another CA, this
+/// text completes the error message: "URL uses a different CA than the join token".
 const TRUSTED: &str = "the join token";
 /// The pause before this host asks all seeds again.
 const AGAIN: Duration = Duration::from_millis(250);
@@ -32,7 +32,8 @@ impl Credentials {
         }
     }
 
-    /// Asks one seed at a time for a certificate, since each request may use up the token.
+    /// Asks the seeds for a certificate. Each request may use up the join token, so the seeds are
+    /// asked one at a time.
     async fn join(&self, seeds: &[Url]) -> Result<(), Failed> {
         let Some(asking) = &self.asking else { return Ok(()) };
         let Some(token) = &asking.token else {

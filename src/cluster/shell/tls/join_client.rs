@@ -93,7 +93,8 @@ async fn send(
         })?;
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(|why| silent(&why))?;
-    // The task ends after the response, or when the sender is dropped.
+    // Drive the connection in its own task. That task ends after the response, or when `sender` is
+    // dropped.
     tokio::spawn(connection);
     let body = serde_json::to_vec(body).map_err(|why| silent(&why))?;
     let request = Request::post(path).header(HOST, at.host.as_str());

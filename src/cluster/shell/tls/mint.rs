@@ -21,7 +21,7 @@ const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 pub(in crate::cluster::shell) enum TokenUse {
     /// The token lets a host join the cluster.
     Join,
-    /// The token lets a machine without an agent deploy to the cluster.
+    /// The token is for a deployer: a machine that runs `quorate deploy` but has no agent.
     Deploy,
 }
 

@@ -145,7 +145,7 @@ impl Credentials {
         self.member.load(Ordering::Relaxed)
     }
 
-    /// Whether this host has a member certificate.
+    /// Whether this host's certificate marks it as an etcd member.
     fn is_marked(&self) -> bool {
         let held = |material: Material| material.check(names::MEMBER, super::now_seconds()).is_ok();
         self.material().is_some_and(held)
@@ -198,7 +198,8 @@ impl Credentials {
         Ok(())
     }
 
-    /// Removes the old CA's files after the next CA has taken over.
+    /// Cleans up after a CA replacement. Removes the spare copy of the new CA's key, the archived
+    /// key of the old CA, and the administrator's certificate files.
     fn forget_next(&self) {
         *self.next.lock().unwrap_or_else(PoisonError::into_inner) = None;
         for name in [NEXT_KEY, FORMER_KEY, OPERATOR_CERT, OPERATOR_KEY] {
@@ -317,7 +318,8 @@ pub(super) async fn open(
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.ok()
 }
 
-/// Returns the certificate for etcd's `root`, if the state directory has the CA's key.
+/// Issues a certificate for the etcd user `root`. Returns `None` if the state directory lacks the
+/// CA's key.
 pub(super) fn acting(state: &Path) -> Option<String> {
     let read = |name: &str| std::fs::read_to_string(folder(state).join(name)).ok();
     let key = Secret::new(read(AUTHORITY_KEY)?);

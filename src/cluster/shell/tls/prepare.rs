@@ -146,8 +146,8 @@ fn of_authority(
 ///
 /// The join token identifies a CA by its hash. If the token's CA did not issue this host's
 /// certificate, either the certificate or the token is outdated. The file [`REPLACED`] lists the
-/// CAs that this host knows to be outdated. If the token's CA is not listed there, the function
-/// assumes that it is the cluster's new CA, and returns true.
+/// CAs that this host knows to be outdated. If the token's CA is not in that file, the function
+/// treats that CA as the cluster's new CA, and returns true.
 fn is_replaced(credentials: &Credentials, material: &Material, flags: &TlsFlags) -> bool {
     let Ok(Some(token)) = token(flags) else { return false };
     let older = std::fs::read_to_string(credentials.folder.join(REPLACED)).unwrap_or_default();
@@ -227,8 +227,8 @@ impl Credentials {
     pub(in crate::cluster::shell) fn found(&self) -> Result<(), TlsError> {
         let Some(asking) = &self.asking else { return Ok(()) };
         if let Some(material) = self.material() {
-            // A host archives the CA's key when it stops being an etcd member. If this host has
-            // such a key and the key matches the CA, use it again.
+            // A host archives the CA's key when it stops being an etcd member. If this host has an
+            // archived key that belongs to the current CA, use that key again.
             let former = read(self, FORMER_KEY)?.filter(|_| self.key().is_none());
             if let Some(key) = former.filter(|key| authority_key::issues(&material.authority, key))
             {

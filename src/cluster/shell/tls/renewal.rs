@@ -1,6 +1,6 @@
 //! Renews the certificate of this host, and reads certificate files again when they change.
-//! Existing connections stay open. New connections use the new certificate, and etcd reads its
-//! files at each handshake.
+//! Existing connections stay open. New connections use the new certificate. That includes etcd's
+//! connections, because etcd reads its certificate files at each handshake.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -115,10 +115,11 @@ pub(super) async fn renewed(agent: &Context) -> Result<(), String> {
     tls.accept(anybody(agent, join::CERTIFICATE, &request).await?)
 }
 
-/// Requests a certificate that marks this host as an etcd member. Runs before etcd starts.
+/// Requests a member certificate: a certificate with an extra name that marks this host as an etcd
+/// member. Runs before etcd starts.
 ///
-/// A voter with an older quorate version issues a certificate without that mark. This does no harm,
-/// because members require the mark only after all voters have been upgraded.
+/// A voter with an older quorate version issues a certificate without the extra name. This does no
+/// harm, because members require that name only after all voters have been upgraded.
 pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     let tls = &agent.tls;
     if !tls.by_authority() {
@@ -139,8 +140,9 @@ pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     }
 }
 
-/// Makes the local etcd require a member certificate from its peers, as soon as that is safe. The
-/// setting takes effect when etcd next starts.
+/// Makes the local etcd require a member certificate from its peers, as soon as that is safe. A
+/// member certificate proves that its owner is an etcd member. The setting takes effect when etcd
+/// next starts.
 ///
 /// Members with an older quorate version have no member certificate, and would be locked out. Older
 /// versions also do not write their host's public key to the store. So this function first waits
@@ -159,10 +161,10 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
             wake.notified().await;
             let Ok(noted) = agent.store.range(&keys::members()).await else { continue };
             let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { continue };
-            // Before requiring member certificates from peers, make sure that no host runs an older
-            // quorate. Older versions never request a member certificate. A host runs an older
-            // version if its `HostRecord` has no public key. Check all hosts, because any of them
-            // may become a member later.
+            // Older quorate versions never request a member certificate, so etcd would lock out
+            // their hosts. Wait until no host runs such a version. A host runs an older version if
+            // its `HostRecord` has no public key. Check all hosts, because any of them may become a
+            // member later.
             let Ok(hosts) = agent.store.range(&PerHost::Host.all()).await else { continue };
             let is_new = |entry: &Entry| {
                 keys::read::<HostRecord>(&entry.value).is_some_and(|host| !host.key.is_empty())

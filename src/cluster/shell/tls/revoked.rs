@@ -33,7 +33,8 @@ impl Credentials {
         self.by_authority().then(|| self.folder.join(FILE))
     }
 
-    /// Creates an empty list if there is none: without the file, etcd rejects every connection.
+    /// Creates an empty revocation list if the file is missing. Without the file, etcd rejects
+    /// every connection.
     pub(in crate::cluster::shell) fn prepare_revocations(&self) -> io::Result<()> {
         match self.revocations() {
             Some(file) if !file.exists() => self.write_revocations(&[]),
@@ -119,7 +120,7 @@ fn serial(key: &str) -> Option<SerialNumber> {
     let mut bytes = unhex(key).filter(|bytes| bytes.len() >= SERIAL)?;
     bytes.truncate(SERIAL);
     if let Some(first) = bytes.first_mut() {
-        // The number must not be negative.
+        // Clear the sign bit, because a serial number must not be negative.
         *first &= 0x7f;
     }
     Some(SerialNumber::from(bytes))

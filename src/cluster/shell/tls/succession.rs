@@ -87,7 +87,8 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
         if tls.is_member() {
             use_key(agent, &record).await?;
         }
-        // Put the issuing CA first, because a new join token refers to the first CA in the list.
+        // The new CA now issues the certificates. Put it first in the list, because new join tokens
+        // refer to the first CA.
         trusted.sort_by_key(|one| one.0 != new);
         tls.note_replaced(&trusted[1..])?;
         tls.trust(&trusted)?;

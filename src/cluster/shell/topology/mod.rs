@@ -51,9 +51,10 @@ pub(super) async fn members(agent: &Context, cluster: u64) -> Option<Vec<Member>
     None
 }
 
-/// Returns the status of member `id`, and the URL that answered. Tries the member's client URL (the
-/// parameter `client`), then its peer URL (the parameter `early`). A URL that is `None` is skipped.
-/// The peer URL is useful because an etcd that starts without a quorum answers only there.
+/// Returns the status of member `id`, and the URL that answered. The parameter `client` is the
+/// member's client URL, and `early` is its peer URL. The function tries them in that order, and
+/// skips a URL that is `None`. The peer URL is needed if etcd was started without a quorum, because
+/// etcd then answers only there.
 pub(super) async fn member_status(
     agent: &Context,
     id: u64,

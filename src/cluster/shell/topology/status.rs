@@ -1,9 +1,9 @@
 //! Keeps this host's view of the cluster up to date.
 //!
-//! Hosts that are members probe the cluster once a second. Other hosts probe it after a change or
-//! on request. A new host delays its first probe, unless a request arrives. The delay reduces the
-//! load on a new cluster: many hosts may start together, and each probe needs a handshake with
-//! every member.
+//! If this host is a member, it probes the cluster once a second. Other hosts probe a healthy
+//! cluster after a change, on request, or after a minute. A new host delays its first probe, unless
+//! a request arrives. The delay reduces the load on a new cluster: many hosts may start together,
+//! and each probe needs a handshake with every member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,12 +23,13 @@ use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::last_members;
 use crate::cluster::topology::status::{ClusterView, MemberView, Role};
 
-/// How often to probe the members. Polling is needed because a member that stops sends no event.
+/// How often to probe the members. Polling is needed because no event reports that a member has
+/// stopped.
 const LOOK: Duration = Duration::from_secs(1);
 /// The interval at which a non-member host probes a healthy cluster. Polling is needed because an
 /// external etcd sends no event when its members are replaced.
 const SELDOM: Duration = Duration::from_secs(60);
-/// How long the cluster status counts as current after a probe.
+/// After a probe, the cluster status is considered up to date for this long.
 const MOMENT: Duration = Duration::from_millis(200);
 /// How many probes in a row must find this host missing from etcd's member list. Only then does the
 /// agent treat the host as removed. One probe is not enough, because a list may be outdated.
@@ -39,10 +40,10 @@ const UNLISTED: u32 = 3;
 pub(in crate::cluster::shell) enum NextLook {
     /// Nothing is scheduled yet, because the first probe has not finished.
     None,
-    /// Within a second.
+    /// The next probe starts within a second.
     Soon,
-    /// The next probe waits until the store changes, somebody asks for the status, or a long
-    /// timeout expires. The value is the time of the last probe.
+    /// Probing is paused. It resumes after a new decision by the controller, a status request, or a
+    /// long timeout. The value is the time of the last probe.
     Rests(Instant),
 }
 
@@ -66,8 +67,8 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
     let mut known = agent.folder.remembered_endpoints();
     let mut met = Vec::new();
     if known.is_empty() {
-        // The first probe is delayed, and all members might stop before it runs. Fetch the member
-        // list now, so that the status can still show them.
+        // The first probe is delayed, and by then all members may be down. Fetch the member list
+        // now, so that the status can show the members even in that case.
         met = meet(&agent).await.unwrap_or_default();
         tracing::debug!(members = met.len(), "cluster members found");
         drop(timeout(FORMS, agent.signals.asked.notified()).await);
@@ -197,8 +198,8 @@ fn worth_remembering(agent: &Context) -> Vec<String> {
 }
 
 /// Returns the current state of the cluster. If no member answers, the result lists the last known
-/// members as unreachable, with a note that says so. Until a probe has succeeded, the function
-/// takes these members from the parameter `met`. The caller fetched that list at startup.
+/// members as unreachable, with a note that says so. The parameter `met` is the member list that
+/// the caller fetched at startup. It serves as the last known list until a probe succeeds.
 async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     let identity = agent.folder.identity();
     let expected = identity.cluster_id?;
@@ -233,8 +234,8 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     Some(view)
 }
 
-/// Returns this cluster's member list. Asks the local etcd first, then the others until one
-/// answers.
+/// Returns this cluster's member list. Asks the local etcd first, then the other members, until one
+/// of them answers.
 async fn list(agent: &Context, lonely: bool) -> Option<Vec<Member>> {
     let expected = agent.folder.identity().cluster_id?;
     if let Some(members) = super::members(agent, expected).await {
