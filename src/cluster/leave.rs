@@ -45,7 +45,7 @@ pub enum Mode {
 /// The state of this host's etcd at the moment when the agent begins to shut down.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RoleAtLeave {
-    /// The agent runs an etcd.
+    /// Whether the agent has a running etcd process.
     pub child: bool,
     /// Whether this host's etcd is a member of the cluster and serves clients.
     pub member: bool,
@@ -165,7 +165,7 @@ pub struct Leave {
 }
 
 impl Leave {
-    /// Begins a stop.
+    /// Begins the shutdown. Returns the state machine and its first commands.
     pub fn begin(mode: Mode, standing: RoleAtLeave, now: Duration) -> (Leave, Vec<Command>) {
         let RoleAtLeave { child, member } = standing;
         let (left, hands_on) = (false, false);
@@ -365,7 +365,7 @@ mod tests {
         let (said, seconds) = way(Mode::Stay, VOTER, &[Time, Time, Time, Time, Time, ENDED]);
         assert_eq!(said, [Cease, Note, HandOver, Revoke, Term, Kill, Exit]);
         assert_eq!(seconds, 10);
-        // A host that is not an etcd member only has to release its name claim.
+        // A host that is not an etcd member only has to release its host name in the store.
         assert_eq!(way(Mode::Stay, RoleAtLeave::default(), &[Done, Done]).0, [Cease, Revoke, Exit]);
     }
 

@@ -23,8 +23,9 @@ pub struct Asking<'a> {
     pub folder: &'a Path,
 }
 
-/// Checks an existing claim to the name. Returns `None` if the claim comes from an earlier run of
-/// this agent, and an error otherwise. `holder` is `None` if the claim's record cannot be parsed.
+/// Checks whether this agent may take over a host name that is already claimed. Returns `None` if
+/// the claim comes from an earlier run of this agent. Otherwise returns an error. `holder` is
+/// `None` if the claim's record cannot be parsed.
 pub fn refusal(asking: Asking<'_>, holder: Option<&HostRecord>) -> Option<StartError> {
     let host = asking.host.to_owned();
     let Some(holder) = holder else {

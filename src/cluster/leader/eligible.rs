@@ -39,7 +39,7 @@ impl Excluded {
     }
 }
 
-/// Returns why a member must give up its vote, or `None` if it may keep it.
+/// Returns why a member must give up its vote, or `None` if the member may stay a voter.
 pub fn must_leave(site: &ByHost<SiteRecord>, host: &str) -> Option<Excluded> {
     let said = &site.get(host)?.record;
     match said.labels.get(LABEL).map(String::as_str) {

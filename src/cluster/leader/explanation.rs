@@ -1,4 +1,4 @@
-//! Explains the cluster's state, and why the controller leaves the membership as it is. The
+//! Explains the cluster's state, and why the controller is not changing the membership. The
 //! controller writes the explanation to the store. Other hosts cannot compute it, since only the
 //! controller knows how long a voter has been unreachable.
 
@@ -10,7 +10,7 @@ use crate::cluster::records::keys;
 use crate::cluster::time;
 use crate::cluster::topology::records::Records;
 
-/// The controller's view of the cluster, and its reasons for leaving hosts in their present roles.
+/// The controller's view of the cluster, and the reasons why hosts keep their present roles.
 ///
 /// The record is stored at [`crate::cluster::records::keys::decision`]. The controller writes it
 /// only while no membership change is due, and only if the content differs from the previous write.
@@ -30,7 +30,7 @@ pub struct Explanation {
     pub held: Vec<WaitingHost>,
 }
 
-/// A host that the controller does not add, promote or remove for now, and the reason.
+/// A host that keeps its present role for now, and the reason why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingHost {
     /// The host.
@@ -49,12 +49,13 @@ pub fn held(decision: &Decision) -> Vec<WaitingHost> {
 }
 
 impl Explanation {
-    /// Returns the last explanation, from any controller.
+    /// Returns the [`Explanation`] that is in the store, even if a former controller wrote it.
     pub fn last(records: &Records) -> Option<Explanation> {
         keys::read(&records.decision.as_ref()?.value)
     }
 
-    /// Returns the explanation of the current controller, if it has written one.
+    /// Returns the [`Explanation`] that is in the store, but only if the current controller wrote
+    /// it.
     pub fn current(records: &Records) -> Option<Explanation> {
         let now = &records.controller.as_ref()?.record;
         Explanation::last(records)
@@ -79,10 +80,10 @@ impl Explanation {
 
     /// Returns `true` if no host is in the middle of joining.
     ///
-    /// A learner counts as joining until it has caught up and is ready. A ready learner counts as
-    /// joined. Waiting for its promotion could take a long time. The controller writes an
-    /// [`Explanation`] only when there is no change to make. So the controller is not about to
-    /// promote the learner.
+    /// A learner counts as joined once it has caught up and is ready, even though it has no vote.
+    /// The controller writes an [`Explanation`] only when there is no change to make. So a ready
+    /// learner in an explanation is not about to be promoted. Waiting for that promotion could take
+    /// a long time.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

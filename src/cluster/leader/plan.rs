@@ -12,7 +12,7 @@ use crate::ident::counted;
 /// decisions never form a cycle.
 const STEPS: usize = 64;
 
-/// A plan, with the numbers of voters before and after it.
+/// The predicted membership changes, with the number of voters before and after them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
     /// The steps in order, as human-readable text.
@@ -221,7 +221,8 @@ mod tests {
              have only 3 voters"
         );
         assert!(even(2, 1).unwrap().ends_with("will have only 1 voter"));
-        // If the cluster shrinks from five voters to a desired size of four, it keeps all four.
+        // With five voters and a desired size of four, the cluster shrinks to four voters, not to
+        // three.
         let stay = even(4, plan(&seen(5, 0, 4)).to).unwrap();
         assert!(stay.ends_with("a size of 3 would be just as safe, and faster"), "{stay}");
         assert_eq!(even(0, 0), None);

@@ -138,8 +138,8 @@ impl SpaceHistory {
 
     /// Reports that a step of the last [`SpacePlan`] failed, and that the later ones were skipped.
     ///
-    /// The failed cleanup is forgotten. The controller gives up on a full store after two cleanups,
-    /// and a failed cleanup must not count as one of them.
+    /// The controller gives up if the store keeps filling up after two cleanups. A failed cleanup
+    /// must not count towards that limit, so this function forgets the attempt.
     pub fn failed(&mut self, now: Duration) {
         (self.cured, self.drained) = self.before;
         self.failed = Some(now);
@@ -201,8 +201,8 @@ pub fn notice(quota: u64, members: &[Member]) -> Option<String> {
 fn crowded(quota: u64, members: &[Usage]) -> Option<String> {
     let fullest = members.iter().map(|m| m.used).max()?;
     let crowded = fullest.saturating_mul(100) > quota.saturating_mul(WARN_PERCENT);
-    // The usage is rounded down to tens of percent, so that the text does not change with each
-    // write.
+    // The percentage is rounded down to a multiple of 10, so that the text does not change with
+    // each write.
     let tens = fullest.saturating_mul(10).checked_div(quota)?.min(10) * 10;
     let quota = quota >> 20;
     crowded.then(|| {

@@ -103,8 +103,8 @@ pub fn volunteer(host: &str, offer: &VolunteerRecord, claim: NameClaim) -> Txn {
 /// from an operator. The transaction also deletes the host's offer to run etcd, so that the
 /// controller does not add the host again.
 ///
-/// `seen` is the revision of the host's [`NameClaim`], or `None` if no agent runs there. The
-/// request `wish` must contain the instance ID of the agent that holds this claim.
+/// `seen` is the revision of the host's [`NameClaim`], or `None` if no agent runs there. If an
+/// agent runs there, the parameter `wish` must contain that agent's instance ID.
 pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
     Txn {
         when: vec![unchanged(PerHost::Host.of(host), seen)],
@@ -166,8 +166,8 @@ pub fn control(record: &ControllerRecord, seen: Option<i64>, lease: LeaseId) -> 
     }
 }
 
-/// Gives up the controller role by deleting its key, so that the next controller can take over at
-/// once.
+/// Gives up the controller role by deleting the key `controller`. The next controller can then take
+/// over at once.
 pub fn release(fence: LeaderClaim) -> Txn {
     Txn { when: vec![fence.holds()], then: vec![Op::Delete { key: keys::controller() }] }
 }
@@ -197,8 +197,8 @@ pub struct Closing {
     pub next: Option<ChangeRecord>,
 }
 
-/// Ends the current membership change, and records it in the history. The transaction fails unless
-/// the stored [`ChangeRecord`] is still at revision `seen`.
+/// Ends the current membership change, and records it in the history. The transaction succeeds only
+/// if the stored [`ChangeRecord`] is still at revision `seen`.
 pub fn close(ended: &HistoryRecord, seen: i64, closing: &Closing, fence: LeaderClaim) -> Txn {
     let host = &ended.change.host;
     let quarantine = PerHost::Quarantine.of(host);
@@ -240,7 +240,8 @@ pub fn endpoints(list: &EndpointsRecord, seen: Option<i64>, fence: LeaderClaim) 
     (!list.list.is_empty()).then_some(Txn { when, then })
 }
 
-/// Writes the controller's explanation, so that other hosts can show it.
+/// Writes the controller's [`Explanation`] of why hosts keep their roles, so that other hosts can
+/// show it.
 pub fn explanation(explanation: &Explanation, fence: LeaderClaim) -> Txn {
     Txn {
         when: vec![fence.holds()],

@@ -25,13 +25,14 @@ pub use machine::Membership;
 pub struct Health {
     /// etcd has the expected cluster ID and member ID.
     pub ours: bool,
-    /// etcd knows a leader.
+    /// Whether etcd reports that it has a leader.
     pub led: bool,
     /// The member is a learner.
     pub learner: bool,
 }
 
-/// A nomination: the controller has added this host as a member, and tells it to start etcd.
+/// A request from the controller to start etcd on this host. The controller has already added the
+/// host to etcd's member list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nomination {
     /// The sequence number of the membership change that added the member.
@@ -65,8 +66,8 @@ pub enum Event {
     /// The current command is blocked. For example, a member rejects this host, or a seed belongs
     /// to another cluster. The event's message gives the reason. The command keeps trying.
     Barred,
-    /// The agent has lost the lease on this host's name, or has reserved the name with a new lease.
-    /// The host's offer to run etcd expires with the old lease. So the agent must write the offer
+    /// The lease that reserves this host's name in the store was lost or replaced. The host's offer
+    /// to run etcd used the same lease, and expires with it. So the agent must write the offer
     /// again.
     Claim,
     /// The controller asks this host to start etcd as a new member. `None` means that the store
@@ -102,8 +103,8 @@ pub enum Wording {
     Text(&'static str),
     /// The message that came with the [`Event`] that the state machine has just handled.
     Heard,
-    /// The reason why this host has no usable etcd program. There is no text if the host is not
-    /// meant to run etcd.
+    /// Show why this host has no usable etcd program. A host that is configured never to run etcd
+    /// shows no reason.
     NoEtcd,
     /// The message that came with the event, plus a note that asks an operator to solve the
     /// problem.

@@ -197,8 +197,8 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         assert_eq!(one.step(seconds(62), Unlisted), [], "archiving is under way");
         assert_eq!(one.step(seconds(62), Done), [Seek], "the agent keeps running");
         assert_eq!(one.step(seconds(63), Unlisted), [], "it has no member any more");
-        // The removal is noticed during the pause before a restart, or while the member's URLs are
-        // being corrected.
+        // The agent also handles `Unlisted` during the pause before etcd restarts, and while it
+        // corrects the member's URLs.
         let mut one = starting(phase);
         tell(&mut one, 5, &[ended(Cause::Unknown)]);
         assert_eq!(one.step(seconds(5), Unlisted), [removed, Archive("removed")]);
@@ -351,10 +351,10 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // The join timed out, and the host tried to cancel it. A join counts as failed only once it is
-    // cancelled. Here the store did not answer, so the host restarted etcd and continued the same
-    // join. Now let the join time out again, and let the cancellation succeed. This is the first
-    // failure, so the host must wait only 5 s.
+    // Above, the join timed out, but the host could not cancel it because the store did not answer.
+    // The host restarted etcd and continued the same join, so no failure was counted. Now let the
+    // join time out again, and let the cancellation succeed. This counts as the first failure, so
+    // the host has to wait only 5 s.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());

@@ -87,8 +87,8 @@ pub fn revocations() -> String {
     format!("{PREFIX}revoked/")
 }
 
-/// Where the store records that a certificate was revoked. The parameter `key` is the SHA-256 of
-/// the certificate's public key.
+/// The store key that marks a certificate as revoked. The parameter `key` is the SHA-256 of the
+/// certificate's public key.
 pub fn revoked(key: &str) -> String {
     format!("{}{key}", revocations())
 }
@@ -101,7 +101,7 @@ pub enum PerHost {
     Host,
     /// A spare's offer to run etcd.
     Volunteer,
-    /// The nomination of a host, which tells its agent to start etcd as a new member.
+    /// A nomination: the controller asks a host to start etcd as a new member.
     Nominate,
     /// A request to remove a host's etcd server from the cluster.
     Leave,
@@ -235,7 +235,7 @@ pub struct HostRecord {
     /// The version of the host's etcd program.
     pub etcd: Option<String>,
     /// The SHA-256 of the public key in the host's certificate. It is empty if the host has no
-    /// certificate, or if an earlier version wrote the record.
+    /// certificate, or if an older version of quorate wrote the record.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
     /// The host's etcd accepts only peers that present a member certificate.

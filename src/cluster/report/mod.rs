@@ -57,7 +57,7 @@ pub struct Cluster {
     pub quorum: bool,
     /// How many more voters can fail before the quorum is lost; `None` if there is no quorum.
     pub tolerance: Option<usize>,
-    /// The host whose etcd leads.
+    /// The host whose etcd is the leader.
     pub leader: Option<String>,
     /// The host whose agent is the controller, and therefore decides on membership changes.
     pub decides: Option<String>,
@@ -83,7 +83,7 @@ pub struct HostReport {
     pub host: String,
     /// The host's role; `None` if that is not known.
     pub role: Option<Role>,
-    /// The host's agent; `None` if no agent claims the name.
+    /// The host's agent; `None` if no agent has registered this host name in the store.
     pub agent: Option<AgentReport>,
     /// The host's etcd; `None` if the host is not a member.
     pub member: Option<MemberReport>,
@@ -100,7 +100,7 @@ pub struct AgentReport {
     pub started: u64,
     /// The agent's process ID.
     pub pid: u32,
-    /// The version of the agent's etcd program; `None` if it never runs one.
+    /// The version of the agent's etcd program; `None` if the agent never runs etcd.
     pub etcd: Option<String>,
 }
 
@@ -109,7 +109,7 @@ pub struct AgentReport {
 pub struct MemberReport {
     /// The etcd member ID, as 16 hex digits.
     pub id: String,
-    /// The member answers, and knows a leader.
+    /// Whether the member answers and reports that it has a leader.
     pub up: bool,
     /// The member is the leader.
     pub leader: bool,
@@ -284,7 +284,8 @@ fn rank(role: Role) -> u8 {
     }
 }
 
-/// Builds the entry of a host from the records, and leaves `member` empty.
+/// Builds a host's entry in the report from the records in the store. The field `member` stays
+/// empty.
 fn blank(name: &str, records: &Records) -> HostReport {
     let agent = records.hosts.get(name).map(|one| &one.record).map(|record| AgentReport {
         version: record.version.clone(),

@@ -26,11 +26,12 @@ const MISSES: u32 = 3;
 const READY: Duration = Duration::from_secs(30);
 /// A reachable learner that is catching up counts as stuck if its log does not grow for this long.
 const PROGRESS: Duration = Duration::from_secs(60);
-/// How long a learner must stay ready before it is promoted, if some voter is unhealthy.
+/// How long a learner must stay ready before it is promoted. This wait applies only while a voter
+/// is unhealthy.
 ///
-/// A new controller skips this wait for its first 10 s, because it cannot know how long the learner
-/// has already been ready. A new controller often replaces a failed leader, and the wait would
-/// delay that failover.
+/// The wait is skipped if the controller started less than 10 s ago. Such a controller cannot know
+/// how long the learner has already been ready. A new controller often replaces a failed leader,
+/// and the wait would delay that failover.
 const STABLE: Duration = Duration::from_secs(10);
 /// How long the controller waits before it removes a voter that an operator has added manually. The
 /// wait gives the operator time to start that voter. After the wait, the voter is removed even if
@@ -64,7 +65,8 @@ pub struct Clocks {
     /// The log position of each learner, and when the position last changed.
     progress: HashMap<u64, (u64, Duration)>,
     unknown: HashMap<u64, Duration>,
-    /// Maps the revision of a record in the store to the time when the controller first saw it.
+    /// Maps the revision of a record in the store to the time when the controller first saw that
+    /// revision.
     records: HashMap<i64, Duration>,
 }
 
@@ -116,8 +118,8 @@ impl Clocks {
         let hosts: Vec<String> = seen.members.iter().map(|m| seen.host_of(m.id)).collect();
         for (host, offer) in seen.records.volunteers.iter().filter(|(h, _)| !hosts.contains(h)) {
             let agent = seen.agent(host);
-            // Ignore a host's offer to run etcd unless the agent that wrote the offer is still
-            // running. The instance ID identifies that agent.
+            // An offer to run etcd is valid only while the agent that wrote it is still running.
+            // The instance ID identifies that agent.
             if agent.is_some_and(|agent| agent.instance == offer.record.instance) {
                 observation.spares.push(self.spare(seen, host, offer, now));
             }
@@ -253,8 +255,8 @@ impl Clocks {
         }
     }
 
-    /// Drops the timer of each member or record that no longer exists, and starts a timer for each
-    /// new record.
+    /// Drops the timers of removed members, and of records that were deleted from the store. Starts
+    /// a timer for each new record.
     fn keep_to(&mut self, seen: &Topology, now: Duration) {
         let listed = |id: &u64| seen.members.iter().any(|m| m.id == *id);
         self.misses.retain(|id, _| listed(id));

@@ -160,7 +160,7 @@ fn death(seen: &Topology) -> Option<u64> {
 #[test]
 fn voter_is_dead_after_it_and_its_agent_were_gone_long_enough() {
     assert_eq!(death(&look_at_silence(false)), Some(60));
-    // The voter's agent runs and can restart etcd, so the controller waits longer.
+    // The voter's agent is still running and could restart etcd, so the controller waits longer.
     assert_eq!(death(&look_at_silence(true)), Some(600));
     // The agent is stopped, but its etcd answers, so the voter is up.
     let mut seen = look_at_silence(false);

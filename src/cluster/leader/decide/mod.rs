@@ -213,7 +213,7 @@ pub enum Action {
 pub struct Decision {
     /// The next change, if any.
     pub action: Option<Action>,
-    /// The hosts that are not added, promoted or removed for now, each with the reason.
+    /// The hosts that keep their present roles for now, with a reason for each host.
     pub held: Vec<(String, String)>,
 }
 

@@ -6,7 +6,7 @@ use super::rules::victims;
 use super::{Action, DecisionInput, Learner, SpareHost, UnusableReason, Voter};
 use crate::ident::counted;
 
-/// Returns the hosts that are not added, promoted or removed for now, each with the reason.
+/// Returns the hosts that keep their present roles for now, with a reason for each host.
 pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String, String)> {
     let mut held = Vec::new();
     for spare in &seen.spares {

@@ -79,8 +79,8 @@ impl Membership {
     /// - The controller has cancelled the join.
     pub(crate) fn cut(&mut self, why: Wording) -> Vec<Command> {
         let (said, then) = match self.phase {
-            // This etcd was creating a new cluster, and it is safe to start over. No host can have
-            // joined, since the cluster's records are not written yet.
+            // This host was creating a new cluster. Starting over is safe. No host can have joined,
+            // since the cluster's records are not written yet.
             Phase::Bootstrapping => (Command::Tell(why, Follows::CreateAgain), Then::CreateAgain),
             Phase::Joining => (Command::Tell(why, Follows::AskAgain), Then::GiveUp),
             // An existing member keeps its data and only restarts etcd. An unexpected cluster ID or
@@ -142,8 +142,8 @@ impl Membership {
             Stage::Starting { .. } => all.extend(self.kill(Then::Removed)),
             Stage::Ending(_) => self.stage = Stage::Ending(Then::Removed),
             Stage::Readdressing { .. } | Stage::Pausing { .. } => all.extend(self.archive(REMOVED)),
-            // In other stages, ignore the removal for now. The next check of the member list
-            // reports it again.
+            // In other stages, ignore the removal for now. The next check of the member list will
+            // send `Event::Unlisted` again.
             _ => return Vec::new(),
         }
         all

@@ -14,34 +14,36 @@ use crate::cluster::topology::status::Role;
 /// How long a joining member may take to find the leader. Without this limit, a peer that hangs
 /// could block the join for ever.
 const JOIN: Duration = Duration::from_secs(30);
-/// How long the first member may take to become the leader. After that, the agent creates the
-/// cluster again.
+/// How long the first member may take to become the leader. If this time runs out, the agent
+/// creates the cluster again.
 ///
 /// The limit is needed because the election may never succeed. Suppose etcd is killed before it
 /// writes its first raft entries. After a restart, the raft log lists no voters, so no member can
 /// be elected.
 const FOUND: Duration = Duration::from_secs(15);
-/// The time limit for correcting this host's URLs in the member list before etcd starts.
+/// The time limit for correcting this host's URLs in the member list. The agent makes this
+/// correction before it starts etcd.
 const READDRESS: Duration = Duration::from_secs(2);
 /// The pause before etcd restarts, as `(initial, maximum)`. The pause doubles with each restart.
 pub(super) const BACKOFF: (Duration, Duration) =
     (Duration::from_millis(200), Duration::from_secs(10));
-/// The pause after a failed write to the state directory. It gives an operator time for a repair.
+/// The pause after a failed write to the state directory. During this pause, an operator can fix
+/// the problem.
 pub(super) const REFUSED: Duration = Duration::from_secs(10);
 /// Some etcd failures need an operator. After such a failure, the agent waits a long time before it
 /// restarts etcd. The two values are the initial delay, and how many times the delay can double.
 ///
-/// A restart can succeed if disk space was freed or the other members have regained a quorum. The
-/// delay grows so that the controller can eventually replace the failing member. The controller
-/// replaces a member only after a long, uninterrupted downtime. Frequent restarts of etcd could
-/// keep interrupting the downtime.
+/// The agent keeps trying because the problem may go away: disk space may be freed, or the other
+/// members may regain a quorum. The controller replaces a failing member only after a long,
+/// uninterrupted downtime. Frequent restarts could keep interrupting that downtime, so the delay
+/// between restarts grows.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
 /// How many seconds a host waits after a failed join before it may try again, as `(initial,
 /// maximum)`. The time doubles with each failure.
 const REST: (u64, u64) = (5, 300);
 
-/// Reasons for discarding a member. They appear in the names of data archives and in leave
-/// requests.
+/// Reasons why a host discards its etcd member. These strings appear in the names of data archives
+/// and in requests to leave the cluster.
 pub(super) const REMOVED: &str = "removed";
 pub(super) const FAILED: &str = "failed";
 pub(super) const DISK_LOST: &str = crate::cluster::records::keys::DISK_LOST;
@@ -72,8 +74,7 @@ pub(super) enum Stage {
     /// expected cluster ID and the expected member ID.
     Starting {
         since: Duration,
-        /// The time of the last check for a missing quorum. That check can report "waiting for
-        /// quorum".
+        /// When the state machine last checked whether to show the status "waiting for quorum".
         judged: Duration,
     },
     Accepting {
@@ -194,9 +195,9 @@ impl Membership {
     /// Whether the state machine needs [`Event::Claim`] from the I/O layer. True while the host
     /// offers to run etcd.
     ///
-    /// The agent reserves this host's name in the store with a lease. The offer uses the same
-    /// lease. [`Event::Claim`] reports that the agent has lost the lease or has obtained a new
-    /// lease. The state machine then writes the offer again.
+    /// The offer is stored with the lease that reserves this host's name. If that lease ends, the
+    /// offer disappears. [`Event::Claim`] reports that the lease was lost or replaced. The state
+    /// machine then writes the offer again.
     pub fn awaits_claim(&self) -> bool {
         matches!(self.stage, Stage::Offered { .. })
     }
@@ -264,9 +265,9 @@ impl Membership {
             }
             Stage::Seeking if self.serves => {
                 // Each spare writes an offer to run etcd. Among equally suitable spares, the
-                // controller picks the one with the oldest offer. After a failed join, give this
-                // host's offer the current time. It is then the newest offer, so other spares are
-                // tried first.
+                // controller picks the one with the oldest offer. After a failed join, set the
+                // timestamp of this host's offer to the current time. That makes it the newest
+                // offer, so other spares are tried first.
                 self.offer(if self.fails == 0 { Duration::ZERO } else { now })
             }
             Stage::Seeking => self.rest(Role::Client, Wording::NoEtcd),
@@ -362,7 +363,7 @@ impl Membership {
         }
     }
 
-    /// The time limit for a starting etcd to find a leader. There is no limit for an existing
+    /// How long a newly started etcd may take to find a leader. There is no limit for an existing
     /// member that restarts.
     fn patience(&self) -> Option<Duration> {
         match self.phase {
@@ -376,8 +377,8 @@ impl Membership {
         if self.phase == Phase::Bootstrapping { Mode::New } else { Mode::Existing }
     }
 
-    /// Starts etcd. An existing member first corrects its URLs in the member list, since they may
-    /// have changed. A new member skips this step.
+    /// Starts etcd. An existing member first corrects its URLs in the member list, since the URLs
+    /// may have changed. A new member skips this step.
     fn run(&mut self, now: Duration) -> Vec<Command> {
         match self.phase {
             Phase::Member | Phase::Leaving => {

@@ -34,7 +34,7 @@ fn barred(barred: UnusableReason) -> Vec<SpareHost> {
     vec![SpareHost { barred: Some(barred), ..spare("s") }]
 }
 
-/// Returns the action and the reasons, one per line.
+/// Returns the controller's action and the reasons why hosts wait, one per line.
 fn outcome(mut seen: DecisionInput, change: impl FnOnce(&mut DecisionInput)) -> String {
     change(&mut seen);
     let decision = decide(&seen);

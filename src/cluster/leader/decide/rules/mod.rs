@@ -71,9 +71,10 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
             });
         }
         let after = votes.promoted().tolerance();
-        // The dead voter cannot be removed yet. Promote the learner if that raises the failure
-        // tolerance. Also promote it if the cluster is at its minimum size, because the extra voter
-        // then makes the removal possible.
+        // The dead voter cannot be removed yet. Promote the learner if the promotion raises the
+        // failure tolerance. A cluster at its minimum size needs an extra voter before the dead
+        // voter can be removed. In such a cluster, promote the learner even if the tolerance stays
+        // the same.
         let at_floor = votes.voters <= seen.least() && after >= tolerance;
         return if after > tolerance || at_floor { promote_if_possible(seen) } else { None };
     }
@@ -128,11 +129,11 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
 /// Rule 6: add or remove a standby learner, which copies the data but is not about to become a
 /// voter.
 ///
-/// - In a two-host cluster, the second host normally does not become a voter. Add it as a learner,
-///   so that it has a copy of the data. This applies whenever the cluster has a single voter, no
-///   learner, and a desired size above one.
-/// - Remove the learner if the cluster has reached its desired size, unless the learner is about to
-///   replace a voter. The learner's host becomes a spare again.
+/// - Add a learner if the cluster has a single voter, no learner, and a desired size above one. For
+///   example, the second host of a two-host cluster normally does not become a voter. As a learner,
+///   it still has a copy of the data.
+/// - Remove the learner once the cluster has reached its desired size. The learner's host becomes a
+///   spare again. But keep the learner if it is needed to replace a dead or leaving voter.
 fn standby(seen: &DecisionInput) -> Option<Action> {
     let n = seen.voters.len();
     if n >= usize::from(seen.desired) {

@@ -204,8 +204,8 @@ impl Model {
     }
 
     /// Checks the final state (invariant I8 in the module's documentation). If all voters are
-    /// healthy, there must be neither too few nor too many. Dead or leaving voters remain only if
-    /// they cannot be replaced.
+    /// healthy, the cluster must have the right number of voters. If a replacement is possible, no
+    /// dead or leaving voter may remain.
     fn check_rest(&self, seen: &DecisionInput) {
         if !seen.has_quorum() {
             return;
@@ -492,7 +492,8 @@ fn common_clusters_get_the_designed_action() {
     // If one of three voters is dead and there is no spare, the dead voter stays. Its removal would
     // gain nothing, and the voter may return.
     assert_eq!(first(&[up(), up(), dead], wants(3)), None);
-    // Dead voters are removed if two of five voters are dead, or if one of four is dead.
+    // In the next two cases, removing the dead voters raises the failure tolerance. So they are
+    // removed even though there is no spare.
     removes(first(&[up(), up(), up(), dead, dead], wants(5)), 4);
     removes(first(&[up(), up(), up(), dead], wants(5)), 4);
     // With two hosts, the second host stays a learner. It becomes a voter only with `allow_even`.

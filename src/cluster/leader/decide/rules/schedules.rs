@@ -80,7 +80,7 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
         }
         Host::Spare => Host::Barred,
         // Simulate an operator who manually adds a voter that is down. The extra voter can raise
-        // the quorum by one. So add it only if the cluster can tolerate a failure.
+        // the quorum by one. So add that voter only if the cluster can tolerate a failure.
         Host::Absent if dice.below(6) == 0 && model.observe().votes().tolerance() > 0 => {
             Host::Stranger(Health::Down)
         }
@@ -88,8 +88,8 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
     };
 }
 
-/// Picks a random running voter as the leader, unless the present leader still runs. If all voters
-/// are down, `Model::observe` reports no leader.
+/// If the leader is down, picks a random running voter as the new leader. If all voters are down,
+/// `Model::observe` reports no leader.
 fn elect(model: &mut Model, dice: &mut Dice) {
     let able = leaders(&model.hosts);
     if !able.contains(&model.leader) && !able.is_empty() {
@@ -156,8 +156,9 @@ fn turn(model: &mut Model, dice: &mut Dice) {
             let mut after = model.observe();
             after.leader = before.leader;
             check_step(&before, &after, &action);
-            // If `luck` is 1, keep the ticket open to simulate a lost response from etcd. The
-            // controller then learns only in a later round that the change was made.
+            // If `luck` is 1, simulate a lost response from etcd: `model.ticket` still shows the
+            // change as in progress. The controller then learns only in a later round that the
+            // change was made.
             if luck > 1 {
                 model.ticket = None;
             }
