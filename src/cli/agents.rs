@@ -133,7 +133,8 @@ fn possible_state_dirs(around: &Surroundings) -> Vec<PathBuf> {
     folders.extend(around.state_directory.clone());
     folders.extend(subfolders(&root, ""));
     folders.extend(subfolders(&std::env::temp_dir(), "quorate-"));
-    // Ignore sockets of other users, who could send false answers.
+    // Ignore directories that belong to other users. A socket in such a directory could send false
+    // answers.
     let me = nix::unistd::geteuid().as_raw();
     let own = |folder: &PathBuf| std::fs::symlink_metadata(folder).is_ok_and(|of| of.uid() == me);
     folders.retain(own);

@@ -86,8 +86,8 @@ fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> 
     })
 }
 
-/// Replaces the flag's name in the error with the environment variable's name, if the invalid value
-/// came from that variable.
+/// Rewrites an error if the invalid value came from an environment variable. The error then names
+/// the variable instead of the flag.
 fn name_variables(command: &Command, args: &[OsString], mut refusal: Error) -> Error {
     for kind in [ContextKind::InvalidArg, ContextKind::PriorArg] {
         if let Some(ContextValue::String(shown)) = refusal.get(kind)

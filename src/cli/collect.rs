@@ -1,5 +1,6 @@
 //! `quorate collect explain` shows which exports a host collects, and why. It asks a running agent
-//! or reads files. `quorate collect accept` confirms that missing exports may be dropped.
+//! or reads files. If exports have disappeared from the store, `quorate collect accept` lets the
+//! agent stop waiting for them.
 
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -108,8 +108,8 @@ impl<'writer> FormatFields<'writer> for QuotedFields {
 
 struct QuotingVisitor<'a> {
     line: DefaultVisitor<'a>,
-    /// Holds the message until it is written. The message ends with the separator `|` only if a
-    /// field follows.
+    /// The log message, if it has not been written yet. The separator `|` is appended only if a
+    /// field follows. So the message is held back until the next field or the end of the line.
     message: Option<(Field, String)>,
 }
 
@@ -124,7 +124,7 @@ impl QuotingVisitor<'_> {
 impl Visit for QuotingVisitor<'_> {
     fn record_str(&mut self, field: &Field, value: &str) {
         self.write_message(" |");
-        // The default visitor quotes strings.
+        // `DefaultVisitor` puts quotes around the string.
         self.line.record_str(field, value);
     }
 

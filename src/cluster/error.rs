@@ -96,7 +96,8 @@ pub enum StartError {
         /// The directory.
         folder: PathBuf,
     },
-    /// The member's data are missing, and cannot be copied again because no other member answers.
+    /// This member has lost its etcd data. No other member answers, so the data cannot be copied
+    /// again.
     #[error(
         "cannot start etcd: its data in {} {found}; start the other members, so that this host can \
          copy their data",

@@ -105,7 +105,8 @@ pub(crate) struct Watches {
     vertex_watches: HashMap<VertexId, VertexWatches>,
     /// The graph file and the `--collect` file, with the paths that their symbolic links lead to.
     sources: Vec<(Arc<Path>, Vec<PathBuf>)>,
-    /// For each source file that is not watched: the error, and when the file is checked next.
+    /// The graph file and the `--collect` file are polled if they cannot be watched. For each
+    /// polled file, this map holds the watch error and the time of the next poll.
     unwatched: BTreeMap<u64, (String, Instant)>,
 }
 
@@ -197,11 +198,12 @@ impl Watches {
         due.map(|(_, at)| *at = now + POLL).count() > 0
     }
 
-    /// Sets all watches of these vertices with one request. If one watch fails, the others are
-    /// still set.
+    /// Adds all watches of these vertices, with one request to the file watcher. If one watch
+    /// fails, the others are still added.
     ///
-    /// Returns a result for each vertex that has no `watchcmd`. For the other vertices,
-    /// [`Watches::take_event`] returns the result once their commands have started or failed.
+    /// Returns a result for each vertex that has no `watchcmd`. A vertex with a `watchcmd` gets its
+    /// result later, from [`Watches::take_event`]. That happens when all its commands have started
+    /// or failed.
     pub(crate) async fn add_all(
         &mut self,
         vertices: Vec<(VertexId, Vec<Watch>)>,
@@ -224,9 +226,9 @@ impl Watches {
                 {
                     let id = self.new_id(&vertex);
                     vertex_watches.add_path(id);
-                    // The file watcher keeps this ID even if it cannot watch the path. It still
-                    // watches the other directories on the way to the path, and sends an event once
-                    // the problem is gone.
+                    // The file watcher may fail to watch the path, but this ID stays valid. The
+                    // watcher still watches the path's parent directories where it can. When the
+                    // problem is gone, the watcher sends an event with this ID.
                     wanted.push((answers.len(), WatchRequest { id, path, scope }));
                 }
             }
@@ -260,16 +262,16 @@ impl Watches {
 
     /// Returns a handle that stops a vertex from triggering itself.
     ///
-    /// The vertex uses the handle to announce that it will rename a file to the path that it
-    /// manages (its first watched path). The rename then causes no event for the vertex's watch on
-    /// that path.
+    /// A vertex may rename a file to the path that it manages (its first watched path). The vertex
+    /// first announces the rename through this handle. Its own watch on that path then ignores the
+    /// rename.
     pub(crate) fn mover(&self, vertex: &VertexId) -> MoveAnnouncer {
         let first = self.vertex_watches.get(vertex).and_then(|vertex_watches| vertex_watches.first);
         first.map_or_else(MoveAnnouncer::default, |id| self.file_watcher.mover(id.get()))
     }
 
-    /// Returns the vertex that manages the path of this watch. A vertex manages only the first path
-    /// that it watches. For a watch on any of its other paths, returns `None`.
+    /// Returns the vertex that manages the path of this watch. A vertex can watch several paths,
+    /// but manages only the first one. Returns `None` if the watch is on one of the other paths.
     pub(crate) fn managing(&self, watch: u64) -> Option<&VertexId> {
         let vertex = self.paths.get(&watch)?;
         let first = self.vertex_watches.get(vertex)?.first;
@@ -284,8 +286,8 @@ impl Watches {
         id
     }
 
-    /// Adds the watch if it is a timer or a store key. If it is a path, returns the path instead,
-    /// and the caller passes it to the file watcher.
+    /// Adds a timer, or a watch on a store key. A watch on a path is not added here. Instead, the
+    /// path is returned, and the caller passes it to the file watcher.
     fn add_other(
         &mut self,
         vertex: &VertexId,
@@ -348,8 +350,8 @@ impl Watches {
         }
     }
 
-    /// Ends all watches. Commands get SIGTERM first, unless `at_once` asks for an immediate
-    /// SIGKILL.
+    /// Ends all watches. Each `watchcmd` process normally gets SIGTERM first. If `at_once` is set,
+    /// it gets SIGKILL immediately.
     pub(crate) async fn stop(&mut self, at_once: bool) {
         self.file_watcher.end().await;
         self.commands.stop(at_once).await;

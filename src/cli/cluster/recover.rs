@@ -104,7 +104,8 @@ pub(super) fn absolute(file: &Path) -> Result<PathBuf, CommandError> {
     file.canonicalize().map_err(|why| CommandError::failed(format!("{}: {why}", file.display())))
 }
 
-/// Runs a recovery, through the agent if it is running.
+/// Asks the agent to run a recovery. If the agent does not answer, works directly on the state
+/// directory.
 pub(super) fn carry_out(recovery: Recovery, patience: &Patience) -> Result<u8, CommandError> {
     let folder = patience.which.state_folder().map_err(CommandError::failed)?;
     let report = match socket::ask(&folder, Topic::Status) {

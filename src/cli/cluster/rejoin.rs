@@ -14,8 +14,8 @@ Use this command if the cluster was restored from a snapshot, or if the host joi
 cluster. Stop the agent first. The command moves the etcd data to archive/ in the state directory; \
 nothing is deleted. If the agent then starts without --seeds, it creates a new cluster.";
 
-/// `rejoin` keeps the certificates, because they are still valid if the host rejoins a cluster that
-/// was restored from a snapshot.
+/// `rejoin` keeps the certificates. The host may be rejoining a cluster that was restored from a
+/// snapshot. In that cluster, the certificates are still valid.
 const KEEP: Keep = Keep { identity: true, others: true };
 
 /// Arguments of `cluster rejoin`.

@@ -12,9 +12,9 @@ use crate::cluster::tls::Secret;
 use crate::cluster::tls::token::digest;
 use crate::state_file::{Survives, write};
 
-/// The name of the directory that holds the certificates. It sits next to the user's state
-/// directories, which are named after hosts. No host can be named `.deployer`, so the names cannot
-/// clash.
+/// The name of the directory that holds the certificates. Its parent directory also holds this
+/// user's state directories, which are named after hosts. No host can be named `.deployer`, so the
+/// names cannot clash.
 const FOLDER: &str = ".deployer";
 const AUTHORITY: &str = "authority.crt";
 const CERTIFICATE: &str = "deployer.crt";

@@ -1,5 +1,5 @@
-//! Checks a directory before a deploy. For each host that follows deploys, compiles the host's
-//! graph and computes what would change.
+//! Checks a directory before a deploy. The check covers the hosts that get their graph from
+//! deploys. It compiles the graph of each such host, and computes what would change.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::IsTerminal as _;
@@ -72,7 +72,8 @@ impl Parts {
                     let (program, findings) = read::check_with(&text, &path_of);
                     (text, program, findings)
                 }
-                // No span is needed, because the message already contains the line number.
+                // The error needs no position (`Span`), because its message contains the line
+                // number.
                 Err(why) => (String::new(), None, vec![Diagnostic::error(Span::default(), why)]),
             };
             let (text, program) = (text.into(), program.map(Arc::new));
@@ -387,7 +388,7 @@ impl Checked {
 }
 
 /// Compares two deployed directories, and names the files that were added, changed or removed.
-/// Returns `None` unless `old` and `new` are both directories in `inputs`.
+/// Returns `None` if `old` or `new` is not a directory in `inputs`.
 fn differing_files(inputs: &BTreeMap<String, Vec<u8>>, old: &str, new: &str) -> Option<String> {
     let files = |directory: &str| {
         let prefix = format!("{}/", directory.trim_end_matches('/'));

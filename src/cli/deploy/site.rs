@@ -50,7 +50,8 @@ impl Known {
         Ok(Known { deploys: Deploys::new(&records), records, hosts, site, exports })
     }
 
-    /// Returns transaction conditions that stay true until a deploy is added or modified.
+    /// Returns conditions for a transaction. They fail if a deploy was added or modified after
+    /// `self` was read.
     pub(super) fn unchanged(&self) -> Vec<Compare> {
         let next = BTreeSet::from([self.deploys.next_id([]), self.deploys.next_id(self.running())]);
         let missing = next.into_iter().map(|id| Compare::Missing(deploy::key(id)));
@@ -79,10 +80,10 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     records.replace(&policy::key(), rules);
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
-    // `proved` is the revision at which etcd authentication was enabled. Only exports written after
-    // it count as authenticated. But once authentication is enabled, each host writes its older
-    // exports again, so that they count too. The deploy check should treat the exports as if every
-    // host had already rewritten them. So use revision 0, which makes all exports count.
+    // `proved` is the revision at which etcd authentication was enabled. An export counts as
+    // authenticated only if it was written after that revision. Each host therefore rewrites its
+    // older exports once authentication is enabled. The deploy check assumes that all hosts have
+    // already done so. With revision 0, all exports count as authenticated.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }

@@ -115,8 +115,8 @@ pub(super) fn write(files: &Directory, path: &Path) -> Result<(), CommandError> 
 /// is not installed.
 pub(super) fn checkout(path: &Path) -> Option<Checkout> {
     let folder = if path.is_dir() { path } else { path.parent()? };
-    // Start git only if a `.git` exists or `GIT_DIR` is set, because starting git takes as long as
-    // storing a small deploy.
+    // Starting git is slow: it takes as long as storing a small deploy. So start git only if a
+    // `.git` exists or `GIT_DIR` is set.
     let has_git = |folder: &Path| folder.join(GIT).exists();
     if std::env::var_os("GIT_DIR").is_none() && !path.canonicalize().ok()?.ancestors().any(has_git)
     {

@@ -55,8 +55,8 @@ pub(super) async fn run(
         return Ok(new.apply(known).await?.answer(output));
     }
     let is_reporting = |host: &HostName| known.hosts.get(host).is_some_and(|it| it.is_reporting());
-    // With `--steps`, a few hosts get the deploy first, as a test. A host without a graph file
-    // applies nothing and would test nothing, so leave it out.
+    // With `--steps`, a few hosts get the deploy first, as a test. If the deploy has no graph file
+    // for a host, that host cannot test the deploy. Leave such hosts out.
     let hosts = checked.hosts.into_iter().filter(|host| new.directory.graph_file(host).is_some());
     let online: Vec<HostName> = hosts.filter(is_reporting).collect();
     let begun = known.deploys.newest().map(|(_, record)| record);
@@ -66,8 +66,9 @@ pub(super) async fn run(
     new.apply_in_stages(stages).await
 }
 
-/// Fails if a host got the deploy in an earlier step and is now offline. The deploy may have broken
-/// that host's connection to the cluster.
+/// Checks whether an unfinished deploy with `--steps` may continue. Fails if a host got the deploy
+/// in an earlier step and is now offline. The deploy may have broken that host's connection to the
+/// cluster.
 fn may_continue(begun: &DeployRecord, known: &Known) -> Result<(), CommandError> {
     let mut offline = known.hosts.iter().filter(|(_, host)| host.follows() && !host.online);
     match offline.find(|(name, _)| begun.on.is_some() && begun.is_for(name)) {
@@ -99,8 +100,8 @@ struct Applied {
 
 impl Applied {
     /// Returns the command's exit code. The command fails if any host had a problem. It also fails
-    /// if a host has converged on an older deploy, which means that somebody has rolled this deploy
-    /// back.
+    /// if a host has converged but runs an older deploy. In that case, somebody has rolled back the
+    /// new deploy.
     fn exit_code(&self) -> u8 {
         let is_undone = |state| matches!(state, &HostState::Converged(id) if id < Some(self.id));
         if self.states.values().any(is_undone) { EXIT_HOSTS } else { exit_code(&self.states) }
@@ -239,8 +240,8 @@ impl NewDeploy<'_> {
                 Some(last) => unfinished(last.id, &error),
                 None => error,
             })?;
-            // The stage fails unless every selected host has converged. A host that is offline, for
-            // example, has not tested the deploy.
+            // Every selected host must have converged, or the stage fails. Even an offline host
+            // makes the stage fail, because that host has not tested the deploy.
             let is_untested = applied.states.iter().any(|(host, state)| {
                 !matches!(state, HostState::Converged(_)) && selected.contains(&host.to_string())
             });
@@ -255,10 +256,10 @@ impl NewDeploy<'_> {
         Ok(last.map(|applied| applied.answer(self.output)).unwrap_or_default())
     }
 
-    /// Checks the directory again, and then deploys one stage. The first check assumed that all
-    /// target hosts switch at once. In a staged deploy, the hosts of later stages still publish
-    /// their old exports. Collecting those exports can cause errors that the first check did not
-    /// find.
+    /// Checks the directory again, and then deploys it to the hosts of one stage. The first check
+    /// assumed that all target hosts get the deploy at once. But with `--steps`, the hosts of later
+    /// stages still publish their old exports. Collecting these old exports can cause errors. The
+    /// first check could not find such errors.
     async fn apply_stage(&self) -> Result<Applied, CommandError> {
         let known = Known::read(&*self.connected.store).await?;
         self.check(&known).await?;

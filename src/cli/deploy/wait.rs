@@ -29,8 +29,9 @@ type Hosts = BTreeMap<HostName, KnownHost>;
 /// `before` is the state of the cluster before the command made its change. `deploys` already
 /// includes that change.
 ///
-/// The store may stop answering during the wait. The function does not fail in that case: the
-/// change is already stored, and an error would suggest otherwise.
+/// The store may stop answering during the wait. The function returns no error in that case,
+/// because the change is already stored. An error would make the user think that the change was not
+/// stored.
 pub(super) async fn wait(
     store: &Arc<dyn Store>,
     (before, mut deploys): (&Known, Deploys),
@@ -51,8 +52,9 @@ pub(super) async fn wait(
         let pending: Vec<&str> = pending.map(|(host, _)| host.as_str()).collect();
         let Some(left) = limit.checked_sub(start.elapsed()) else { return states };
         if pending.is_empty() {
-            // Read the deploys again. A host may already run a newer deploy that this command's
-            // watch has not delivered yet.
+            // `Kept` means that a host's current deploy is missing from `deploys`. But that deploy
+            // may just be new, and the watch may not have reported it yet. So read the deploys
+            // again.
             if states.values().any(|state| matches!(state, HostState::Kept(_)))
                 && let Ok(Ok(newer)) = timeout(left, read_deploys(&**store)).await
                 && newer != deploys

@@ -33,7 +33,7 @@ const OPERATIONS: usize = 100;
 #[derive(Serialize, Deserialize)]
 struct Holder {
     by: String,
-    /// A random UUID. It tells two `quorate deploy` processes of the same user apart.
+    /// A random UUID. It distinguishes two `quorate deploy` processes of the same user.
     run: String,
 }
 
@@ -96,8 +96,8 @@ impl Writer {
         let put = Op::Put { key: key.clone(), value: value.clone(), lease: Some(lease) };
         let txn = Txn { when: vec![Compare::Missing(key.clone())], then: vec![put] };
         store.txn(txn).await.map_err(silent)?;
-        // Read the result back: an earlier attempt of the transaction may have succeeded although
-        // its response was lost.
+        // If a response is lost, the store client retries the transaction. The retry then fails if
+        // the first attempt took the lock. So read the key to see who holds the lock.
         let mut found = store.range(&key).await.map_err(silent)?;
         found.entries.retain(|entry| entry.key == key);
         let Some(entry) = found.entries.first().filter(|entry| entry.value == value) else {
@@ -160,8 +160,8 @@ impl Writer {
 pub(super) struct Upload<'a> {
     pub(super) id: u64,
     pub(super) record: DeployRecord,
-    /// The deploy's packed files. Empty if the files are already in the store, and only the field
-    /// `record` has to be written.
+    /// The deploy's packed files. Empty if the files are already in the store. In that case, only
+    /// `record` is written.
     pub(super) data: &'a [u8],
 }
 
@@ -174,8 +174,9 @@ impl Upload<'_> {
         })
     }
 
-    /// Writes the deploy in one transaction. Returns `false` if the deploy is too large for that,
-    /// if another command holds the lock, or if the deploys have changed since `known` was read.
+    /// Writes the deploy in one transaction. Returns `false` if the deploy is too large for one
+    /// transaction, or if another command holds the lock. Also returns `false` if the stored
+    /// deploys have changed since `known` was read.
     pub(super) async fn store_without_lock(
         &self,
         store: &dyn Store,
@@ -194,8 +195,8 @@ impl Upload<'_> {
         if committed.applied || !committed.repeated {
             return Ok(committed.applied);
         }
-        // Read the result back: an earlier attempt of the transaction may have succeeded although
-        // its response was lost.
+        // The transaction was retried, and the retry failed. But an earlier attempt may have
+        // succeeded without a response. So check whether the deploy is in the store.
         let deploys = read_deploys(store).await.map_err(|error| self.uncertain(error))?;
         Ok(deploys.get(self.id) == Some(&self.record))
     }
@@ -215,8 +216,8 @@ fn put_record(id: u64, record: &DeployRecord) -> Op {
     Op::Put { key: deploy::key(id), value: record.encode(), lease: None }
 }
 
-/// Removes old deploys and the data of interrupted uploads. If another command holds the lock, the
-/// removal is left to a later deploy.
+/// Removes old deploys and the data of interrupted uploads. If another command holds the deploy
+/// lock, removes nothing. A later deploy will then clean up.
 pub(super) async fn clean(
     store: &Arc<dyn Store>,
     by: &str,
@@ -231,8 +232,8 @@ pub(super) async fn clean(
     deleted
 }
 
-/// Returns the keys that can be deleted. There are two kinds: the keys of old deploys that no known
-/// host needs, and the keys of uploaded data that belongs to no deploy.
+/// Returns the keys that can be deleted. An old deploy can be deleted if no known host needs it.
+/// Uploaded data can be deleted if it is not part of any deploy.
 async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, CommandError> {
     let data = store.keys(&deploy::data_prefix(None)).await.map_err(silent)?.entries;
     let deploys = read_deploys(store).await?;
@@ -241,7 +242,8 @@ async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, Co
     let unused = data.into_iter().filter(|entry| {
         let Some((id, piece)) = deploy::data_of(&entry.key) else { return true };
         // The data of a deploy is split into numbered pieces. An earlier, interrupted upload under
-        // the same deploy number may have written more pieces than this deploy has.
+        // the same deploy number may have written more pieces than this deploy has. Those extra
+        // pieces are unused.
         let is_extra = deploys.get(id).is_some_and(|record| piece >= record.pieces());
         !deploys.is_known(id) || old.contains(&id) || is_extra
     });

@@ -110,8 +110,8 @@ pub fn new_peer_urls(typed: &[String], old: &[String]) -> Result<Vec<String>, St
     Ok(urls.into_iter().map(|url| url.text).collect())
 }
 
-/// Returns the command-line argument with which the user asked for TLS. This is a TLS flag if one
-/// was passed, and otherwise the first `https` URL.
+/// Finds a command-line argument that requires TLS. If the user passed a TLS flag, returns that
+/// flag. Otherwise, returns the first `https` URL.
 fn asks_for_tls(typed: &Typed<'_>) -> Option<String> {
     let lists =
         [typed.client, typed.peer, typed.advertise_client, typed.advertise_peer, typed.seeds];

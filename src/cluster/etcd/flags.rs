@@ -28,7 +28,7 @@ pub struct Version {
 pub const OLDEST: Version = Version { major: 3, minor: 4, patch: 0 };
 
 impl Version {
-    /// Reads `3.4.23`, also with a suffix such as `-rc.0`.
+    /// Parses a version such as `3.4.23`. A suffix such as `-rc.0` is ignored.
     pub fn parse(text: &str) -> Option<Version> {
         let mut parts = text.trim().splitn(3, '.');
         let mut next = || {
@@ -103,8 +103,8 @@ pub struct Child<'a> {
     /// Whether etcd creates a new cluster or becomes part of an existing one.
     pub mode: Mode,
     /// Whether etcd itself checks membership changes (`--strict-reconfig-check`). With this check,
-    /// etcd rejects a change until all voters have been connected for 5 s. So adding each new voter
-    /// takes longer.
+    /// etcd rejects a change until all voters have been connected for 5 s. Because of this wait, it
+    /// takes longer to add a voter.
     pub strict: bool,
     /// The size limit of etcd's data in bytes.
     pub quota: u64,
@@ -230,9 +230,9 @@ fn certificates(side: &str, files: &Files) -> [String; 4] {
     ]
 }
 
-/// Whether the agent passes this environment variable on to etcd. Most variables are dropped, since
-/// etcd reads its settings from them. For example, `ETCD_NAME` would make etcd exit, and
-/// `ETCD_SNAPSHOT_COUNT` would silently change its behaviour.
+/// Whether the agent passes this environment variable on to etcd. The agent drops most variables,
+/// because etcd also reads settings from its environment. For example, `ETCD_NAME` would make etcd
+/// exit, and `ETCD_SNAPSHOT_COUNT` would silently change its behaviour.
 pub fn keeps_variable(name: &str) -> bool {
     const KEPT: &[&str] =
         &["PATH", "HOME", "TMPDIR", "LANG", "GOMAXPROCS", "ETCD_UNSUPPORTED_ARCH"];

@@ -74,7 +74,8 @@ impl Right {
 
     /// A right for all keys with the prefix `key`. The prefix ends in a slash.
     fn below(write: bool, key: String) -> Self {
-        // In ASCII, `0` is the next character after `/`.
+        // In ASCII, `0` is the next character after `/`. So the range from `a/` to `a0` covers
+        // exactly the keys that start with `a/`.
         let end = key.strip_suffix('/').map(|start| format!("{start}0")).unwrap_or_default();
         Right { write, key, end }
     }
@@ -91,7 +92,7 @@ pub fn shared() -> BTreeSet<Right> {
     [all, Right::below(true, format!("{PREFIX}kv/"))].into()
 }
 
-/// The rights of a deployer.
+/// The rights of a deployer: a person or program that runs `quorate deploy` without an agent.
 pub fn deployer() -> BTreeSet<Right> {
     let all = Right::below(false, PREFIX.to_owned());
     let own = ["deploy/", "deploy-data/"].map(|at| Right::below(true, format!("{PREFIX}{at}")));

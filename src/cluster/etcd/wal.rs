@@ -31,7 +31,8 @@ const STATE: u64 = 3;
 /// Reading one record is not enough, because the first record holds only a checksum.
 const LOOKED_AT: usize = 4;
 
-/// Reads the IDs from the start of a log. Returns `None` if there are none.
+/// Reads the member ID and the cluster ID from the start of a write-ahead log. Returns `None` if
+/// the IDs are missing.
 pub fn owner(head: &[u8]) -> Option<Owner> {
     let ids = of_kind(records(head).take(LOOKED_AT), METADATA).next()?;
     Some(Owner { member: field(ids, 1)?.number, cluster: field(ids, 2)?.number })

@@ -1,4 +1,4 @@
-//! Tracks a membership change from start to end, using a record in the store that is called a
+//! Tracks a membership change from start to end. Each change has a record in the store, called a
 //! ticket. When the controller requests a change, etcd's response can be lost. The controller
 //! therefore checks the member list to learn whether the change was made.
 
@@ -25,7 +25,8 @@ pub const CALLED_OFF: &str = "called off";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TicketOutcome {
     /// The change was made, so its ticket ([`ChangeRecord`]) can be closed. If a member was added,
-    /// the value is the record that tells the member's host to start etcd.
+    /// this variant holds a [`NominateRecord`]. That record asks the new member's host to start
+    /// etcd.
     Done(Option<NominateRecord>),
     /// The change is no longer possible or allowed.
     CallOff,
@@ -34,7 +35,8 @@ pub enum TicketOutcome {
 }
 
 /// Creates the ticket for `action`. A ticket is the record in the store that describes a membership
-/// change in progress. Returns `None` if the action adds, promotes or removes no member.
+/// change in progress. Only adding, promoting or removing a member needs a ticket. For any other
+/// action, returns `None`.
 pub fn ticket(
     action: &Action,
     seen: &Topology,
@@ -64,9 +66,9 @@ pub fn ticket(
     })
 }
 
-/// Plans the change that follows a promotion. If the cluster still needs more voters, returns the
-/// [`ChangeRecord`] for adding the next learner. The state after the promotion is predictable, so
-/// the controller need not read the cluster again.
+/// Plans the next membership change after a learner is promoted to voter. If the cluster still
+/// needs more voters, returns the [`ChangeRecord`] for adding the next learner. The state after the
+/// promotion is predictable, so the controller need not read the cluster again.
 pub fn next(
     promotion: &ChangeRecord,
     seen: &Topology,
@@ -85,7 +87,7 @@ pub fn next(
     // which the controller read the cluster, say 100. The promotion and the addition of the learner
     // are planned from the same read, so both would get 100. Give the addition 101 instead.
     //
-    // No later change will get 101 too. The controller writes to the store at the start of the
+    // A later change cannot get 101 again. The controller writes to the store at the start of the
     // promotion, and again at the end. These two writes raise the revision from 100 to at least
     // 102. The controller reads the cluster again only after both writes.
     Some(ChangeRecord { seq: promotion.seq + 1, ..next })
