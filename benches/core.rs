@@ -1,5 +1,6 @@
 //! `cargo bench` measures these operations at growing sizes: reading a file, compiling and
-//! comparing graphs, and stepping the engine. `cargo xtask bench engine` measures whole programs.
+//! comparing graphs, and stepping the engine. To measure the whole agent and compare it with other
+//! tools, run `cargo xtask bench engine`.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;

@@ -45,8 +45,8 @@ impl Builder {
     /// Writes the generated code to the directory in `OUT_DIR`.
     ///
     /// # Errors
-    /// The protocol files differ from those that the code was made from, or a file cannot be read
-    /// or written.
+    /// Fails if the protocol files have changed since the code was generated. Also fails if a file
+    /// cannot be read or written.
     pub fn compile_protos(
         self,
         protocol: &[impl AsRef<Path>],
@@ -71,8 +71,8 @@ impl Builder {
     }
 }
 
-/// The digest of the files in this order (FNV-1a, 64 bits). It detects changes and needs no
-/// library.
+/// Hashes the contents of `files` in the given order. The hash is 64-bit FNV-1a, which is enough to
+/// detect changes and needs no library.
 fn digest(files: &[impl AsRef<Path>]) -> Result<String> {
     let mut digest = 0xcbf2_9ce4_8422_2325_u64;
     for file in files {

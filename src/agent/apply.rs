@@ -92,7 +92,8 @@ impl Agent {
         let view = self.exchange.known_exports();
         let known = self.note_completeness(&view);
         if is_new {
-            // A full compilation keeps this thread busy, so hand the queued runs to other threads.
+            // A full compilation will keep this thread busy. Let other threads run the resources
+            // that are waiting in the queue.
             self.executor.runs.hand_over();
         }
         let (exports, overrides) = (&view.exports, &self.settings.everywhere());
@@ -115,9 +116,10 @@ impl Agent {
         // convergence too early.
         self.report_completeness().await;
         if !is_amended {
-            // Some exports of the old graph may still be waiting for their resource to run. Forget
-            // them, or a run in the new graph would publish an outdated export. That could leak a
-            // secret: the old export may have a field in plain text that the new graph encrypts.
+            // Forget the old graph's exports that are still waiting for their resource to run.
+            // Otherwise, the outdated export would be published when the resource runs in the new
+            // graph. That could leak a secret: the new graph may encrypt a field that the old
+            // export has in plain text.
             self.exchange.forget_awaited();
         }
         let completed = self.completes(view, !is_whole);
@@ -184,8 +186,8 @@ impl Agent {
         let was_planned = self.desired.planner.is_of(self.graph_file.program(), &self.exchange.me);
         let before = self.graph_file.apply(change);
         let remembered = self.desired.planner.clone();
-        // The agent retries a rejected file when exports or labels change. Log a retry only if it
-        // succeeds.
+        // The agent tries a rejected file again whenever the exports or labels change. On such a
+        // retry, log the file change only if the file now compiles.
         let retry = self.graph_file.take_retry();
         let taken = self.desired.completeness.taken.replace(Instant::now());
         if !retry {
@@ -217,9 +219,9 @@ impl Agent {
         if self.graph_file.revert(before) {
             self.desired.planner = remembered;
             if was_planned {
-                // The planner must not treat the restored program as a change. It compares programs
-                // by their memory address, and `revert` may have parsed the old file into a new
-                // `Program`. So give the planner the current address.
+                // The planner recognizes a program by its memory address. `revert` may have parsed
+                // the old file again, into a `Program` at a new address. Give the planner that
+                // address, so that the restored program does not look like a change.
                 self.desired.planner.is_now(self.graph_file.program());
             }
             self.note_certainty();
@@ -308,8 +310,8 @@ impl Agent {
         self.exchange.follow(self.graph_file.program());
     }
 
-    /// Updates the agent's records of which resources this host has collected. Also logs each
-    /// message in `messages` that is new.
+    /// Remembers which resources this host has collected. Also logs the entries of `messages` that
+    /// are new.
     async fn note_collected(
         &mut self,
         view: &ExportsView,
@@ -335,8 +337,8 @@ impl Agent {
         self.note_certainty();
     }
 
-    /// Decides whether `purge` can safely remove every file that the graph does not name, and
-    /// stores the result in `is_graph_sure`.
+    /// Decides whether `purge` can safely remove every file that is not in the graph, and stores
+    /// the result in `is_graph_sure`.
     fn note_certainty(&mut self) {
         let collects = !self.graph_file.program().collect.is_empty();
         let sure = self.desired.collected_before.is_sure(collects);
@@ -381,8 +383,8 @@ impl Agent {
         lacked && whole
     }
 
-    /// Reruns the resources that use `purge` if the graph has just become complete. The graph is
-    /// complete when it includes every export that matches a collect rule.
+    /// If the graph has just become complete, this method reruns the resources that use `purge`.
+    /// The graph is complete when it includes every export that matches a collect rule.
     ///
     /// Pass the result of [`Self::completes`] as `just_now`. Call this method only after the engine
     /// has received the graph.

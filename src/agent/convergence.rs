@@ -151,7 +151,7 @@ impl Agent {
     /// Publishes whether this host has converged.
     pub(super) fn publish_convergence(&self) {
         // A restarted agent keeps its old status in the store until it knows which deploy to run.
-        // The exception is a rejected deploy, which the agent reports immediately.
+        // But if the agent rejects a deploy, it publishes a new status immediately.
         let rejects = self.deploys.as_ref().is_some_and(|deploys| deploys.rejected.is_some());
         if self.cluster.is_none() || (self.is_undecided() && !rejects) {
             return;

@@ -225,11 +225,10 @@ impl Follower {
             "lost contact with the cluster after deploy {id}; reverting to the previous deploy"
         );
         state.abandoned.push(deploy.clone());
-        // The new deploy has failed its trial: the host could not reach the store. The code below
-        // reverts to the previous deploy. But the previous deploy may no longer compile, and then
-        // the new deploy keeps running. For that case, keep waiting for the store, without a time
-        // limit. The new deploy is saved when the store answers. If reverting succeeds,
-        // `graph_changed` cancels the wait.
+        // The revert below can fail, because the previous deploy may no longer compile. The new
+        // deploy then keeps running, and must be saved once the store answers again. So start
+        // waiting for the store, without a time limit. If the revert succeeds, `graph_changed`
+        // cancels this wait.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;

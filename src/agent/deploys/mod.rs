@@ -98,9 +98,10 @@ pub(super) struct DeployFollower {
     /// True until the agent knows which deploy to run. During this time, it runs no graph and
     /// withdraws no exports.
     pub(super) is_undecided: bool,
-    /// If this host has rejected the newest deploy, holds that deploy's ID and the error.
+    /// If this host has rejected the newest deploy, this field holds the deploy's ID and the error.
     pub(super) rejected: Option<RejectedDeploy>,
-    /// The ID of the newest rolled-back deploy. It is set once the agent has handled the rollback.
+    /// The ID of the newest rolled-back deploy. This field is set after the agent has handled the
+    /// rollback.
     pub(super) rolled_back: Option<u64>,
     /// The last deploy that the agent tried to apply.
     tried: Option<Tried>,

@@ -1,4 +1,4 @@
-//! The deploy in the state directory: its data, and the input files that its resources read.
+//! Keeps deploys in the state directory, together with the input files that their resources read.
 //!
 //! `deploy/running.json` names the deploy that the agent runs. `deploy/ID.data` holds the data of
 //! one deploy. The running deploy and the previous deploy each have such a file.
@@ -21,7 +21,8 @@ use crate::state_file::{self, Survives};
 const FOLDER: &str = "deploy";
 /// The name of the file that records which deploy the agent runs.
 const RUNNING: &str = "running.json";
-/// The subdirectory for the files that come with a deploy, which its resources read as input.
+/// The subdirectory for input files. These files come with a deploy, and the deploy's resources
+/// read them.
 const FILES: &str = "files";
 /// How many abandoned deploys a host remembers. A host abandons a deploy that cuts it off from its
 /// cluster. The limit matches the number of deploys that the store normally keeps.
@@ -110,7 +111,8 @@ impl Storage {
         })
     }
 
-    /// The data of a deploy, if the file exists and its checksum matches.
+    /// Reads the data of a deploy from disk. Returns `None` if the data is missing, unreadable or
+    /// damaged.
     pub(super) fn data(&self, deploy: &RunningDeploy) -> Option<Directory> {
         let data = fs::read(self.data_file(deploy.id)).ok()?;
         Directory::decode(data).ok().filter(|one| one.sha256() == deploy.sha256)

@@ -52,8 +52,8 @@ impl CollectedBefore {
     ///
     /// Returns false in two cases, in which the graph may lack files that were collected earlier:
     /// - The host once collected with `--collect`, but now runs without that option.
-    /// - The host has collect rules (the parameter `collects`), but no record of collecting from
-    ///   other hosts. The state directory may have been lost.
+    /// - The host has collect rules (`collects` is true), but seems never to have collected from
+    ///   another host. The reason may be a lost state directory.
     pub(crate) fn is_sure(self, collects: bool) -> bool {
         let lost_option = self.by_option && self.without_option;
         !lost_option && (self.others || !collects)

@@ -15,11 +15,12 @@ use crate::graph::Program;
 /// agent starts, loads a new graph file, or reconnects to the store.
 ///
 /// The wait gives the host time to read its own exports back from the store. The host also needs
-/// time to learn which exporting hosts are authenticated, because collect rules can reject exports
-/// from unauthenticated hosts.
+/// time to learn which other hosts are authenticated. That matters because a collect rule can
+/// reject the exports of unauthenticated hosts.
 const SETTLING: Duration = Duration::from_secs(5);
 
-/// Tracks whether the graph may still lack exports that this host has not read from the store yet.
+/// Tracks whether the graph may be incomplete because this host is still reading exports from the
+/// store.
 #[derive(Default)]
 pub(in crate::agent) struct Completeness {
     /// Topics whose exports have all been read at least once.
@@ -33,8 +34,9 @@ pub(in crate::agent) struct Completeness {
     pub(in crate::agent) settles_at: Option<Instant>,
     /// True if the graph might lack some exports of other hosts.
     pub(in crate::agent) is_lacking: bool,
-    /// Whether the graph has a directory with `purge`. The purge has to wait for all exports, or it
-    /// would remove the files that belong to missing exports. Valid only while `is_lacking` is set.
+    /// Whether the graph has a directory with `purge`. The purge must wait until all exports have
+    /// arrived. Otherwise, it would remove the files of the missing exports. This field is
+    /// meaningful only while `is_lacking` is true.
     pub(in crate::agent) has_waiting_purge: bool,
 }
 
@@ -43,8 +45,8 @@ impl Completeness {
     pub(in crate::agent) fn look(&mut self, view: &ExportsView, start: Instant) {
         let live = view.state == StoreState::Live;
         if live && !self.is_live {
-            // No exports could arrive while the store was unavailable. So start the `SETTLING`
-            // period again.
+            // No exports could arrive while the store was unavailable. So restart the wait for more
+            // exports (see `SETTLING`).
             self.taken = Some(Instant::now());
         }
         self.is_live = live;
@@ -55,8 +57,7 @@ impl Completeness {
     /// Whether this host has read all exports that its current rules could match.
     ///
     /// While another host updates its exports, some of them are briefly missing from `view`. This
-    /// method still returns true during such an update, if it has already returned true for the
-    /// same rules.
+    /// method ignores that gap if the host has already read all exports for the current rules once.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

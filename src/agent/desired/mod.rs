@@ -1,5 +1,5 @@
-//! The resources that should run on this host, and whether the host has read all exports that it
-//! needs.
+//! Tracks which resources should run on this host. Also tracks whether the host has read all the
+//! exports that it needs.
 
 pub(crate) mod collected_before;
 mod completeness;
@@ -33,7 +33,7 @@ pub(super) struct DesiredState {
     /// The state of the connection to the store (syncing, live or stale) when the exports were
     /// read.
     pub(super) store_state: StoreState,
-    /// The digest of the exports.
+    /// The value of `ExportsView::digest` when the exports were read.
     pub(super) exports_digest: String,
     pub(super) completeness: Completeness,
     pub(super) collected_before: CollectedBefore,

@@ -32,9 +32,9 @@ pub(crate) fn recall(store: &dyn Store, state_dir: &Path) -> Vec<Collected> {
     pending.unwrap_or_default()
 }
 
-/// Writes the list `pending` to the state directory. The list names the resources that were
-/// collected with `gone: remove`. The parameter `kept` is the caller's copy of the saved list. A
-/// successful write sets `kept` to `pending`.
+/// Saves `pending` in the state directory. `pending` lists the resources that were collected with
+/// `gone: remove`. The parameter `kept` is the caller's copy of the saved list. A successful write
+/// sets `kept` to `pending`.
 pub(in crate::agent) async fn keep(
     kept: &mut Vec<Collected>,
     pending: Vec<Collected>,

@@ -1,5 +1,5 @@
-//! The planner amends the previous graph where possible. These tests check that a full compilation
-//! gives the same result.
+//! Where possible, the planner updates the previous graph instead of compiling a new one. These
+//! tests check that both ways give the same graph.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -38,7 +38,7 @@ struct CacheFile {
     store: Option<u64>,
     revision: i64,
     since: u64,
-    /// The topics (channel and kind) whose exports are all in this file.
+    /// The topics (channel and kind) that had been fully read when this file was written.
     #[serde(default)]
     slots: Vec<(String, String)>,
     exports: Vec<CachedExport>,
@@ -140,7 +140,7 @@ fn written(view: &ExportsView, store: Option<u64>) -> CacheFile {
     CacheFile { v: 1, store, revision: view.revision, since: super::unix_now(), slots, exports }
 }
 
-/// Writes the file after changes, and once more when the task is cancelled.
+/// Writes the cache file when the exports have changed, and once more when the task is cancelled.
 pub(super) async fn run(
     state_dir: PathBuf,
     store: Arc<dyn crate::store::Store>,

@@ -48,8 +48,8 @@ pub(super) struct OwnRecords {
     pub(super) exports_revision: i64,
     /// The latest known revision of the presence records.
     pub(super) presence_revision: i64,
-    /// The latest known revision of this host's exports in the store, for each topic (channel and
-    /// kind).
+    /// This host's exports are watched separately for each topic (channel and kind). This map holds
+    /// the latest store revision that each watch has reported.
     pub(super) slots: BTreeMap<ExportTopic, i64>,
     /// Whether the stored exports of this host agree with the checksums in its publisher record.
     pub(super) whole: bool,
@@ -62,7 +62,7 @@ pub(super) struct OwnRecords {
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
 }
 
-/// Names a group of records that the follower watches. Each group has its own key prefix.
+/// A group of records that the follower watches. Each group has its own key prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Followed {
     Publishers,
@@ -316,9 +316,8 @@ impl Follower {
             return;
         };
         let prefix = part.prefix.clone();
-        // The code after the `match` uses this value to detect a lost or restored connection. The
-        // publisher must be notified whenever the connection is lost or restored, even if the event
-        // changes none of this host's keys.
+        // Remember the old state, so that the code below can detect a lost or restored connection.
+        // The publisher must be notified in both cases, even if this host's keys are unchanged.
         let answered = part.answers;
         match &message {
             FollowEvent::Reset(snapshot) => {
@@ -480,10 +479,10 @@ impl Follower {
         let (views, roster) = (&self.channels.views, &mut self.roster);
         views.send_if_modified(|view| {
             let first = !view.known && doubt.is_none();
-            // While the store appears to be replaced or rolled back, the view keeps its old
-            // exports. `slots` must match those exports, so keep the old `slots` too. `slots` lists
-            // the topics (channel and kind) that the host has fully read. A new topic in `slots`
-            // would look empty, because the view lacks the exports of that topic.
+            // `slots` lists the topics (channel and kind) that the host has fully read. If the
+            // store seems to have been replaced or rolled back, the view keeps its old exports.
+            // Keep the old `slots` too. Otherwise, the view could list a new topic without its
+            // exports, and that topic would look empty.
             let (slots, partial) = match doubt {
                 Some(_) => (view.slots.clone(), view.partial),
                 None => (slots, partial),

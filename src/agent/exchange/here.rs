@@ -39,7 +39,7 @@ pub(in crate::agent) struct Exchange {
     awaited: HashMap<ResourceId, usize>,
 }
 
-/// Reports to the agent's loop that exports or site data have changed.
+/// Notifies the agent's loop of a change in the exports or in the site data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::agent) enum ExchangeEvent {
     /// The exports of some host have changed.
@@ -181,8 +181,8 @@ impl Exchange {
         });
     }
 
-    /// How many of this host's exports are missing from the store. This does not count exports that
-    /// are still waiting for their local resource to start.
+    /// How many of this host's exports are missing from the store. An export is not counted while
+    /// it waits for its local resource to start.
     pub(in crate::agent) fn unpublished(&self) -> usize {
         let published = self.tasks.published.borrow().settled(self.awaited.len());
         if self.noop { 0 } else { self.wanted.saturating_sub(published) }
@@ -194,14 +194,13 @@ impl Exchange {
         self.tasks.exports.borrow().doubt.is_some()
     }
 
-    /// Whether the agent has read all export topics that the collect rules need, and has the
-    /// complete exports of each host.
+    /// Calls [`Exchange::hears`] with the latest view of the exports.
     pub(in crate::agent) fn hears_all(&self) -> bool {
         self.hears(&self.tasks.exports.borrow())
     }
 
-    /// Whether `view` has all export topics that the collect rules need, and the complete exports
-    /// of each host.
+    /// Whether `view` is complete. It must cover every topic (channel and kind) that the collect
+    /// rules need. In addition, the exports of every online host must have fully arrived.
     pub(in crate::agent) fn hears(&self, view: &ExportsView) -> bool {
         let wanted = self.tasks.follower.interest.borrow().as_ref().map(Interest::slots);
         wanted.is_some_and(|slots| slots.is_subset(&view.slots)) && !view.partial
@@ -227,10 +226,11 @@ impl Exchange {
 
     /// Whether the store has all exports of this host.
     ///
-    /// A host that collects its own exports must also have read them back from the store.
+    /// If this host collects its own exports, the result stays false until the host has read them
+    /// back from the store.
     ///
-    /// The method also returns true if publishing has failed with an error that a retry cannot fix.
-    /// The agent logs such an error and stops waiting for the exports to be published.
+    /// Publishing can fail with an error that a retry cannot fix. The agent logs such an error.
+    /// This method then returns true, so that the agent stops waiting.
     pub(in crate::agent) fn has_published(&self, program: &Program) -> bool {
         let ours = self.tasks.published.borrow();
         let refused = !ours.messages.is_empty() && !ours.retrying;

@@ -23,8 +23,8 @@ struct Instance {
 
 /// Reads the ID, or creates one if it is missing or damaged.
 ///
-/// An ID that cannot be saved lasts only until the agent exits. In that case, the restarted agent
-/// counts as a reinstalled host.
+/// An ID that cannot be saved lasts only until the agent exits. After a restart, the agent then
+/// gets a new ID, as if the host had been reinstalled.
 pub(super) async fn instance(state_dir: &Path) -> String {
     let path = state_dir.join(FILE);
     match tokio::fs::read(&path).await {

@@ -1,5 +1,5 @@
-//! Some exports stay published for a set time after their host is gone. This module holds their
-//! leases. There is one lease for each duration.
+//! Manages the leases of exports that have a TTL. The store keeps such an export for a set time
+//! after its host has gone offline. Exports with the same TTL share one lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use crate::ident::HostName;
 use crate::store::{Compare, LeaseId, Op, Store, StoreError, Txn};
 
 /// The longest time between two refreshes of a lease. etcd counts a lease's TTL from the last
-/// refresh, not from the moment when the host stops. So an export with a TTL of 60 minutes may
-/// expire as early as 59 minutes after its host stops.
+/// refresh. When a host stops, its last refresh may be up to a minute old. So an export with a TTL
+/// of 60 minutes may expire 59 minutes after its host stops.
 const REFRESH_MAX: Duration = Duration::from_secs(60);
 
 /// The leases that this host refreshes.
@@ -28,8 +28,8 @@ impl Leases {
     /// seconds, and all exports with the same TTL share one lease. Returns the time of the next
     /// refresh.
     ///
-    /// The store has one key for each lease, so that a restarted agent can find its leases. The map
-    /// `there` describes the existing keys: it maps each TTL to its lease. This method:
+    /// Each lease is recorded under a key in the store, so that a restarted agent can find its
+    /// leases. The parameter `there` holds these recorded leases, indexed by TTL. This method:
     /// - reuses the lease of a wanted TTL that has a key,
     /// - creates a lease and a key for any other wanted TTL,
     /// - deletes the key of a TTL that is no longer wanted.

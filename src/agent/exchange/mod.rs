@@ -116,8 +116,8 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many delayed exports still have an earlier version in the store. An export with
-    /// `export: true` is delayed until its resource starts to run on this host.
+    /// How many delayed exports still have an earlier version in the store. If a resource has
+    /// `export: true`, its export is delayed until the resource starts to run on this host.
     pub stays: usize,
     /// Messages for the user. Each describes a problem with publishing, or a write that `--noop`
     /// has prevented.
@@ -128,9 +128,9 @@ pub struct PublishView {
 }
 
 impl PublishView {
-    /// Counts the exports that are published or deliberately delayed. An export with `export: true`
-    /// is delayed until its resource starts to run on this host. The parameter `awaited` is the
-    /// number of delayed exports.
+    /// Counts the exports that are published or deliberately delayed. If a resource has
+    /// `export: true`, its export is delayed until the resource starts to run on this host. The
+    /// parameter `awaited` is the number of delayed exports.
     ///
     /// A delayed export whose older version is still in the store is counted only once.
     pub fn settled(&self, awaited: usize) -> usize {
@@ -180,8 +180,8 @@ pub struct ExchangeTasks {
 /// keeps the record. So the host never appears offline.
 ///
 /// The channel `granted` delivers host labels, the policy, and the revision at which etcd
-/// authentication was enabled. The tasks rewrite any data of this host that is older than this
-/// revision, because any client could have forged it.
+/// authentication was enabled. Before that revision, any client could have forged this host's data.
+/// So the tasks rewrite this host's data if it is older than that revision.
 ///
 /// `name_claim` is set while the cluster reserves the host name for this agent. The tasks may then
 /// replace the presence record of an earlier agent with the same name.

@@ -33,14 +33,16 @@ use crate::exchange::{ExportTopic, Site};
 use crate::ident::{HostName, counted};
 use crate::store::{Compare, Entry, LeaseId, Op, Store, StoreError, Txn};
 
-/// How long exports stay after their host is gone: enough for a restart or an upgrade of the agent.
+/// How long the store keeps a host's exports after the host has gone offline. This is enough time
+/// to restart or upgrade the agent.
 const TTL: Duration = Duration::from_secs(60);
 /// The time between two refreshes of the lease: a third of [`TTL`].
 const REFRESH: Duration = Duration::from_secs(20);
 /// The pause after an error. The publisher has to poll, because no event signals that the store
 /// accepts writes again.
 const RETRY: Duration = Duration::from_secs(1);
-/// The usual minimum time between two writes of this host's convergence status to the store.
+/// The minimum time between two writes of this host's convergence status to the store.
+/// `write_convergence` makes a few exceptions, for example after a new deploy.
 const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait before writing that the host is busy with a new deploy or a changed export. If
 /// the host converges again within this time, the store never shows it as busy.
@@ -96,9 +98,9 @@ struct PublisherState {
     /// When the publisher last wrote exports. Also set when the publisher has to postpone a write
     /// because it does not know the encryption keys yet.
     exported_at: Option<Instant>,
-    /// The number of store outages, as of the last call of `check_convergence`. After each new
-    /// outage, that method checks that this host's convergence record is still in the store. The
-    /// store may have been restored from a snapshot in the meantime.
+    /// How many store outages `check_convergence` has handled. During an outage, the store may be
+    /// restored from a snapshot. So after each new outage, `check_convergence` checks that the
+    /// store still has this host's convergence record.
     losses: u64,
     /// When this host's convergence status changed. `None` once the change has been written.
     pending_since: Option<Instant>,
@@ -234,8 +236,9 @@ impl Publisher {
         }
         match standing(&self.me, own.present.as_ref(), &own.own, state.exports_written) {
             PresenceState::Taken { by } => {
-                // The other agent now owns all records and leases of this host. Forget them, so
-                // that this agent does not remove them during its shutdown.
+                // Another agent uses this host name, and now owns the host's records and leases.
+                // Forget the records and leases, so that this agent does not remove them during its
+                // shutdown.
                 (state.lease, state.refresh) = (None, None);
                 (state.last_convergence, state.lifetimes) = (None, Leases::default());
                 self.report((0, 0), vec![name_in_use(&self.host, &by)]);
@@ -275,8 +278,8 @@ impl Publisher {
     /// Takes over the presence record (the key that marks this host as online) from an earlier
     /// agent with the same host name.
     ///
-    /// This locks the earlier agent out: each of its writes requires that the key is unchanged. The
-    /// exports that it has left are replaced in a later call of `step`.
+    /// The earlier agent can write only while that key is unchanged, so the takeover locks it out.
+    /// A later call of `step` replaces the earlier agent's exports.
     async fn inherit(
         &self,
         state: &mut PublisherState,
@@ -389,8 +392,8 @@ impl Publisher {
                     // A new deploy has made the host busy. Delay the "busy" record: most deploys
                     // finish within the delay, and then only the "converged" record is written.
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
-                    // No export has changed, so a local event has probably made the host busy.
-                    // Write the "busy" record immediately.
+                    // The deploy and the exports are unchanged, so the host is probably busy
+                    // because of a local event. Write the "busy" record immediately.
                     Some(_) if before.exports == record.exports => now,
                     // A changed export can make all hosts busy at once, and most of them converge
                     // again quickly. The delay avoids a burst of short-lived "busy" records.
@@ -474,9 +477,10 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // Remember the revision at which this host's exports were last written. Writes up to that
-        // revision count as the work of earlier agents. A later write by another process means that
-        // a second agent is running with a copy of this state directory.
+        // Remember the revision at which this host's exports were last written. All writes up to
+        // that revision came from earlier agents. Suppose another process writes this host's
+        // exports after that revision. The function `standing` then concludes that a second agent
+        // is running with a copy of this state directory.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the calls of `lease` and `commit`. The next step gets a new
@@ -581,10 +585,9 @@ impl Publisher {
         if let Some(last) = txns.last_mut() {
             last.then.extend(presence);
         }
-        // The `garbage` transactions delete unused data, and run last. Like every transaction here,
-        // they require an unchanged presence key (`guard`). If `claims` is true, an earlier
-        // transaction writes the presence key. The `garbage` transactions would then fail, so skip
-        // them.
+        // The `garbage` transactions run last and delete unused data. If `claims` is true, skip
+        // them, because they would fail. Their `guard` requires an unchanged presence key, but the
+        // last transaction in `txns` writes that key.
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
             txn.when.push(guard.clone());

@@ -19,8 +19,9 @@ use crate::store::follow::{FollowEvent, follow};
 /// its keys have been read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SealKeys {
-    /// Used to check that the store has this host's public key. While the field `all` is `None`,
-    /// this field holds only this host's key. Afterwards, both fields hold the same keys.
+    /// The agent reads this field to check that the store has this host's public key. While the
+    /// field `all` is `None`, this field holds only this host's key. Afterwards, both fields hold
+    /// the same keys.
     pub(super) own: Option<Arc<Keys>>,
     /// The public key of each host. The agent does not fetch these keys until this host has an
     /// export to encrypt.
@@ -28,8 +29,8 @@ pub(super) struct SealKeys {
 }
 
 /// Watches public keys in the store and sends them to `known`, until the task is cancelled. At
-/// first, watches only this host's key. The channel `seals` turns true when this host has an export
-/// to encrypt. From then on, watches the keys of all hosts.
+/// first, the task watches only this host's key. When this host has an export to encrypt, the value
+/// in the channel `seals` becomes true. From then on, the task watches the keys of all hosts.
 pub(super) async fn run(
     store: Arc<dyn Store>,
     host: HostName,

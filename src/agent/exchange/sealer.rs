@@ -56,11 +56,12 @@ impl Sealer {
         }
     }
 
-    /// Seals the exports that need it. Returns `None` until the keys are known. `since` is the
-    /// revision at which etcd authentication was enabled.
+    /// Encrypts the exports that have sealed fields. Returns `None` if the encryption keys are
+    /// needed but not known yet. `since` is the revision at which etcd authentication was enabled.
     ///
-    /// The flag `clean` means that the store already holds the wanted exports. Newly encrypted
-    /// exports are not in the store yet, so this method sets the flag to false after encrypting.
+    /// `clean` is the publisher's flag for "the store already holds the wanted exports". After
+    /// encrypting, this method sets `clean` to false, because the encrypted exports still have to
+    /// be written.
     pub(super) fn seal(
         &mut self,
         wanted: Vec<WantedExport>,

@@ -36,8 +36,9 @@ const CHANGE_DELAY: Duration = Duration::from_millis(500);
 /// decommissioned hosts. The task ends when the returned receiver is dropped. If a cache file
 /// exists, the task first sends the cached data to the receiver.
 ///
-/// A record in the store says whether etcd authentication is enabled, but any client could forge
-/// it. So the task confirms the record by asking etcd through `cluster`.
+/// The task also watches a record that says whether etcd authentication is enabled. Any client
+/// could forge this record. So the task uses `cluster` to ask etcd whether authentication is really
+/// enabled.
 pub(crate) fn start(
     store: &Arc<dyn Store>,
     cluster: Option<Operator>,
@@ -151,7 +152,8 @@ fn auth_since(message: FollowEvent, before: Option<i64>) -> Option<i64> {
 }
 
 /// Starts a task that updates etcd permissions whenever the list of hosts, their labels or the
-/// policy changes. The task does nothing unless this agent may grant permissions.
+/// policy changes. The task makes these updates only while this agent is allowed to grant
+/// permissions.
 pub(crate) fn keep_permissions(requests: SiteRequests) {
     let Some(cluster) = requests.cluster.clone() else { return };
     let mut granted = requests.granted.clone();

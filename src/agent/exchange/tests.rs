@@ -271,8 +271,9 @@ async fn export_changed_during_a_wake_up_is_published() {
     let one = site.start("h1", &[published("a", "0")]);
     shows(&one, &["h1 a 0"]).await;
     for round in ["1", "2", "3"] {
-        // Let the publisher handle the events from its last write. A late event would make it
-        // compare all exports again, and so hide a missed change.
+        // Let the publisher handle the events from its last write. A late event would make the
+        // publisher compare all exports again. The test would then pass even if the publisher had
+        // missed the change below.
         sleep(Duration::from_millis(50)).await;
         one.publish.send_modify(|wanted| {
             one.convergence.send_replace(None);

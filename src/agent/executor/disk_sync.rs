@@ -1,5 +1,4 @@
-//! Implements `--durable`: the agent does not report convergence before all changes are on the
-//! disks.
+//! Implements `--durable`: the agent reports convergence only after all changes are on the disks.
 //!
 //! The agent calls syncfs(2) once for each file system, on a separate thread. If a resource changes
 //! something during that call, the agent calls syncfs again.
@@ -41,11 +40,11 @@ struct Unsynced {
 }
 
 impl Unsynced {
-    /// Marks a resource's directory as needing a sync if the finished run may have written data.
-    /// That includes a failed run.
+    /// Marks a resource's directory for the next sync if the resource may have written data. Even a
+    /// failed run may have written data.
     ///
-    /// The previous agent process may have left unsynced data. So until the first sync begins,
-    /// every run marks its directory, even if it changed nothing.
+    /// The previous agent process may have left unsynced data. So until the first sync begins, the
+    /// directory is marked even if the resource changed nothing.
     fn note(&mut self, result: &Result<Outcome, String>, hints: &Hints, state_dir: &Path) {
         if matches!(result, Ok(Outcome::Unchanged | Outcome::WouldChange(_))) && self.begun {
             return;
@@ -88,7 +87,7 @@ impl DiskSync {
         (settings.durable && !settings.noop).then(DiskSync::default)
     }
 
-    /// Records the end of a run.
+    /// Handles the result of a resource's run: marks the resource's directory for a sync if needed.
     pub(crate) fn note(&mut self, result: &Result<Outcome, String>, hints: &Hints, state: &Path) {
         self.unsynced.note(result, hints, state);
     }

@@ -17,10 +17,10 @@ use crate::ident::ResourceId;
 /// such runs in a row, the agent delays the resource's next runs.
 const SOON: Duration = Duration::from_millis(200);
 /// How many times a resource can run in quick succession before the agent starts to delay it. The
-/// number is high, so that a person who deletes a file repeatedly still gets immediate repairs.
+/// limit is high, so the agent still restores a file immediately if a person deletes it many times.
 const FREE: u32 = 200;
-/// The base of the exponential backoff. After [`FREE`] runs in quick succession, the next runs wait
-/// 200 ms, 400 ms, and so on.
+/// After a resource has run [`FREE`] times in quick succession, each further run doubles this
+/// delay. So the delays are 200 ms, 400 ms, and so on.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay.
 const DELAY_MAX: Duration = Duration::from_secs(5);
@@ -54,8 +54,9 @@ impl RecentChanges {
     /// delaying it.
     ///
     /// The time is longer if the last run undid somebody else's change. Suppose agents A and B keep
-    /// undoing each other's changes, and both already delay their runs. During B's delay, A's
-    /// resource is idle. A must not mistake that pause for the end of the conflict.
+    /// undoing each other's changes, and both already delay their runs. While B waits, A has
+    /// nothing to repair. Without the longer time, A would wrongly conclude that the conflict is
+    /// over.
     fn memory(&self) -> Duration {
         SOON.max(delay_after(self.soon) * if self.fights { 3 } else { 1 })
     }
@@ -68,8 +69,8 @@ pub(crate) enum Ended {
     InVain,
     /// The run undid a change that another program or host had made.
     Repaired,
-    /// The run failed, or it made a change that does not suggest a conflict. For example, a refresh
-    /// caused the change.
+    /// The run failed, or it made a change that does not suggest a conflict. An example is a change
+    /// that was caused by a refresh.
     Busy,
 }
 
@@ -95,9 +96,9 @@ impl Flapping {
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // This run changed nothing. The conflict may still go on, because the agent's own
-            // repair can trigger such a run. So ignore the run. `Self::delay` has already added the
-            // run to the counter `one.soon`. Subtract the run again.
+            // A repair can itself trigger another run, which finds nothing to change. Such a run
+            // does not prove that the conflict is over, so ignore it. `Self::delay` has already
+            // counted the run in `one.soon`, so subtract 1.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);
             });

@@ -7,9 +7,9 @@ use crate::engine::VertexId;
 use crate::ident::ResourceId;
 use crate::kind::Outcome;
 
-/// The last result of a resource, kept in two cases: the run failed, or the run left a needed
-/// change unapplied (as with `--noop`). Each result is stored with the vertex's generation, which
-/// changes when the resource is edited.
+/// The last result of each resource. A result is kept only if the run failed or skipped a needed
+/// change (as with `--noop`). Each result is stored with the vertex's generation, which changes
+/// when the resource is edited.
 #[derive(Debug, Default)]
 pub(crate) struct LoggedResults(HashMap<ResourceId, (u64, Result<Outcome, String>)>);
 

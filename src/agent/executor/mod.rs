@@ -104,8 +104,8 @@ pub(super) struct RunSurroundings {
     pub(super) store: Arc<dyn Store>,
     /// Whether the graph includes everything that this host collects from other hosts.
     pub(super) is_graph_whole: bool,
-    /// Whether `purge` can safely remove every file that the graph does not name. False if the
-    /// graph may lack resources that this host collected earlier.
+    /// Whether `purge` can safely remove every file that is not in the graph. False if the graph
+    /// may lack resources that this host collected earlier.
     pub(super) is_graph_sure: bool,
 }
 
@@ -135,7 +135,7 @@ struct EngineState {
 /// Events that other parts of the agent wait for.
 #[derive(Default)]
 struct Awaited {
-    /// If true, the field `turns` records each resource when the resource starts to run.
+    /// If true, each resource is added to `turns` when it starts to run.
     reports_turns: bool,
     /// Resources that have started running since the last call of [`Executor::take_turns`].
     turns: Vec<ResourceId>,
@@ -238,8 +238,8 @@ impl Executor {
         std::mem::take(&mut self.news)
     }
 
-    /// Sets whether the executor records each resource that starts to run. [`Executor::take_turns`]
-    /// returns these resources.
+    /// If `wanted` is true, the executor keeps a list of the resources that start to run.
+    /// [`Executor::take_turns`] returns this list.
     pub(super) fn report_turns(&mut self, wanted: bool) {
         self.awaited.reports_turns = wanted;
     }
@@ -249,9 +249,9 @@ impl Executor {
         std::mem::take(&mut self.awaited.turns)
     }
 
-    /// Asks the executor to report the removal of some collected resources. The parameter `of`
-    /// holds their IDs, and replaces the previous set. Each ID appears in [`ExecutorNews::removed`]
-    /// once the resource has been removed from this host.
+    /// Asks the executor to report the removal of some collected resources. The given IDs replace
+    /// the IDs from the previous call. Each ID appears in [`ExecutorNews::removed`] once the
+    /// resource has been removed from this host.
     pub(super) fn report_removals(&mut self, of: BTreeSet<ResourceId>) {
         self.awaited.removals = of;
     }
@@ -283,7 +283,7 @@ impl Executor {
         }
     }
 
-    /// Stops waiting for runs that do not end.
+    /// Gives up on the resources that are still running, so that the agent can exit.
     pub(super) fn abandon(&mut self) {
         let left = self.engine.running().map(|one| one.resource.to_string());
         let left: Vec<String> = left.collect();
@@ -379,8 +379,9 @@ impl Executor {
     /// Handles a write to a file that another program still has open. A truncation counts as a
     /// write.
     ///
-    /// If a resource manages the file's content, the engine is notified now. A resource that only
-    /// reads the file waits until the writer has finished.
+    /// If a resource manages the file's content, this method notifies the engine immediately. If a
+    /// resource only reads the file, that resource waits until the other program has finished
+    /// writing.
     async fn written(&mut self, watch: u64) {
         const CONTENT: [&str; 4] = ["content", "source", "fragments", "template"];
         let Some(vertex) = self.watches.managing(watch).cloned() else { return };
@@ -420,8 +421,8 @@ impl Executor {
         }
     }
 
-    /// Sets the watches of these vertices in batches. No run starts until all watches are set. This
-    /// order saves memory: 9 MiB with ten thousand files.
+    /// Sets the watches of these vertices in batches. All watches are set before these vertices
+    /// start to run. With ten thousand files, this order saves 9 MiB of memory.
     async fn arm_all(&mut self, vertices: &[VertexId]) -> Vec<Event> {
         let mut events = Vec::with_capacity(vertices.len());
         for some in vertices.chunks(BATCH) {
@@ -489,9 +490,9 @@ impl Executor {
     /// Starts a run, after filling in the values that the resource receives through `recv`. If
     /// these values are invalid, returns an event that reports the run as failed.
     ///
-    /// A received value, such as a new path, can change what the resource watches. In that case,
-    /// this method replaces the watch. If the old or the new watch has an error, the method returns
-    /// an event with the state of the new watch.
+    /// If the resource receives a value such as a new path, this method may have to replace the
+    /// resource's watch. If either watch (old or new) has an error, the method returns an
+    /// `Event::Watching` for the new watch.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, refresh, received } = queued;
         let found = self.engine.vertex(&vertex)?;
@@ -511,9 +512,9 @@ impl Executor {
             let lost = self.watches.error_of(&vertex).is_some();
             self.watches.remove(&vertex).await;
             let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();
-            // Notify the engine only if the old or the new watch has an error. A file may change
-            // while the watch is being replaced. Such a change needs no event, because the run
-            // below will see the change.
+            // Notify the engine only if either watch (old or new) has an error. A file may change
+            // while the watch is being replaced, but the engine does not need to know. The resource
+            // is about to run and will see that change.
             let news = lost || self.watches.error_of(&vertex).is_some();
             armed = event.filter(|_| news);
         }
