@@ -132,7 +132,7 @@ impl Scene {
         self.records().decision = Some(Entry { key, value, revision: 1, lease: None });
     }
 
-    /// Adds a spare with this number.
+    /// Adds a spare host named `h{n}`.
     fn volunteer(&mut self, n: u64) {
         let name = format!("h{n}");
         let offer = VolunteerRecord {

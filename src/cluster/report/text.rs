@@ -1,5 +1,5 @@
-//! Formats a report as text. The text has a summary, a table of hosts, and the reasons why some
-//! hosts keep their present roles.
+//! Formats a report as text. The text has a summary, a table of hosts, and the reasons why hosts
+//! have to wait for a membership change.
 
 use super::{Cluster, HostReport, Report};
 use crate::cluster::time;

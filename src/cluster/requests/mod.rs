@@ -1,5 +1,5 @@
-//! Requests about the cluster, and the agent's answers. Commands send these requests to the agent's
-//! socket. For compatibility, new versions may add fields but never remove any.
+//! Requests about the cluster, and the agent's answers. The `quorate` command sends these requests
+//! to the agent's socket. For compatibility, new versions may add fields but never remove any.
 
 pub mod permit;
 pub mod roll;
@@ -25,7 +25,7 @@ use crate::ident::counted;
 pub enum Request {
     /// Report the status of every host and member, and any membership change in progress.
     Status,
-    /// The controller's latest explanation of its decisions.
+    /// Return the reasons that the controller last gave for its decisions.
     Explain,
     /// Create a join token.
     Token {
@@ -41,9 +41,9 @@ pub enum Request {
         seconds: u64,
         /// How many hosts may use the token.
         uses: u16,
-        /// DNS names and IP addresses that a joining host may request even if another host already
-        /// uses them. For example, hosts behind NAT all need the same public address in their
-        /// certificates.
+        /// DNS names and IP addresses that several hosts may share. A joining host may request them
+        /// for its certificate, even if another host already uses them. For example, all hosts
+        /// behind a NAT router need the same public address in their certificates.
         shared: Vec<String>,
     },
     /// Create a token for a deployer: a machine that runs no agent but may deploy to the cluster.
@@ -55,7 +55,7 @@ pub enum Request {
     },
     /// Show or change the desired number of voters.
     Size {
-        /// The new size; `None` only shows the current one.
+        /// The new size. With `None`, the request only shows the current size.
         n: Option<u16>,
         /// Only show the plan.
         dry: bool,
@@ -71,7 +71,7 @@ pub enum Request {
     Remove {
         /// The member's host name.
         host: String,
-        /// Remove the member even if it does not count as dead.
+        /// Allow removing a voter that is not considered dead. Also needed to remove a learner.
         force: bool,
         /// Only show the plan.
         dry: bool,

@@ -175,8 +175,8 @@ pub fn remove(known: &RequestContext, host: &str, force: bool) -> Result<Permitt
             (voter.id, plan.clone(), fewer(&plan))
         }
     };
-    // After a host has crashed, its key in the store remains until the lease expires. So the key
-    // alone does not prove that the host is running. The host's etcd must also answer.
+    // After a host has crashed, its key `host/NAME` remains in the store until the lease expires.
+    // So the key alone does not prove that the host is running. The host's etcd must also answer.
     let is_down = known.seen.voters.iter().any(|voter| voter.id == id && !voter.up);
     notes.push(match known.claim(host).is_some() && !is_down {
         true => {

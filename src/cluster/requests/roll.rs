@@ -1,6 +1,6 @@
-//! Chooses the next agent to restart, in an order that never interrupts writes. Agents restart one
-//! at a time, and only while the cluster can tolerate the loss of a voter. Unhealthy hosts come
-//! first, and the leader last.
+//! Chooses the next agent to restart, in an order that avoids interrupting writes. Agents restart
+//! one at a time, and only while the cluster can tolerate the loss of a voter. `--allow-gap` lifts
+//! that condition. Unhealthy hosts come first, and the leader last.
 
 use std::collections::BTreeMap;
 
@@ -70,8 +70,8 @@ pub fn next(
             Err(why) => NextRestart::Wait(why),
         };
     };
-    // If the next host is unhealthy, restart it at once. Its etcd is already down or without a
-    // leader, and waiting would not help.
+    // If the next host is unhealthy, restart it at once. Its etcd is already down or has no leader,
+    // so waiting would not help.
     if !up(first) && first.agent.is_some() {
         return NextRestart::Restart(first.host.clone());
     }

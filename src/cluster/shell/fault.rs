@@ -26,9 +26,11 @@ pub(crate) fn point(step: &str) {
 /// Calls [`point`], so that a test can crash the controller during a membership change. The name of
 /// the fault point is `{kind}-{done}`, for example `add-opened`.
 ///
-/// The parameter `done` names the step that has just finished. It is `opened` after the controller
-/// has recorded the change in the store, and `made` after etcd has made the change. It is `closed`
-/// after the controller has recorded the outcome.
+/// The parameter `done` is the step that has just finished:
+///
+/// - `opened`: the controller has recorded the change in the store.
+/// - `made`: etcd has made the change.
+/// - `closed`: the controller has recorded the outcome.
 pub(super) fn change(kind: ChangeKind, done: &str) {
     if cfg!(debug_assertions) {
         let kind = match kind {

@@ -1,6 +1,6 @@
-//! Delays most uses of the store while a new cluster forms, because requests would slow down the
-//! members that are joining. The delay lasts a few seconds at most. Tasks that manage the cluster
-//! are not delayed.
+//! Makes most tasks wait to use the store while a new cluster forms. Their requests would slow down
+//! the members that are joining. The delay lasts a few seconds at most. Tasks that manage the
+//! cluster are not delayed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +37,9 @@ pub(super) async fn run(agent: Arc<Context>) {
 
 /// Waits until the controller reports that no host is joining.
 ///
-/// If this host can run etcd, the controller's report must also mention this host. Otherwise, the
-/// controller has not seen this host yet, and may still add it as a member.
+/// If this host can run etcd, the controller's report must also mention this host. A report without
+/// this host means that the controller has not seen the host yet. The controller may then still add
+/// the host as a member.
 async fn formed(agent: &Context) -> Result<(), StoreError> {
     let key = keys::decision();
     let rests = |entry: &Entry| {

@@ -118,7 +118,7 @@ async fn cease(tasks: Option<Tasks>) -> Event {
     Event::Done
 }
 
-/// Runs a shutdown step that affects this host's etcd member or its claim to the host name.
+/// Runs one shutdown step, such as removing this host's etcd member or releasing the host name.
 async fn act(agent: &Context, serving: Option<Serving>, command: Command) -> Event {
     let well = match (command, &serving) {
         (Command::Look, Some(serving)) => return look(agent, serving).await,
@@ -160,9 +160,10 @@ async fn prepare(agent: &Context, serving: &Serving) -> bool {
     // that created the cluster has no seeds.
     if let Some((_, members)) = agent.rpc.members(&agent.own_url).await {
         remember_others(agent, &members, serving.member);
-        // Add the other voters as endpoints, so that the store stays reachable after the local etcd
-        // has exited. The agent still has to release this host's name in the store after that exit.
-        // If this host created the cluster, the local etcd may be its only endpoint so far.
+        // Add the other voters as endpoints, so that the store stays reachable without the local
+        // etcd. After the local etcd has exited, the agent still has to release this host's name in
+        // the store. If this host created the cluster, the local etcd may be the only endpoint so
+        // far.
         let voters = members.iter().filter(|m| !m.learner);
         agent.endpoints.set_voters(voters.flat_map(|m| m.client.iter().cloned()).collect());
     }
@@ -188,8 +189,8 @@ fn remember_others(agent: &Context, members: &[Member], own: u64) {
     }
 }
 
-/// Keeps saving the URLs of new members while the local etcd runs. etcd sends no events about
-/// members, so the function polls the member list.
+/// Saves the other members' URLs again and again, for as long as the local etcd runs. The function
+/// has to poll, because etcd sends no event when a member joins.
 async fn remember_heirs(agent: Arc<Context>, member: u64) {
     while let Some((_, members)) = agent.rpc.members(&agent.own_url).await {
         remember_others(&agent, &members, member);
@@ -230,9 +231,9 @@ async fn revoke(agent: &Context) -> bool {
     }
 }
 
-/// Asks another member to remove this member, but only if the remaining voters have a quorum. This
-/// function has to check the quorum itself, because the agent normally runs etcd without
-/// `--strict-reconfig-check`.
+/// Asks another member to remove this member, but only if the remaining voters have a quorum. The
+/// agent normally turns off etcd's own check (`--strict-reconfig-check`). So this function checks
+/// the quorum itself.
 async fn remove_self(agent: &Context, serving: &Serving) -> bool {
     let Some(members) = topology::members(agent, serving.cluster).await else { return false };
     let others: Vec<_> = members.iter().filter(|m| !m.learner && m.id != serving.member).collect();
@@ -265,8 +266,8 @@ async fn note_absence(agent: &Context) -> bool {
         why: "the agent was stopped".into(),
     };
     // An operator may have announced a longer absence with `quorate cluster away`. If so, keep that
-    // record. Any record found here was written since this agent started, because the agent deletes
-    // the old record at startup.
+    // record. The record cannot be left over from an earlier absence, because the agent deletes the
+    // old record at startup.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

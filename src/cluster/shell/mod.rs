@@ -1,5 +1,6 @@
-//! Does the I/O for [`crate::cluster`], whose other modules only make decisions. This module owns
-//! the state directory, the etcd process and the tasks that keep this host in the cluster.
+//! Does the I/O for [`crate::cluster`]. The other modules in `cluster` only make decisions. This
+//! module owns the state directory, the etcd process and the tasks that keep this host in the
+//! cluster.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -273,8 +274,8 @@ struct Signals {
     settled: watch::Sender<bool>,
     /// This agent's reservation of its host name in the store; `None` while it has none.
     claim: watch::Sender<Option<writes::NameClaim>>,
-    /// True once the agent has tried to claim its host name, even if the attempt failed. Without a
-    /// claim, the host cannot become a member.
+    /// True once the agent has tried to reserve its host name in the store, even if the attempt
+    /// failed. The host needs this reservation to become a member.
     named: watch::Sender<bool>,
     /// True once the rest of the agent may use the store. Until then, only the cluster tasks use
     /// it.
@@ -344,7 +345,8 @@ impl Context {
         });
     }
 
-    /// Whether the other voters that answered the last probe form a quorum without this host.
+    /// Whether the cluster has a quorum without this host. A voter counts only if it answered the
+    /// last probe.
     fn others_have_quorum(&self) -> bool {
         let Some(member) = self.folder.identity().member else { return false };
         let own = show_id(member);

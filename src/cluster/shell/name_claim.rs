@@ -125,7 +125,8 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Refreshes the lease until it is lost, or until the host record has to change.
+/// Keeps refreshing the lease. Returns when the lease is lost, or when the key `host/NAME` must be
+/// written again.
 async fn keep(agent: &Context, claim: NameClaim) {
     let mut last = Instant::now();
     loop {

@@ -1,6 +1,6 @@
-//! Carries out commands from other hosts, such as "restart". A host sends a command by writing the
-//! key `order/HOST`. The agent deletes the key before carrying out the command. If the key stayed,
-//! a "restart" command would restart the agent again and again.
+//! Carries out commands from other hosts, such as "restart". To send a command to HOST, another
+//! host writes the key `order/HOST`. The agent on HOST deletes the key before carrying out the
+//! command. If the key stayed, a "restart" command would restart the agent again and again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,7 @@ pub(super) async fn run(agent: Arc<Context>) {
 }
 
 /// Deletes a command from the store, and returns whether the agent should carry it out. Returns
-/// false if a newer command has replaced it, or if the deletion failed.
+/// false if a newer command has replaced this command, or if the deletion failed.
 async fn take(store: &dyn Store, command: &Entry) -> bool {
     let key = &command.key;
     let when = vec![Compare::Revision(key.clone(), command.revision)];
@@ -52,7 +52,8 @@ async fn take(store: &dyn Store, command: &Entry) -> bool {
     match store.txn(Txn { when, then }).await {
         Ok(done) if done.applied => true,
         Ok(done) if !done.repeated => false,
-        // The store may have deleted the key, although its answer was lost.
+        // Perhaps the store deleted the key, but its answer was lost. So check whether the key is
+        // gone.
         _ => store.range(key).await.is_ok_and(|now| now.entries.iter().all(|one| one.key != *key)),
     }
 }

@@ -49,8 +49,8 @@ pub(crate) struct Private {
     /// An open descriptor of the directory that contains the sockets. Clients connect through
     /// `/proc/self/fd`, since the path of a socket is limited to about a hundred bytes.
     _sockets: File,
-    /// Temporary certificates for this etcd. If the stored data has etcd's authentication enabled,
-    /// the recovery needs these certificates to connect as `root`.
+    /// Temporary certificates for this etcd. The old cluster may have had authentication enabled.
+    /// In that case, the recovery needs these certificates to connect as `root`.
     secured: Option<tls::throwaway::Throwaway>,
     /// The client URL. etcd starts to answer at this URL only after a leader has been elected.
     pub(crate) url: String,

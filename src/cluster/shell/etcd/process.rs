@@ -158,8 +158,8 @@ async fn asked(path: &Path, priority: Option<i32>) -> io::Result<Output> {
     let child = streams.spawn()?;
     let id = child.id().and_then(|id| i32::try_from(id).ok());
     if let (Some(id), Some(priority)) = (id.and_then(process::Pid::from_raw), priority) {
-        // Ignore errors, for instance if the program has already ended. At worst, the program keeps
-        // its priority and briefly delays other processes.
+        // Ignore errors, for instance if the program has already ended. At worst, the program runs
+        // at normal priority and briefly delays other processes.
         process::setpriority_process(Some(id), priority).ok();
     }
     child.wait_with_output().await
@@ -180,9 +180,10 @@ type Request = (Command, oneshot::Sender<io::Result<Child>>);
 
 /// A dedicated thread that starts all child processes.
 ///
-/// The kernel sends SIGTERM to a child process when its parent ends (`PR_SET_PDEATHSIG`). Here the
-/// parent is a single *thread*, not the whole agent. A tokio thread can end while the agent keeps
-/// running. The kernel would then stop the children of that thread.
+/// The kernel sends SIGTERM to a child process when its parent ends (`PR_SET_PDEATHSIG`). For the
+/// kernel, the parent is the *thread* that started the child, not the whole agent. A tokio thread
+/// can end while the agent keeps running. If that thread had started etcd, the kernel would stop
+/// etcd too early.
 pub(crate) struct Spawner {
     requests: std::sync::mpsc::Sender<Request>,
 }
@@ -251,8 +252,8 @@ impl Running {
     /// Sends a signal to the child, if it still runs.
     pub(crate) fn signal(&self, signal: Signal) {
         // `try_send` fails if the channel is closed or full, and both cases are harmless. A closed
-        // channel means that the child has exited. The channel fills up only if the agent repeats
-        // signals: it has four slots, and the agent sends only SIGTERM and SIGKILL.
+        // channel means that the child has exited. The channel has four slots, and the agent sends
+        // only SIGTERM and SIGKILL. So a full channel means that the agent has repeated a signal.
         self.orders.try_send(signal).ok();
     }
 
@@ -374,7 +375,7 @@ impl Log {
         if self.size > LOG_BYTES {
             self.rotate();
         }
-        // Ignore write errors, so that etcd stays supervised when the disk is full.
+        // Ignore write errors. The agent must keep supervising etcd even when the disk is full.
         if writeln!(self.file, "{text}").is_ok() {
             self.size += text.len() as u64 + 1;
         }
@@ -439,7 +440,8 @@ pub(crate) async fn end_orphans(data_dir: &Path) {
     }
 }
 
-/// Returns the IDs of this user's processes that have the argument `wanted`.
+/// Returns the IDs of all processes that have `wanted` as a command-line argument. Processes of
+/// other users are skipped.
 fn holders(wanted: &str) -> Vec<i32> {
     use std::os::unix::fs::MetadataExt;
     let own = nix::unistd::geteuid().as_raw();

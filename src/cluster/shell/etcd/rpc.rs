@@ -79,8 +79,8 @@ impl Rpc {
         }))
     }
 
-    /// Works out a member's status from ordinary reads, which every host may send. This is the
-    /// fallback for a member that answers status requests only for `root`.
+    /// Works out a member's status by reading a key, which every host is allowed to do. This is the
+    /// fallback if the member allows only `root` to request its status.
     async fn probe_as_host(
         &self,
         url: &str,
@@ -118,8 +118,8 @@ impl Rpc {
     /// For these versions, the function fills in only the cluster ID and the member ID.
     ///
     /// Versions before 3.6 also serve the status on this port. But etcd 3.4 panics if a status
-    /// request arrives before it has read its own membership from its log. So the function requests
-    /// the status only after the member list contains `id`.
+    /// request arrives too early. etcd must first read its own member entry from its log. So the
+    /// function requests the status only after the member list contains `id`.
     pub(crate) async fn probe_early(&self, url: &str, id: u64) -> Option<MemberStatus> {
         let (cluster, members) = self.members_early(url).await?;
         if members.iter().all(|one| one.id != id) {
@@ -187,7 +187,7 @@ impl Rpc {
         self.order(url, client.member_update(id, peer)).await.map(drop)
     }
 
-    /// Moves the leadership to another member; `url` must be the leader's.
+    /// Moves the leadership to another member. `url` must be the URL of the current leader.
     pub(crate) async fn move_leader(&self, url: &str, to: u64) -> Result<(), String> {
         let mut client = self.client(url).await.ok_or("no connection")?;
         self.order(url, client.move_leader(to)).await.map(drop)
@@ -267,7 +267,8 @@ impl Rpc {
         }
     }
 
-    /// A connection to the member at `url`, for requests in other modules.
+    /// Returns a connection to the member at `url`. Other modules use it to send their own
+    /// requests.
     pub(crate) async fn client(&self, url: &str) -> Option<Client> {
         if let Some(client) = self.guard().get(url) {
             return Some(client.clone());

@@ -229,7 +229,7 @@ pub fn list(state: &Path) -> io::Result<Vec<Snapshot>> {
     names.into_iter().map(one).collect()
 }
 
-/// The size of a snapshot's file, and whether it is complete.
+/// Returns the size of a snapshot file, and whether the snapshot is complete.
 ///
 /// # Errors
 /// A file system operation failed.

@@ -38,9 +38,9 @@ const CALM: Duration = Duration::from_secs(1);
 /// learner is starting, and after a membership change with an unknown result.
 const FORMING: Duration = Duration::from_millis(15);
 /// While a learner is catching up, the controller waits this long before it reacts to a store
-/// event. Every new host causes several events. With the delay, the controller checks the cluster
-/// once for all of them. The delay costs nothing, because the next membership change has to wait
-/// for the learner anyway.
+/// event. Every new host causes several events. With the delay, one check of the cluster covers all
+/// these events. The delay costs nothing, because the next membership change has to wait for the
+/// learner anyway.
 const GATHER: Duration = Duration::from_millis(100);
 /// How often to probe a learner that does not answer yet. The interval matters only until the
 /// learner opens its port. After that, a probe blocks until the learner answers.
@@ -49,9 +49,9 @@ const KNOCK: Duration = Duration::from_millis(5);
 const FRESH: Duration = Duration::from_secs(2);
 /// A host does not become the controller if its own etcd takes longer than this for a read.
 const BRISK: Duration = Duration::from_secs(1);
-/// The pause before the controller retries adding a member at the address of a removed member. If
-/// the removal and the addition happen within one second, etcd mistakes the new member for the
-/// removed one.
+/// The pause before the controller retries an addition that came too soon after a removal. Suppose
+/// a member is removed, and a new member is added at the same address within one second. etcd then
+/// mistakes the new member for the removed one.
 const SAME_SECOND: Duration = Duration::from_millis(1_100);
 /// How many finished membership changes the history keeps.
 const HISTORY: usize = 200;
@@ -207,8 +207,8 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
         };
         // The controller cannot act until this host has claimed its name, so also wake up when
         // `signals.claim` changes. The watch on the store is not enough. The agent first writes its
-        // claim to the store, and only then sets `signals.claim`. The watch can wake this loop
-        // between those two steps, and the loop would go back to sleep.
+        // claim to the store, and only then sets `signals.claim`. If the watch wakes this loop
+        // between those two steps, the loop sees no claim and goes back to sleep.
         let news = async {
             tokio::select! {
                 () = woken => {}
@@ -244,8 +244,8 @@ async fn look(
     let mut at = Instant::now();
     let asked = agent.rpc.probe(&agent.own_url);
     let (own, found) = match memory.decides {
-        // This member was the leader at the last check and probably still is. So read the records
-        // without waiting for the member's status.
+        // This member was the leader at the last check and probably still is. So the records will
+        // probably be needed. Read them in parallel with the member's status.
         true => tokio::join!(asked, async { Some(records(store).await) }),
         false => {
             let own = asked.await;
@@ -336,7 +336,7 @@ async fn claim(
         fault::point("claims");
     }
     if !done.applied && done.repeated {
-        // An earlier attempt may have succeeded although its answer was lost.
+        // Perhaps an earlier attempt succeeded, but the store's answer was lost.
         let now = store.range(&keys::controller()).await?;
         let ours = now.entries.iter().find(|one| {
             one.key == keys::controller()
@@ -394,7 +394,7 @@ async fn keep_books(look: &ClusterLook<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Removes the oldest changes when the history is too long.
+/// Trims the history of membership changes to the newest [`HISTORY`] entries.
 async fn shorten(look: &ClusterLook<'_>) -> Result<(), StoreError> {
     let finished = look.store.range(&keys::histories()).await?;
     let surplus = finished.entries.len().saturating_sub(HISTORY);
@@ -405,7 +405,8 @@ async fn shorten(look: &ClusterLook<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Opens a ticket, which records the pending change in the store, and then makes the change.
+/// Writes a ticket to the store, and then makes the membership change. The ticket is a record that
+/// describes the pending change.
 async fn act(look: &ClusterLook<'_>, action: Action) -> Result<LookOutcome, StoreError> {
     let agent = look.agent;
     if look.at.elapsed() > FRESH {
@@ -434,7 +435,7 @@ async fn act(look: &ClusterLook<'_>, action: Action) -> Result<LookOutcome, Stor
     order(look, &ticket, opened.revision).await
 }
 
-/// Continues the pending membership change that `ticket` records.
+/// Continues the pending membership change described in `ticket`.
 async fn go_on(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,

@@ -1,5 +1,5 @@
-//! Starts the local etcd and asks for its status. Also checks that the etcd at this host's URL
-//! really is this host's member.
+//! Starts the local etcd and asks for its status. Also checks that the answer comes from the
+//! expected member, and not from some other etcd at the same URL.
 
 use std::io;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::cluster::startup::DataOwner;
 use crate::cluster::state_folder::Phase;
 use crate::store::Store;
 
-/// How often to poll a starting etcd, which does not report when it begins to serve.
+/// How often to poll etcd while it starts. etcd sends no event when it is ready.
 const READY_POLL: Duration = Duration::from_millis(30);
 /// How often to poll the local etcd while a learner waits for its promotion, or while a voter waits
 /// for a leader.
@@ -98,8 +98,8 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks the local etcd for its status. If `after` is set, the function first sleeps for the polling
-/// interval of that [`ProbeTiming`].
+/// Asks the local etcd for its status. If `after` is set, the function sleeps first. The
+/// [`ProbeTiming`] in `after` sets the length of the sleep.
 pub(crate) fn look(
     agent: &Context,
     after: Option<ProbeTiming>,
@@ -129,7 +129,7 @@ pub(crate) fn health(agent: &Context, probe: &MemberStatus) -> Health {
     }
 }
 
-/// Returns the message that reports an unknown etcd at this host's URL.
+/// Builds the error message about an unknown etcd that answers at this host's URL.
 pub(crate) fn stranger(agent: &Context) -> String {
     let identity = agent.folder.identity();
     let expected = match (identity.member.map(show_id), identity.cluster_id.map(show_id)) {
@@ -185,8 +185,8 @@ pub(crate) async fn accept(
     Ok(())
 }
 
-/// Writes the records that other hosts need to join. This function runs only on the host that
-/// creates the cluster, so no other host can have written the records.
+/// Writes the records that other hosts need in order to join. This function runs only on the host
+/// that creates the cluster, so no other host can have written the records.
 async fn record_cluster(agent: &Context) {
     let identity = agent.folder.identity();
     let cluster = ClusterRecord {

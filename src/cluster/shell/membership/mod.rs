@@ -32,8 +32,8 @@ use crate::cluster::startup::Start;
 struct EventWithWords {
     event: Event,
     words: Option<String>,
-    /// Set only if the event reports that the agent has written its offer to run etcd. The offer
-    /// expires together with the agent's claim to its host name. This field holds that claim.
+    /// The agent's reservation of its host name. Set only for the event that says "this host has
+    /// offered to run etcd". The offer expires together with this reservation.
     claim: Option<NameClaim>,
 }
 
@@ -49,7 +49,8 @@ impl EventWithWords {
     }
 }
 
-/// Lets a running [`Command`] report to the state machine why it has not finished yet.
+/// A channel to the state machine. A running [`Command`] uses it to explain why the command has not
+/// finished yet.
 #[derive(Clone)]
 pub(super) struct Tell(mpsc::UnboundedSender<EventWithWords>);
 
@@ -106,8 +107,8 @@ struct MembershipRunner<'a> {
     agent: &'a Arc<Context>,
     machine: Membership,
     clock: Instant,
-    /// Events that wait to be passed to the state machine. The runner passes them all before it
-    /// waits for anything else.
+    /// Queued events for the state machine. The runner delivers them all before it waits for
+    /// anything else.
     happened: VecDeque<EventWithWords>,
     tell: Tell,
     events: mpsc::UnboundedReceiver<EventWithWords>,
@@ -121,14 +122,15 @@ struct MembershipRunner<'a> {
     pace: Option<ProbeTiming>,
     /// The last answer of this host's etcd to a probe.
     probe: Option<MemberStatus>,
-    /// Waits for a change of this host's nomination: the record in which the controller asks the
-    /// host to start etcd. Changes up to the store revision `self.revision` are ignored.
+    /// Completes when this host's nomination changes. A nomination is a record in which the
+    /// controller asks a host to start etcd. The future ignores any change up to the store revision
+    /// `self.revision`.
     order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     revision: Option<i64>,
     nomination: Option<NominateRecord>,
-    /// The claim to the host name that this agent held when it last offered to run etcd. The offer
-    /// expires together with this claim. The future in the field `lost` completes when the claim
-    /// expires or is replaced.
+    /// When the agent offers to run etcd, it stores the current claim to its host name here. The
+    /// offer expires together with this claim. The future in the field `lost` completes when the
+    /// claim expires or is replaced.
     held: Option<NameClaim>,
     lost: Option<BoxFuture<'a, ()>>,
 }

@@ -1,17 +1,17 @@
 //! Updates the member list when this member's peer URLs have changed. No update is made if this
 //! member is a learner: etcd does not update a learner's URLs correctly.
 //!
-//! A failed update is harmless. The other members then have outdated URLs for this member, but it
-//! can still exchange messages with them over the connections that it opens itself.
+//! A failed update is harmless. The other members then have outdated URLs for this member. But this
+//! member can still connect to them, and these connections carry messages in both directions.
 
 use crate::cluster::shell::Context;
 use crate::cluster::shell::etcd::rpc::Member;
 
 /// If this member's peer URLs have changed, asks another voter to correct them in the member list.
 ///
-/// The check for a change is local: the function compares the current URLs with the URLs in the
-/// state directory. A check over the network could delay every start, because the other voters may
-/// have no quorum until this member runs.
+/// To detect a change, the function compares the current URLs with the URLs in the state directory.
+/// Asking the other voters instead could delay every start, because they may have no quorum until
+/// this member runs.
 pub(crate) async fn through_others(agent: &Context) {
     let identity = agent.folder.identity();
     if same(&identity.peer, &agent.addresses.peer) {

@@ -5,7 +5,8 @@
 //! - preparing to join, after the controller has added this host
 //! - giving up this host's etcd member
 //!
-//! The member list, etcd's cluster token and the current phase are saved before etcd starts.
+//! Before etcd starts, these steps save the member list, etcd's cluster token and this host's
+//! [`Phase`].
 
 use std::io;
 use std::time::Duration;
@@ -176,8 +177,8 @@ pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> N
 }
 
 /// Reads this host's nomination, which is the controller's instruction to start etcd. Also returns
-/// the store revision at which it was read. If the caller passes that revision as `seen`, the next
-/// call waits until the nomination changes.
+/// the store revision of the read. If the caller passes that revision as `seen`, the next call
+/// waits until the nomination changes.
 pub(crate) async fn nominated(agent: &Context, seen: Option<i64>) -> (Option<NominateRecord>, i64) {
     let key = PerHost::Nominate.of(&agent.host);
     if let Some(revision) = seen

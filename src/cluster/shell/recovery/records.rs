@@ -12,7 +12,8 @@ use crate::store::{Op, Store, Txn};
 /// update.
 ///
 /// A recovery from a snapshot creates a new cluster. In that case, the parameter `other` holds the
-/// new cluster's UUID and etcd cluster token. For a recovery from a lost quorum, it is `None`.
+/// new cluster's UUID and etcd cluster token. If the recovery keeps the existing cluster, `other`
+/// is `None`.
 pub(crate) async fn renew(
     endpoints: Arc<Endpoints>,
     other: Option<(String, String)>,
@@ -41,8 +42,8 @@ pub(crate) async fn renew(
     Ok(former)
 }
 
-/// The key prefixes that a recovery deletes. They include the keys that mark agents as running,
-/// since the hosts of the old cluster may never return.
+/// The key prefixes that a recovery deletes. The hosts of the old cluster may never return. So the
+/// recovery also deletes the keys that mark their agents as running.
 fn gone() -> Vec<String> {
     let mut prefixes =
         vec![keys::controller(), keys::change(), keys::decision(), keys::endpoints()];

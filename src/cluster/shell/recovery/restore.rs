@@ -15,8 +15,8 @@ use crate::cluster::shell::tls;
 use crate::cluster::state_folder::{Phase, StateIdentity};
 use crate::cluster::time;
 
-/// The etcd programs that can restore a snapshot, the newer one first. Since etcd 3.6, only
-/// `etcdutl` can restore one.
+/// The etcd programs that can restore a snapshot, in order of preference. From etcd 3.6 on, only
+/// `etcdutl` can do this.
 const PROGRAMS: [&str; 2] = ["etcdutl", "etcdctl"];
 
 pub(super) async fn run(

@@ -18,7 +18,7 @@ pub struct Revoked {
     pub by_authority: bool,
     /// How many certificates were revoked.
     pub certificates: usize,
-    /// The host is or was a member, so it had the CA's key.
+    /// Whether the host ever held the CA's key. True for current and former members.
     pub had_key: bool,
 }
 
@@ -26,7 +26,7 @@ impl Operator {
     /// Checks that this host can expel `host`.
     ///
     /// # Errors
-    /// Fails if `host` names this host: a host cannot expel itself.
+    /// Fails if `host` is this host's own name: a host cannot expel itself.
     pub fn may_expel(&self, host: &str) -> Result<(), String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         match host == agent.host {

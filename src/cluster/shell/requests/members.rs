@@ -1,6 +1,6 @@
 //! `quorate cluster leave|remove|move-leader|away|restart`: requests about one host. This module
-//! writes keys to the store. The controller or the affected host's agent reads the keys and changes
-//! the members.
+//! writes keys to the store. The controller or the affected host's agent reads the keys and carries
+//! out the request.
 
 use std::time::Duration;
 

@@ -118,8 +118,8 @@ async fn records(agent: &Context) -> Option<Records> {
     topology::records(&agent.store, &Records::for_requests(), READ).await.ok()
 }
 
-/// Reads the state of the cluster that is needed to check a requested change. The controller
-/// publishes this state in the store, as an [`Explanation`].
+/// Reads the cluster's state, so that the caller can check whether a change is allowed. The
+/// controller publishes this state in the store, as an [`Explanation`].
 ///
 /// During an election, the controller may write an explanation with the state "no quorum". But a
 /// read from the store succeeds only with a quorum. So if this function reads "no quorum", the

@@ -19,10 +19,10 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             let peer = address::new_peer_urls(peer, &own)
                 .map_err(|why| Answer::Refused(why.to_string()))?;
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
-            // The recovery runs after this agent has stopped. It asks the other voters again
-            // whether the quorum is lost, and needs a certificate from the state directory for
-            // that. A host that uses `--cert-file` keeps no certificate there, so its recovery
-            // would fail.
+            // The recovery runs after this agent has stopped. The recovery then asks the other
+            // voters again whether the quorum is lost. To connect to them, it needs a certificate
+            // from the state directory. A host that uses `--cert-file` keeps no certificate there,
+            // so its recovery would fail.
             //
             // The option `--from HOST` avoids this failure. With that option, the recovery uses the
             // data of HOST and needs no answers from the voters. So on a host with `--cert-file`,

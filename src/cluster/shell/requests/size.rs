@@ -59,9 +59,9 @@ pub(super) async fn answer(agent: &Context, n: Option<u16>, dry: bool) -> Served
     }
 }
 
-/// Whether the key `size` in the store already holds `record`. This detects a write that succeeded
-/// although its response was lost. A retry of such a write fails, because the first attempt has
-/// changed the key's revision.
+/// Whether the key `size` in the store already holds `record`. Suppose a write succeeds, but its
+/// response is lost. The retry then fails, because the first attempt has changed the key's
+/// revision. This function detects that the write has in fact succeeded.
 async fn is_written(agent: &Context, record: &SizeRecord) -> bool {
     let now = agent.store.range(&keys::size()).await.ok();
     let entry = now.and_then(|now| now.entries.into_iter().find(|one| one.key == keys::size()));

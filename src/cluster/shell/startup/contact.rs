@@ -19,8 +19,8 @@ use crate::cluster::state_folder::StateIdentity;
 /// members without a quorum might not answer until this member runs.
 ///
 /// But a healthy cluster must have time to answer, even on a slow network. Suppose this machine was
-/// cloned from a member that is still running. Only the cluster's answer tells the agent that it is
-/// a clone. Without the answer, it would start a second etcd for the same member.
+/// cloned from a member that is still running. The agent can detect this only from the cluster's
+/// answer. Without the answer, the agent would start a second etcd for the same member.
 const COLD: Duration = Duration::from_millis(700);
 
 /// Returns the client URLs to contact: first the stored URLs of the voters, then the seeds.
@@ -115,8 +115,8 @@ async fn contact(
         let listed = identity.member.is_some_and(|own| members.iter().any(|m| m.id == own));
         let led = probe.is_some_and(|probe| probe.leader != 0);
         if identity.member.is_some() && !listed && !led {
-            // Ignore this answer. The host has no leader, so its member list may be from before
-            // this member joined.
+            // Ignore this answer. The host that answered has no leader, so its member list may be
+            // too old to include this member.
             continue;
         }
         // If any host lists this member, try to start etcd. If the member was in fact removed, etcd

@@ -87,9 +87,9 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         server: server.kind(),
     };
     let mut first = startup::decide(facts);
-    // Do not start etcd if it is too new to upgrade the existing data directly. Exception: if the
-    // cluster has no leader, start etcd anyway and let etcd check the data. The other members may
-    // need this member for a quorum.
+    // Do not start etcd if the existing data is too old for a direct upgrade to this etcd version.
+    // Exception: if the cluster has no leader, start etcd anyway and let etcd check the data. The
+    // other members may need this member for a quorum.
     if contact.led
         && matches!(first, Start::Spawn | Start::FoundAgain)
         && let Some(why) = server.cannot_follow(&folder)
@@ -307,7 +307,7 @@ fn agent(
     let mut status = ClusterStatus::new(Role::Starting, &identity.instance);
     status.etcd = program.as_ref().map(|e| e.version.to_string());
     let own_url = reached_here(&listen);
-    // The agent connects to the listen address of the local etcd, but the certificate names the
+    // The agent connects to the listen address of the local etcd, but etcd's certificate is for the
     // advertised address. So verify the certificate against the advertised address.
     if let Some(url) = addresses.client.first().and_then(|url| Url::parse("", url, 1).ok()) {
         tls.access.set_alias(&own_url, &url.host);
@@ -389,8 +389,8 @@ fn run(agent: Arc<Context>, first: Start, orders: mpsc::Receiver<AgentOrder>) ->
 }
 
 /// Runs the cluster tasks until a stop is requested, and then shuts them down. If a task ends
-/// unexpectedly, the agent normally restarts. A failure within [`SETTLED`] of the start would
-/// probably recur after every restart, so the agent exits in that case.
+/// unexpectedly, the agent normally restarts. But if the agent has run for less than [`SETTLED`],
+/// it exits instead. Such an early failure would probably recur after every restart.
 async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<Option<StopMode>>) {
     let began = Instant::now();
     let (mut loops, mut deciding, mut keeping) = begin(&agent, first);

@@ -4,8 +4,8 @@ use crate::cluster::records::timers::Timers;
 use crate::cluster::shell::ClusterSettings;
 use crate::cluster::tls::TlsFlags;
 
-/// Returns the given options, as a user types them. The token is left out, because it is secret and
-/// a later start does not need it.
+/// Returns the options that the user has set, in command-line syntax. The token is left out,
+/// because it is secret and a later start does not need it.
 pub(crate) fn render(settings: &ClusterSettings) -> Vec<String> {
     // This pattern has no `..`, so the compiler reports any new option that is missing here.
     let ClusterSettings {

@@ -18,9 +18,9 @@ const ENDING: Duration = Duration::from_secs(2);
 /// How often to check the ports: there is no event when they become free.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Rejects addresses that are in use or do not belong to this host. If a port is in use but its
-/// process cannot be found, the etcd of an earlier agent may still be exiting. In that case, the
-/// check waits up to [`ENDING`].
+/// Rejects addresses that are in use or do not belong to this host. Sometimes a port is in use, but
+/// the check finds no process that owns it. The owner may be an old etcd that is still exiting. So
+/// in that case, the check retries for up to [`ENDING`].
 pub(crate) async fn are_free(listen: &Listen) -> Result<(), StartError> {
     let deadline = Instant::now() + ENDING;
     loop {

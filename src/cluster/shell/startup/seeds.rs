@@ -1,5 +1,6 @@
-//! Finds the seeds that refer to this host itself, so that all hosts can use the same list of
-//! seeds. If a name cannot be resolved, it is taken to mean another host, which may start later.
+//! Finds the seeds that refer to this host itself. The agent ignores these seeds, so all hosts can
+//! use the same list of seeds. If a seed's name does not resolve, the agent assumes that the seed
+//! is another host. That host may start later.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
@@ -21,8 +22,9 @@ const OWN_NAME: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 pub(crate) struct Names(Vec<String>);
 
 impl Names {
-    /// Lists the agent's name `host` and the names in its client URLs. The operating system's host
-    /// name is left out: a machine that was cloned from a seed may still have the seed's name.
+    /// Collects this host's names: the parameter `host`, and the host part of each client URL. The
+    /// operating system's host name is left out: a machine that was cloned from a seed may still
+    /// have the seed's name.
     pub(crate) fn new(host: &HostName, addresses: &Addresses) -> Names {
         let advertised = addresses.client.iter().filter_map(|url| Url::parse("", url, 1).ok());
         let urls = addresses.listen_client.iter().cloned().chain(advertised).map(|url| url.host);
@@ -42,15 +44,15 @@ impl Names {
 pub(crate) struct Sorted {
     /// Other hosts.
     pub(crate) others: Vec<Url>,
-    /// Seeds that name another host, but resolve to this host. For example, h2 was cloned from h1,
-    /// and its `/etc/hosts` still maps `h1` to 127.0.1.1.
+    /// Seeds that have another host's name but resolve to this host. For example, h2 was cloned
+    /// from h1, and `/etc/hosts` on h2 still maps `h1` to 127.0.1.1.
     pub(crate) mistaken: Vec<Url>,
 }
 
 /// Resolves the seeds to find out which of them are other hosts.
 ///
-/// A seed that is this host itself is dropped, because a host cannot join through itself. A seed
-/// that names another host but resolves to this host goes into [`Sorted::mistaken`].
+/// A seed that is this host itself is dropped, because a host cannot join through itself. If a seed
+/// has another host's name but resolves to this host, it goes into [`Sorted::mistaken`].
 pub(crate) async fn sort(seeds: Vec<Url>, listen: &[SocketAddr], names: &Names) -> Sorted {
     let found = join_all(seeds.iter().map(addresses)).await;
     let mut sorted = Sorted::default();
@@ -86,7 +88,7 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
     // Debian maps the host's own name to 127.0.1.1, even if etcd listens on another address. So a
     // seed that resolves to 127.0.1.1 may be this host.
     //
-    // Extending this exception to other loopback addresses would be dangerous. Suppose that a wrong
+    // It would be dangerous to assume the same for other loopback addresses. Suppose that a wrong
     // line in `/etc/hosts` maps the only seed to 127.0.0.1. This host would then mistake the seed
     // for its own address, drop the seed, and create a second cluster.
     let own_name = seed.address().is_none()

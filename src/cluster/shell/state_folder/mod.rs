@@ -85,8 +85,8 @@ impl Drop for Taken {
         if !self.kept.load(Ordering::Relaxed) {
             self.undo();
         }
-        // Unlock explicitly. Closing the file releases the lock only if no copy of the descriptor
-        // is open. But a child process that is being started has such a copy until it calls exec.
+        // Unlock explicitly. Closing the file is not enough, because any open copy of the
+        // descriptor keeps the lock. A new child process has such a copy until it calls exec.
         drop(self.lock.unlock());
     }
 }
@@ -204,7 +204,7 @@ impl StateFolder {
     }
 
     /// Returns the inode number of the lock file. A copy of the state directory has a different
-    /// number, so the number tells the original from the copy. Returns an empty string if the
+    /// number, so callers can use the number to detect a copy. Returns an empty string if the
     /// number cannot be read.
     pub fn place(&self) -> String {
         self.taken.lock.metadata().map(|file| file.ino().to_string()).unwrap_or_default()
@@ -344,9 +344,9 @@ impl StateFolder {
     }
 }
 
-/// Whether the agent created this archive automatically, and not for a user's command. An automatic
-/// archive has a name of the form `SECONDS.NANOSECONDS-REASON`. A restore creates an archive with
-/// the suffix `-before-restore`. Such an archive does not count as automatic.
+/// Whether the agent created this archive automatically, rather than at a user's request. An
+/// automatic archive has a name of the form `SECONDS.NANOSECONDS-REASON`. A restore creates an
+/// archive with the suffix `-before-restore`. Such an archive does not count as automatic.
 fn is_automatic(archive: &Path) -> bool {
     let name = archive.file_name().unwrap_or_default().to_string_lossy();
     let parts = name.split_once('-').and_then(|(at, why)| Some((at.split_once('.')?, why)));
@@ -393,8 +393,9 @@ const STICKY: u32 = 0o1000;
 /// Locks the directory, or returns an error that says who holds the lock.
 fn lock(path: PathBuf, made: Vec<PathBuf>) -> Result<Taken, StartError> {
     let file = path.join("lock");
-    // An agent that fails to start may remove its lock file. If we opened the file just before
-    // that, we lock a deleted file, which keeps no other agent out. The loop then tries again.
+    // An agent that fails to start may remove its lock file. If this agent opened the file just
+    // before the removal, it locks a deleted file. Such a lock does not keep other agents out, so
+    // the loop tries again.
     loop {
         let there = file.exists();
         // Do not truncate the file: it may describe another agent that holds the lock.
@@ -464,14 +465,14 @@ fn load(folder: &Path, host: &HostName) -> Result<StateIdentity, StartError> {
     Ok(identity)
 }
 
-/// Searches `root` for the state directory that this machine used before its host name changed.
-/// Skips the directories of agents that ran with `--hostname`, because renaming the machine does
-/// not affect these agents.
+/// Searches `root` for a state directory from before this machine was renamed. Skips the
+/// directories of agents that ran with `--hostname`, because renaming the machine does not affect
+/// these agents.
 pub fn of_former_name(root: &Path) -> Option<(PathBuf, String)> {
     let machine = machine();
     if machine.is_empty() {
-        // The machine ID tells which directories belong to this machine. Give up if there is no ID,
-        // for example in a container.
+        // The search needs the machine ID to recognize this machine's directories. Give up if there
+        // is no ID, for example in a container.
         return None;
     }
     // Skip locked directories: another agent is using them.
