@@ -1,8 +1,8 @@
 //! Runs the agent on one host: starts it, runs its event loop, and restarts or ends it.
 //!
 //! The modules here do the input and output. Decisions are made elsewhere: [`crate::engine`]
-//! decides which resource runs when, [`crate::exchange`] decides which exports a host collects, and
-//! [`crate::cluster`] decides which hosts are members.
+//! decides when to run each resource, [`crate::exchange`] decides which exports a host collects,
+//! and [`crate::cluster`] decides which hosts are members.
 
 mod apply;
 mod convergence;
@@ -35,8 +35,8 @@ pub const RUN_TARGET: &str = "quorate::run";
 pub const EXIT_DONE: u8 = 0;
 /// The graph was rejected, or something failed while the agent ran.
 pub const EXIT_FAILED: u8 = 1;
-/// The agent did not start. Its state directory, its host name or a port may be in use. Or its
-/// state may be damaged or belong to another cluster.
+/// The agent did not start. For example, the state directory, the host name or a port is already in
+/// use. Another possible cause is saved state that is damaged or belongs to another cluster.
 pub const EXIT_REFUSED: u8 = 3;
 /// `--max-runtime` expired before the agent was done.
 pub const EXIT_TIME: u8 = 4;
@@ -44,8 +44,8 @@ pub const EXIT_TIME: u8 = 4;
 pub const EXIT_PARTIAL: u8 = 5;
 
 /// How long an idle thread of Tokio's blocking pool waits for work before it exits. The time is
-/// short, so that these threads exit right after the agent has converged. A later exit would wake
-/// up an otherwise sleeping process.
+/// short, so that these threads exit right after the agent has converged. With a longer time, the
+/// idle agent would have to wake up later just to end these threads.
 const IDLE_THREAD: std::time::Duration = std::time::Duration::from_millis(100);
 /// How long a restart of the agent waits for Tokio's blocking tasks to end.
 const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);
@@ -71,8 +71,8 @@ pub fn run(settings: Settings) -> u8 {
             return EXIT_FAILED;
         }
     };
-    // Run the event loop as a task, not on the main thread. Tokio can then run the loop on the same
-    // worker thread as the task that woke it, which saves a thread switch.
+    // Run the event loop as a task, not on the main thread. When another task wakes the loop, Tokio
+    // can then run the loop on that task's worker thread. This saves a thread switch.
     let agent = runtime.spawn(startup::run(settings));
     let end = runtime.block_on(agent).unwrap_or_else(|failure| {
         tell(format_args!("error: the agent failed unexpectedly: {failure}\n"));
@@ -85,8 +85,8 @@ pub fn run(settings: Settings) -> u8 {
             code
         }
         startup::End::Restart { order, folder, host } => {
-            // The restarted agent has to lock the state directory, so wait for the tasks that still
-            // have the directory open.
+            // The restarted agent has to lock the state directory. Some tasks may still have the
+            // directory open, so wait for them to end.
             runtime.shutdown_timeout(BLOCKED_TASKS_LIMIT);
             restart::start(&order, &folder, &host)
         }

@@ -61,8 +61,8 @@ pub struct MetricsSettings {
     pub insecure_network: bool,
 }
 
-/// Rewrites an error message that starts with a flag. If the user set that flag through an
-/// environment variable, the result names the variable instead.
+/// Replaces the flag at the start of an error message with the name of its environment variable.
+/// Does so only if the user set the flag through that variable.
 pub fn as_given(variables: &[(String, String)], sentence: &str) -> String {
     let renamed = variables.iter().find_map(|(flag, variable)| {
         let rest = sentence.strip_prefix(flag.as_str())?;

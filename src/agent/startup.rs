@@ -92,8 +92,9 @@ pub(super) async fn run(settings: Settings) -> End {
 
 /// Reads the graph that the agent starts with. The error lists all mistakes in the graph.
 ///
-/// Call this on the thread that starts the agent. The agent can then reuse the memory freed by the
-/// parser. For a graph of ten thousand files, parsing on another thread would cost 34 MiB more.
+/// Call this on the thread that starts the agent. The agent can then reuse the memory that the
+/// parser has freed. Parsing on another thread would need 34 MiB more memory for a graph of ten
+/// thousand files.
 fn first_source(settings: &Settings) -> Result<ParsedFile, String> {
     let rules = settings.rules.as_deref();
     let loaded = match &settings.input {
@@ -135,7 +136,8 @@ enum Membership {
 }
 
 impl Membership {
-    /// Returns the receiver of commands for this agent. A standalone agent gets no commands.
+    /// Returns the channel on which this agent receives commands, such as "restart". A standalone
+    /// agent gets no commands.
     fn take_orders(&mut self) -> mpsc::Receiver<cluster::AgentOrder> {
         match self {
             Membership::Cluster(handle) => {
@@ -176,8 +178,8 @@ impl Membership {
 
 /// Opens the agent's socket, and starts the task that updates the etcd permissions of hosts.
 ///
-/// Returns the socket, and a receiver that shows whether each host has converged. The receiver's
-/// value is updated when a client requests the status.
+/// Returns the socket, and a channel with the convergence record of each host. These records are
+/// updated when a client requests the status.
 fn listen(
     membership: &Membership,
     store: &Arc<dyn Store>,
@@ -272,11 +274,12 @@ impl RunningAgent {
         Ok(RunningAgent { _metrics, agent, membership, temporary })
     }
 
-    /// Runs the agent's loop, and then stops the exchange and the membership.
+    /// Runs the agent's loop. Afterwards, stops the tasks that exchange exports and the tasks that
+    /// run the cluster.
     async fn run(mut self) -> End {
         self.temporary.iter().for_each(TemporaryState::mark);
         // The agent's loop is a future, and a `Relay` lets any thread poll that future. A thread
-        // that has just applied a resource can then start the next one without waking another
+        // that has just applied a resource can then start the next resource without waking another
         // thread. The shutdown code below runs outside the `Relay`, on the current task.
         let relay = Relay::new(|turn| async move {
             self.agent.executor.runs.set_loop(turn);
@@ -285,7 +288,7 @@ impl RunningAgent {
         });
         self = relay.await;
         // Declare `temporary` first, so that it is dropped last. Dropping it removes the temporary
-        // state directory, and the socket in that directory must be removed first.
+        // state directory. The socket in that directory must already be gone by then.
         let RunningAgent { temporary, agent, membership, .. } = self;
         let Agent { settings, state_dir, mut executor, exchange, shutdown, mut signals, .. } =
             agent;
@@ -479,14 +482,14 @@ fn serve_metrics(
     listener.transpose().map_err(|why| Refusal::failed(format!("cannot serve metrics: {why}")))
 }
 
-/// The watches, and the receivers of their events.
+/// The watches on files and commands, and the channels that deliver their events.
 struct Watching {
     watches: Watches,
     file_events: mpsc::Receiver<WatchEvent>,
     commands: CommandEvents,
 }
 
-/// Starts to watch files, including the graph file if the agent follows it.
+/// Starts the file watcher. If `settings.follow` is true, also watches the graph file for changes.
 async fn watch_sources(settings: &Settings) -> Result<Watching, Refusal> {
     let (file_watcher, file_events) =
         FileWatcher::start().map_err(|why| Refusal::failed(why.to_string()))?;

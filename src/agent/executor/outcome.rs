@@ -87,8 +87,8 @@ impl Executor {
     }
 
     /// Returns a hint about what may be overwriting this resource's file or key. Returns `None` if
-    /// the resource gets its content from another input, such as `recv` or a `source` file. Such a
-    /// resource may change often just because its input changes often.
+    /// the content comes from an input such as `recv` or a `source` file. Frequent changes can then
+    /// be normal, because the input itself may change often.
     fn rival(&mut self, vertex: &VertexId) -> Option<&'static str> {
         let one = self.engine.vertex(vertex).filter(|one| one.receives.is_empty())?;
         kind::find(vertex.resource.kind())?.rival(&one.fields)
@@ -132,8 +132,8 @@ impl Executor {
         self.feed(Event::Finished { vertex, run, result, sent }).await;
     }
 
-    /// If this run has removed a resource that is no longer exported, adds the resource to
-    /// `news.removed`.
+    /// Records a completed removal in `news.removed`. The agent can remove a collected resource
+    /// after its export is withdrawn. The removal is complete when a run of the resource succeeds.
     fn note_removal(&mut self, vertex: &VertexId, result: &Result<Outcome, String>) {
         let done = matches!(result, Ok(Outcome::Unchanged | Outcome::Changed(_)));
         let now = done && !self.awaited.removals.is_empty() && self.engine.vertex(vertex).is_some();

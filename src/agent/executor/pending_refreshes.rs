@@ -1,6 +1,6 @@
 //! Saves the refreshes that are still pending when the agent stops, and delivers them after the
-//! next start. For example, a service is still reloaded if its file was changed just before the
-//! stop.
+//! next start. For example, the agent changes a config file, but stops before it can reload the
+//! service. The agent then reloads the service after the next start.
 //!
 //! A refresh is delivered only once. Otherwise, a refresh that reboots the machine would cause an
 //! endless reboot loop. If the agent is killed, its refreshes are lost.

@@ -51,9 +51,9 @@ impl ReceivedValues {
         if let Some(before) = before.filter(|before| before.received == received) {
             return ResourceForRun { result: before.result.clone(), rearm: false };
         }
-        // Remember the old watches, to detect below whether the newly received values change the
-        // watches. The previous build of the resource may have failed because of invalid values.
-        // Then there is nothing to compare, and the watches are always replaced.
+        // With the new values, the resource may need different watches. Remember the old watches
+        // for the comparison below. If the previous values were invalid, there is no old resource
+        // to compare with. In that case, the watches count as changed.
         let armed = before.map_or(Some(&vertex.resource), |before| before.result.as_ref().ok());
         let watched = armed.map(|resource| resource.watches());
         let mut fields = vertex.fields.clone();
@@ -66,8 +66,8 @@ impl ReceivedValues {
     }
 
     /// Records the values that the resource `from` has sent, and the values that it could not send.
-    /// Returns true if sending a value has just started to fail, or now fails for a different
-    /// reason.
+    /// Returns true if there is a new failure to send a value. A repeated failure counts as new if
+    /// its reason has changed.
     pub(crate) fn record_sent(
         &mut self,
         from: &ResourceId,
@@ -87,7 +87,7 @@ impl ReceivedValues {
         news
     }
 
-    /// Removes a vertex that is no longer watched.
+    /// Drops the cached data of a vertex. Call this when the agent stops watching the vertex.
     pub(crate) fn forget(&mut self, id: &VertexId) {
         self.built.remove(id);
         self.withheld.remove(&id.resource);

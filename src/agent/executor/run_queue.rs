@@ -11,8 +11,8 @@ use crate::engine::{self, Event, RunId, VertexId};
 use crate::kind::Outcome;
 use crate::spec::Fields;
 
-/// The maximum number of runs that are submitted to the thread pool at a time. It is enough to keep
-/// all threads busy until the event loop submits the next ones.
+/// The maximum number of runs that are submitted to the thread pool at a time. This number is large
+/// enough to keep all threads busy until the event loop submits more runs.
 pub(crate) const READY: usize = 256;
 
 /// A run that the engine has requested.
@@ -24,8 +24,8 @@ pub(crate) struct QueuedRun {
     pub(crate) received: Fields,
 }
 
-/// The runs that wait for room in the thread pool, sorted by their IDs. The queue needs no limit,
-/// since each resource has at most one run at a time.
+/// A queue of runs that are waiting for room in the thread pool. The queue is sorted by run ID. It
+/// needs no size limit, since each resource has at most one run at a time.
 #[derive(Debug, Default)]
 pub(crate) struct RunQueue(VecDeque<QueuedRun>);
 
@@ -60,7 +60,7 @@ impl Executor {
         self.start(waiting).await
     }
 
-    /// Starts queued runs after others have ended.
+    /// Takes runs from the queue and starts them, as long as the thread pool has room.
     pub(super) async fn start_more(&mut self) {
         while self.runs.ready() < READY
             && let Some(waiting) = self.runs.queue.next()
@@ -102,8 +102,8 @@ impl Executor {
 
 /// The result of a run that never left the queue, and whether to log that result. There are two
 /// cases:
-/// - The run timed out, since time in the queue counts towards the timeout. This is logged.
-/// - The agent is stopping, or the resource left the graph. This is not logged.
+/// - The run's timeout expired while the run was in the queue. This result is logged.
+/// - The agent is stopping, or the resource left the graph. This result is not logged.
 fn result_of_unstarted(late: Option<Duration>) -> (Result<Outcome, String>, bool) {
     match late {
         Some(limit) => (Err(engine::timeout_message(limit)), true),

@@ -1,4 +1,4 @@
-//! Executes resources. Those that make blocking calls share a small thread pool. Each async
+//! Executes resources. Resources that make blocking calls share a small thread pool. Each async
 //! resource runs in its own task.
 
 use std::collections::{BTreeMap, HashMap};
@@ -46,7 +46,7 @@ pub(crate) struct RunEnd {
 /// All current runs.
 pub(crate) struct Runs {
     tasks: JoinSet<RunEnd>,
-    /// The threads that run resources which make blocking calls.
+    /// The thread pool for resources that make blocking calls.
     pool: Pool<RunEnd, OpenDirectories>,
     /// The runs that have not been submitted to the pool yet, because it is full.
     pub(super) queue: RunQueue,
@@ -83,8 +83,8 @@ impl Runs {
     /// Starts a run. The cancellation token in `context` is replaced by one that [`Runs::cancel`]
     /// triggers.
     ///
-    /// If the resource keeps making changes in quick succession, the run is delayed. The delay
-    /// counts towards `timeout`, and may use at most a quarter of the timeout.
+    /// If the resource keeps making changes in quick succession, the run is delayed. The delay uses
+    /// up part of `timeout`, but never more than a quarter.
     pub(crate) fn start(
         &mut self,
         vertex: VertexId,
@@ -155,7 +155,7 @@ impl Runs {
         }
     }
 
-    /// Waits for runs to end, and returns them.
+    /// Waits until at least one run has ended, and returns the results.
     pub(crate) async fn next(&mut self) -> Vec<RunEnd> {
         let ended = loop {
             tokio::select! {
@@ -177,7 +177,8 @@ impl Runs {
         ended
     }
 
-    /// Lets other threads take the waiting runs, since this thread will be busy.
+    /// Asks another thread to take over the runs that are queued in the pool. Call this before the
+    /// current thread does lengthy work.
     pub(crate) fn hand_over(&self) {
         self.pool.hand_over();
     }

@@ -35,8 +35,8 @@ pub(super) struct GraphFile {
     pub(super) is_reverted: bool,
     /// Whether the agent is reading a rejected file again, to see if it compiles now.
     retries: bool,
-    /// The deploy that was rejected last. The cause may have been an export of another host, so the
-    /// agent tries this deploy again when the exports change.
+    /// The most recently rejected deploy. An export from another host may have caused the
+    /// rejection. So the agent tries this deploy again when the exports change.
     pub(super) candidate: Option<ParsedFile>,
 }
 
@@ -89,8 +89,8 @@ impl PendingRead {
         }
     }
 
-    /// Decides whether to read the file again, to retry failed resources, or to do nothing. Call
-    /// this after handling the result of a read.
+    /// Chooses the next step: read the file again, retry failed resources, or do nothing. Call this
+    /// after handling the result of a read.
     fn ended(&mut self) -> AfterRead {
         if std::mem::take(&mut self.again) {
             return AfterRead::ReadAgain;
@@ -165,7 +165,7 @@ impl GraphFile {
         self.read.revive
     }
 
-    /// Returns the next step, once the result of a read has been handled.
+    /// Returns what the caller must do next. Call this after handling the result of a read.
     pub(super) fn read_ended(&mut self) -> AfterRead {
         self.read.ended()
     }
@@ -228,8 +228,8 @@ impl GraphFile {
         self.error = Some(refused.summary);
     }
 
-    /// Tries a rejected graph file again if the exports have changed, since an export may have
-    /// caused the rejection. `exports` is their current digest.
+    /// Tries a rejected graph file again if the exports have changed. An export may have caused the
+    /// rejection. The parameter `exports` is the digest of the current exports.
     pub(super) fn retry_with(&mut self, exports: &str) {
         let news = self.refused_with.as_ref().is_some_and(|with| with != exports);
         if self.is_reverted && news {
@@ -265,7 +265,7 @@ impl GraphFile {
 /// Logs a report of several lines.
 pub(super) fn warn_each(report: &str) {
     for line in report.lines().filter(|line| !line.trim().is_empty()) {
-        // The log shows the level itself.
+        // Strip the `error: ` or `warning: ` prefix, because the logger already prints the level.
         match line.strip_prefix("error: ") {
             Some(text) => tracing::error!("{text}"),
             None => tracing::warn!("{}", line.strip_prefix("warning: ").unwrap_or(line)),

@@ -1,8 +1,8 @@
 //! Reads and parses the graph file. A file with an error is rejected as a whole.
 //!
 //! Files beyond the size limit are rejected. FIFOs and devices are rejected too, since reading them
-//! could block the agent for ever. Streams that the user passes explicitly, such as standard input,
-//! are allowed.
+//! could block the agent for ever. However, the user may explicitly pass a stream, such as standard
+//! input.
 
 use std::fs::{File, Metadata};
 use std::io::{IsTerminal, Read};
@@ -124,7 +124,8 @@ fn append_rules(
     }
 }
 
-/// Reads the graph file and the file of collect rules. Returns formatted warnings with the result.
+/// Reads the graph file and the file of collect rules. Returns the parsed graph and the formatted
+/// warnings.
 pub(crate) fn load(path: &Path, rules: Option<&Path>) -> Result<(ParsedFile, String), FileRefused> {
     let (source, warnings) = parse(path, read_or_refuse(path)?)?;
     with_rules(source, warnings, rules)
@@ -165,7 +166,8 @@ pub(crate) fn clash(graph: &str, rules: &str) -> Option<Diagnostic> {
 /// If so, returns that name.
 fn duplicate_name(rule: &CollectRule, program: &Program) -> Option<String> {
     let name = |rule: &CollectRule| match rule {
-        // An unnamed rule has an ID like `collect[0]`. Equal IDs of that form are no conflict.
+        // An unnamed rule has an ID like `collect[0]`. Such an ID may appear in both files, so
+        // ignore it.
         CollectRule::Full(rule) if !rule.id.starts_with("collect[") => Some(rule.id.to_string()),
         _ => None,
     };

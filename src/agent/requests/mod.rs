@@ -14,7 +14,7 @@ pub(super) use self::status::answer;
 /// Receives requests, and notifies clients of changes.
 pub(super) struct Requests {
     pub(super) socket: Socket,
-    /// A counter that is incremented whenever watching clients may need an update.
+    /// A counter that is incremented whenever subscribed clients may need an update.
     changes: watch::Sender<u64>,
 }
 

@@ -1,8 +1,9 @@
 //! Answers requests about the site data: hosts, labels, the policy, exports and etcd
 //! authentication.
 //!
-//! A change is written only if nobody has modified the data since it was read. Exports of a running
-//! agent are not removed, since the agent would publish them again.
+//! A change is written only if nobody has modified the data since it was read. A request cannot
+//! remove the exports of a running agent, since that agent would publish them again. Decommissioned
+//! hosts are an exception.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -75,8 +76,8 @@ pub(crate) struct SiteRequests {
 
 impl SiteRequests {
     /// Updates the status of the cluster members, and reads whether each host has converged. The
-    /// agent does not keep this data up to date in the background, so it fetches the data for each
-    /// status request. After a timeout, the previous data is kept.
+    /// agent fetches this data for each status request, not in the background. If the fetch times
+    /// out, the agent keeps the previous data.
     pub(crate) async fn refresh_status(&self) {
         let Some(cluster) = &self.cluster else { return };
         if cluster.look().await
@@ -240,8 +241,8 @@ impl SiteRequests {
         }
     }
 
-    /// Whether the store contains any data about this host. A host that has only a label and has
-    /// never run an agent counts too.
+    /// Whether the store contains any data about this host. A label is enough, even if the host has
+    /// never run an agent.
     async fn is_listed(&self, host: &HostName) -> Result<bool, Refusal> {
         let key = host_key(host);
         Ok(exact(self.store.range(&key).await?, &key).is_some() || self.is_known(host).await?)
@@ -295,7 +296,8 @@ impl SiteRequests {
         Err(conflict(&key))
     }
 
-    /// Writes a key if it still has this revision. If `revision` is `None`, the key must not exist.
+    /// Applies `op` only if `key` is still at `revision`. If `revision` is `None`, the key must not
+    /// exist.
     async fn swap(&self, key: &str, revision: Option<i64>, op: Op) -> Result<bool, Refusal> {
         let when = match revision {
             Some(revision) => Compare::Revision(key.to_owned(), revision),
@@ -476,7 +478,8 @@ impl SiteRequests {
         Ok(Answer::Purged(listing))
     }
 
-    /// Removes export records. Fails if the exporting host's agent starts in the meantime.
+    /// Removes the export records listed in `rows`. Fails if an agent has started on an exporting
+    /// host since `parts` was read.
     async fn remove(&self, parts: &StoredSite, rows: &[Row]) -> Result<(), Refusal> {
         let online: BTreeMap<&str, i64> =
             parts.presences.entries.iter().map(|one| (one.key.as_str(), one.revision)).collect();
@@ -485,14 +488,14 @@ impl SiteRequests {
             let host = name(&first.from)?;
             let presence = keys::presence(&host);
             // A running agent must keep its exports. An agent writes its presence key when it
-            // starts. So delete the exports only if the presence key is unchanged. Take the
-            // expected state of the key from `parts`, because `rows` also came from `parts`. Do not
-            // read the key again: an agent may have started in the meantime, and its new key would
-            // then count as unchanged.
+            // starts. So delete the exports only if that key has not changed since the exports were
+            // listed. The listing came from `parts`, so take the key's expected revision from
+            // `parts` too. Do not read the revision from the store again. The check would then miss
+            // an agent that started between the listing and the second read.
             let guard = match online.get(presence.as_str()).copied() {
-                // The host is online. `Self::purge` includes an online host only if the host is
-                // decommissioned. Nobody collects the exports of a decommissioned host, so the
-                // exports can safely be removed.
+                // The host is online. It must also be decommissioned, because `Self::purge` skips
+                // all other online hosts. Nobody collects the exports of a decommissioned host, so
+                // it is safe to remove them.
                 Some(revision) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };
@@ -530,7 +533,8 @@ impl SiteRequests {
     }
 }
 
-/// Describes the result of `expel`, and the operator's remaining steps.
+/// Builds the answer to an `expel` request. The text says what was done, and what the operator
+/// still has to do.
 fn expelled(host: &str, revoked: Revoked) -> String {
     let out =
         format!("{host} is decommissioned: it cannot be a voter, and no host collects its exports");
@@ -566,7 +570,7 @@ fn name(host: &str) -> Result<HostName, Refusal> {
     HostName::parse(host).map_err(|why| Refusal::Refused(format!("{host}: {why}")))
 }
 
-/// The value and revision of exactly this key.
+/// Returns the value and revision of `key`. Ignores longer keys with the same prefix.
 fn exact(snapshot: Snapshot, key: &str) -> Option<(Vec<u8>, i64)> {
     let found = snapshot.entries.into_iter().find(|entry| entry.key == key);
     found.map(|entry| (entry.value, entry.revision))
@@ -643,7 +647,8 @@ mod tests {
     #[tokio::test]
     async fn departed_host_without_exports_can_be_decommissioned() {
         let requests = requests();
-        // Leave one trace of each host in the store: a label of web1, and a deploy status of web2.
+        // Leave one trace of each host in the store: a label for web1, and a convergence record for
+        // web2.
         said(&requests, label("web1", &[("role", "web")], &[])).await;
         let key = keys::convergence(&HostName::parse("web2").unwrap());
         let then = vec![Op::Put { key, value: b"{}".to_vec(), lease: None }];

@@ -12,7 +12,7 @@
 //! - `{"accept":WHAT}` makes the agent trust a replaced store, or lets a collect rule drop more
 //!   exports than its `max_drop` allows.
 //!
-//! Only a limited number of clients can watch at the same time.
+//! The number of simultaneous `watch` requests is limited.
 
 use std::io::{Read, Write};
 use std::os::fd::AsRawFd;
@@ -69,12 +69,12 @@ pub enum Topic {
     Exports,
     /// The reasons why this host does or does not collect each export.
     Collect,
-    /// An operator allows the agent to use a replaced store. This topic is internal: clients send
+    /// Allows the agent to use a store that was replaced. This topic is internal: clients send
     /// [`Accept::Store`] instead.
     #[serde(skip)]
     AcceptStore,
-    /// An operator allows a collect rule to exceed its `max_drop`. This topic is internal: clients
-    /// send [`Accept::Rule`] instead.
+    /// Allows a collect rule to drop more exports than its `max_drop` limit. This topic is
+    /// internal: clients send [`Accept::Rule`] instead.
     #[serde(skip)]
     AcceptRule,
 }
@@ -107,7 +107,7 @@ enum Question {
     Site(site::Request),
 }
 
-/// A client's request, on its way to the agent's event loop, which answers it.
+/// A client's request that the agent's event loop has to answer.
 pub struct Request {
     /// The requested topic.
     pub topic: Topic,
@@ -129,8 +129,9 @@ pub struct Socket {
 }
 
 impl Socket {
-    /// Creates the socket in `folder` and listens on it. An existing socket is replaced: it must be
-    /// left over from a killed agent, because the caller holds the directory's lock.
+    /// Creates the socket in `folder` and listens on it. The caller holds the directory's lock, so
+    /// no other agent is using the directory. An existing socket is therefore left over from a
+    /// killed agent, and is replaced.
     ///
     /// A client can watch the agent's status. The channel `changes` wakes the server when such a
     /// client may need an update. `operator` answers cluster requests, and is `None` on a

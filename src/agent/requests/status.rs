@@ -31,8 +31,8 @@ const READ: Duration = Duration::from_secs(3);
 /// Answers a client's request. For [`Topic::Exports`] and [`Topic::Collect`], all exports must
 /// first be read from the store. A separate task does that and replies later.
 ///
-/// Returns true if the caller must rebuild the graph. This happens when an operator allows a
-/// collect rule to drop more exports than its `max_drop`.
+/// Returns true if the caller must rebuild the graph. A rebuild is needed after an operator allows
+/// a collect rule to drop more exports than its `max_drop` limit.
 pub(in crate::agent) fn answer(agent: &mut Agent, request: Request) -> bool {
     let Request { topic, name, answer } = request;
     match topic {
@@ -79,9 +79,9 @@ fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<
 impl Agent {
     /// Returns the agent's status.
     fn status(&self) -> Value {
-        // `has_settled` and `waits_for` borrow the same `watch` channels as the lines below, so
-        // call them first. A borrow holds a read lock, and nested read locks can deadlock with a
-        // waiting writer.
+        // Call `has_settled` and `waits_for` first. These methods borrow the same `watch` channels
+        // as the code below. Each borrow holds a read lock, and nested read locks can deadlock if a
+        // writer is waiting.
         let (converged, waits_for) = (self.has_settled(), self.waits_for());
         let published = self.exchange.tasks.published.borrow();
         let exports = self.exchange.tasks.exports.borrow();
@@ -133,8 +133,8 @@ impl Agent {
             "store": {
                 "state": exports.state.as_str(),
                 "revision": exports.revision,
-                // Null if the agent's view of the store is current, or if the agent has never read
-                // the store.
+                // When the agent's view of the store became stale. Null if the view is current, or
+                // if the agent has never read the store.
                 "stale_since": exports.since,
             },
         });
@@ -159,8 +159,8 @@ impl Agent {
             let live = exports.state == StoreState::Live && !exports.hosts.is_empty();
             object.insert("cluster_converged".into(), json!(live && missing.is_empty()));
             object.insert("cluster_missing".into(), json!(missing));
-            // Lists the ID of the deploy that each host runs, or 0 if no deploy targets the host.
-            // Hosts with a graph file of their own are left out.
+            // Map each host to the ID of its current deploy. The ID is 0 if no deploy applies to
+            // the host. Hosts with a graph file of their own are left out.
             let follows = heard.iter().filter_map(|(host, said)| {
                 let deploy = said.deploy.as_ref().filter(|deploy| deploy.follows)?;
                 Some((host.to_string(), deploy.id.unwrap_or_default()))
@@ -190,16 +190,16 @@ impl Agent {
             "outcome": outcome,
             "since_ms": self.unix_ms(one.since),
             "next_retry_ms": one.retry.map(|next| self.unix_ms(next.at)),
-            // How many times in a row another program has reverted the resource. Null unless such a
-            // conflict has been reported and is still going on.
+            // How many times in a row another program has undone this resource's changes. The count
+            // is set only while a reported conflict is still going on. Otherwise, it is null.
             "changed_back": self.executor.runs.flapping.changed_back(id, Instant::now()),
             // The number of retries left, including the next one. Null if retries are unlimited.
             "retries_left": one.retry.and_then(|next| next.left),
         })
     }
 
-    /// Converts a time to Unix milliseconds. The status uses absolute times, because an age would
-    /// change constantly.
+    /// Converts a time to Unix milliseconds. The status uses absolute times, because a relative
+    /// time such as "5 s ago" would change constantly.
     fn unix_ms(&self, at: Timestamp) -> u64 {
         u64::try_from(self.executor.clock.start_unix.saturating_add(at.0).as_millis())
             .unwrap_or(u64::MAX)

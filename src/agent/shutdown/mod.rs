@@ -14,8 +14,8 @@ use super::{EXIT_DONE, EXIT_TIME};
 use crate::cluster::shell::AgentOrder;
 use crate::engine::Event;
 
-/// How long the agent waits for cancelled resource runs to end after `--max-runtime` is over. The
-/// wait is limited, because a run that hangs on a dead disk ignores its cancellation.
+/// When `--max-runtime` expires, the agent cancels all runs and waits at most this long for them to
+/// end. The limit is needed because a run can hang on a dead disk and ignore the cancellation.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The state of the shutdown. When a method advances the shutdown, it returns an event for the
@@ -28,7 +28,7 @@ pub(super) struct Shutdown {
     restart: Option<AgentOrder>,
     /// The time at which `--max-runtime` expires.
     out_of_time: Option<Instant>,
-    /// The time at which the agent stops waiting for runs that hang.
+    /// The deadline for cancelled runs. After this time, the agent no longer waits for them to end.
     gives_up: Option<Instant>,
     leaves: LeavesOn,
     is_member: bool,
@@ -48,7 +48,7 @@ struct LeavesOn {
 pub(super) enum TimeLimit {
     /// `--max-runtime`.
     MaxRuntime,
-    /// The time limit within which cancelled resource runs must end.
+    /// The limit on how long the agent waits for cancelled runs to end.
     Runs,
 }
 
@@ -75,21 +75,21 @@ impl Shutdown {
         self.stage == ShutdownStage::Running
     }
 
-    /// Returns the request that makes the agent restart after this shutdown, such as a request for
-    /// a cluster recovery. `None` if no restart was requested.
+    /// Returns the restart command, if the agent is to restart after this shutdown. For example, a
+    /// command to recover the cluster causes a restart.
     pub(super) fn restart(&self) -> Option<&AgentOrder> {
         self.restart.as_ref()
     }
 
     /// Returns the exit code of the process. A second SIGINT or SIGTERM changes the code. The
-    /// parameter `stage` says how far signals have advanced the shutdown. `self.stage` may be
-    /// outdated, because it misses any signal after the end of the agent's loop.
+    /// caller passes the current shutdown stage in `stage`. The field `self.stage` may be outdated,
+    /// because signals no longer update it after the agent's loop has ended.
     pub(super) fn exit_code(&self, stage: ShutdownStage) -> u8 {
         stage.exit_code(self.code)
     }
 
-    /// Returns the next deadline. While the agent runs, this is the end of `--max-runtime`. After
-    /// that, it is the time at which the agent stops waiting for runs that hang.
+    /// Returns the next deadline. Before the shutdown, this is the end of `--max-runtime`. Once
+    /// `--max-runtime` has expired, this is the deadline for the cancelled runs to end.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.out_of_time.filter(|_| self.is_running()).into_iter().chain(self.gives_up).min()
     }
@@ -128,13 +128,14 @@ impl Shutdown {
         }
     }
 
-    /// Stops the agent because another host or an operator has requested it. Does not speed up a
-    /// shutdown that has already begun.
+    /// Stops the agent at the request of another host or an operator. Does not speed up a shutdown
+    /// that has already begun.
     pub(super) fn ordered(&mut self) -> Option<Event> {
         if self.is_running() { self.signal(StopSignal::Interrupt) } else { None }
     }
 
-    /// Stops without leaving the cluster, so that the agent can restart and carry out `order`.
+    /// Stops the agent so that it can restart and carry out the command in `order`. The host stays
+    /// in the cluster.
     pub(super) fn restart_for(&mut self, order: AgentOrder) -> Event {
         self.restart = Some(order);
         self.stage = ShutdownStage::Stopping { leave: false };
@@ -142,7 +143,7 @@ impl Shutdown {
         Event::Stop
     }
 
-    /// Stops with this exit code, unless the agent is already stopping.
+    /// Stops the agent with this exit code. Does nothing if the agent is already stopping.
     pub(super) fn end(&mut self, code: u8) -> Option<Event> {
         if !self.is_running() {
             return None;
@@ -152,7 +153,8 @@ impl Shutdown {
         Some(Event::Stop)
     }
 
-    /// Stops when `--max-runtime` is over: cancels all runs, and waits only briefly for their end.
+    /// Stops the agent because `--max-runtime` has expired. The agent cancels all runs, and waits
+    /// only briefly for them to end.
     pub(super) fn out_of_time(&mut self, now: Instant) -> Option<Event> {
         tracing::error!("stopping: --max-runtime expired before the agent finished");
         self.end(EXIT_TIME)?;

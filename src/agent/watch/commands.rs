@@ -2,8 +2,8 @@
 //! code 0.
 //!
 //! Each command has one task, which restarts the command when it ends. If the command exits soon
-//! after its start, the pause before the next start grows. A failure is reported as an error, not
-//! as an event.
+//! after its start, the pause before the next start grows. A failure is reported in the `error`
+//! field of a [`WatchEvent`]. The failure itself does not count as a change.
 //!
 //! Lines that arrive within [`REPORT_PAUSE`] are merged into one event. Until the agent's loop
 //! receives that event, later lines are merged into it too.
@@ -22,7 +22,8 @@ use tokio_util::sync::CancellationToken;
 use super::WatchEvent;
 use crate::kind::process::{Ended, Line, Running, Tail};
 
-/// A command's output causes at most one event in this time, however many lines the command prints.
+/// The shortest time between two events for a command's output. The number of printed lines makes
+/// no difference.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The shortest pause before a command is restarted. The pause doubles each time the command ends
@@ -33,12 +34,13 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause before a command is restarted.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The minimum time for which a restarted command must run before its last error is cleared. If the
-/// command prints a line, the error is cleared sooner.
+/// How long a restarted command must run before its last error is cleared. If the command prints a
+/// line, the error is cleared sooner.
 ///
-/// The command must also run for at least as long as the pause before its restart. This keeps the
-/// error of a repeatedly failing command visible. For example, after a pause of 4 s, the command
-/// must run for 4 s to clear its error. If it fails again after 3 s, the error stays.
+/// The pause before the restart may have been longer than `SETTLED`. The command must then run for
+/// as long as that pause. So the error stays visible while the command keeps failing. For example,
+/// after a pause of 4 s, the command must run for 4 s to clear its error. If it fails again after 3
+/// s, the error stays.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long to keep reading output after the command has ended. The time is limited, because a
@@ -197,7 +199,8 @@ impl Watcher {
     }
 
     /// Reads the command's output and sends events for its lines, until the command ends. Returns
-    /// how it ended, and whether it printed a line that is not reported yet.
+    /// how the command ended, and a flag. The flag is true if a printed line still has to be
+    /// reported.
     async fn follow(
         &mut self,
         mut running: Running,

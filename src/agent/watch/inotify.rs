@@ -69,7 +69,7 @@ pub enum FileWatcherError {
 /// A path to watch, and its ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchRequest {
-    /// The ID that the events of this path carry.
+    /// The watch ID. Every event for this path contains this ID.
     pub id: u64,
     /// An absolute path without `.` or `..`.
     pub path: Arc<Path>,
@@ -132,8 +132,8 @@ impl FileWatcherHandle {
         FileWatcherHandle { commands, moves: OwnMoves::default() }
     }
 
-    /// Returns a handle for announcing that a resource is about to rename a file. An announced
-    /// rename causes no event for `id`, so the resource does not trigger itself.
+    /// Returns a handle that a resource uses to announce a rename in advance. The watcher does not
+    /// report an announced rename to `id`. So the resource is not triggered by its own change.
     pub fn mover(&self, id: u64) -> MoveAnnouncer {
         MoveAnnouncer::new(self.moves.clone(), id)
     }
@@ -162,8 +162,8 @@ pub struct FileWatcher {
     registry: PathRegistry,
     pending: Pending,
     moves: OwnMoves,
-    /// The agent's own renames for which `MOVED_FROM` has arrived, but not yet `MOVED_TO`. Maps the
-    /// inotify cookie to the watch ID. See [`FileWatcherHandle::mover`].
+    /// Tracks the files that the agent is renaming. An entry is added on `MOVED_FROM` and removed
+    /// on `MOVED_TO`. Maps the inotify cookie to the watch ID. See [`FileWatcherHandle::mover`].
     moves_begun: HashMap<u32, u64>,
     mounted: Mounted,
     unclosed: Unclosed,
@@ -175,7 +175,8 @@ pub struct FileWatcher {
 }
 
 impl FileWatcher {
-    /// Starts the task on the current runtime. The receiver gets the events.
+    /// Starts the watcher's task on the current Tokio runtime. Returns a handle to the task, and a
+    /// channel that delivers the events.
     pub fn start() -> Result<(FileWatcherHandle, mpsc::Receiver<WatchEvent>), FileWatcherError> {
         FileWatcher::with_watches_max(usize::MAX)
     }
@@ -358,9 +359,10 @@ impl FileWatcher {
         self.queue.note_relevance(relevant, Instant::now());
     }
 
-    /// Notes that a watched file was modified and is still open. Ignores watches on whole
-    /// directories, so that a log file that stays open for days does not keep causing events. A
-    /// directory watch reports a write only when the file is closed.
+    /// Records that a watched file was modified and is still open. This applies only to watches on
+    /// the file itself. A watch on a whole directory reports the write only when the file is
+    /// closed. So a log file that stays open for days does not keep triggering the directory's
+    /// watch.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {
@@ -369,8 +371,8 @@ impl FileWatcher {
     }
 
     /// Detects the renames that the agent makes itself. A resource announces such a rename in
-    /// advance, with the name of its temporary file and its watch ID. If `event` completes an
-    /// announced rename, returns that watch ID.
+    /// advance. The announcement contains the resource's watch ID and the name of the temporary
+    /// file. If `event` completes an announced rename, returns that watch ID.
     fn mover(&mut self, event: &Event) -> Option<u64> {
         if event.happened == Happened::Overflow {
             self.moves.clear();

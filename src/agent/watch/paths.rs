@@ -1,8 +1,8 @@
 //! Decides which directories must be watched to cover the requested paths. Also maps each event to
 //! the affected requests. The caller identifies each request by a watch ID.
 //!
-//! This module makes no system calls. [`PathRegistry::next_command`] returns the caller's next
-//! action, and the caller reports the result.
+//! This module makes no system calls. Instead, the caller gets each operation from
+//! [`PathRegistry::next_command`], carries it out, and reports the result.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
@@ -146,16 +146,16 @@ impl Want {
     }
 }
 
-/// Tracks the paths that callers want to watch, and the inotify watches on directories that are
-/// needed for those paths.
+/// Tracks the paths that callers want to watch. Also tracks the directories that need an inotify
+/// watch to cover these paths.
 #[derive(Debug, Default)]
 pub(super) struct PathRegistry {
     wants: HashMap<u64, Want>,
     /// Sorted, so that a directory comes before its entries.
     dirs: BTreeMap<PathBuf, Dir>,
-    /// How many of the tracked directories have each name. For example, `/a/x` and `/b/x` give the
-    /// name `x` a count of 2. Most inotify events are about a plain file. If an event's file name
-    /// is not in this map, the search for a matching directory can be skipped.
+    /// Counts the tracked directories by the last component of their path. For example, `/a/x` and
+    /// `/b/x` give the name `x` a count of 2. Most inotify events are about a plain file. If an
+    /// event's file name is not in this map, the search for a matching directory can be skipped.
     last_names: HashMap<OsString, usize>,
     /// The paths of each kernel watch. A watch has several paths if symbolic links lead to the same
     /// directory.
@@ -178,8 +178,8 @@ impl PathRegistry {
     /// commands of [`PathRegistry::next_command`].
     ///
     /// The path replaces any earlier path of `id`. Dropping the earlier path may free an inotify
-    /// watch. In that case, the method returns the IDs that could not be watched so far because the
-    /// kernel's limit on watches was reached.
+    /// watch. Other IDs may be waiting for a free watch, because the kernel's limit was reached. If
+    /// a watch is freed, the method returns those IDs.
     pub(super) fn add(&mut self, id: u64, path: Arc<Path>, scope: Scope) -> BTreeSet<u64> {
         let retried = self.remove(id);
         let want = Want { path, scope, found: None };
@@ -207,7 +207,8 @@ impl PathRegistry {
     }
 
     /// Increments the reference count of this directory. If the count was zero, does the same for
-    /// the parent, and so on. Queues an inotify watch for each of these directories that has none.
+    /// the parent, and so on. If one of these directories is not watched yet, queues an inotify
+    /// watch for it.
     fn request(&mut self, path: &Path) {
         for path in path.ancestors() {
             let dir = match self.dirs.get_mut(path) {
@@ -268,7 +269,7 @@ impl PathRegistry {
     }
 
     /// Removes the path of this ID. If that frees a kernel watch, returns the IDs that were waiting
-    /// for one.
+    /// for a free watch.
     pub(super) fn remove(&mut self, id: u64) -> BTreeSet<u64> {
         let Some(want) = self.wants.remove(&id) else { return BTreeSet::new() };
         let mut freed = false;
@@ -375,7 +376,7 @@ impl PathRegistry {
         ids
     }
 
-    /// The next command, or `None` if all is done.
+    /// The next command, or `None` if there is nothing left to do.
     ///
     /// All removals come before the additions, because the opposite order could lose a watch.
     /// Adding a watch for an already watched directory returns the existing descriptor. A pending
@@ -458,8 +459,9 @@ impl PathRegistry {
             match self.refused(path) {
                 None => deepest = None,
                 // Suppose the path is `/a/b/f`, and `/a` is unreadable. If `/a/b` can be watched,
-                // that watch still sees changes to `f`. So do not return the error for `/a` yet. It
-                // is discarded if a deeper directory such as `/a/b` turns out to be watched.
+                // that watch still sees changes to `f`. So do not return the error for `/a` yet.
+                // The loop discards that error if it finds a watch on a deeper directory such as
+                // `/a/b`.
                 Some(Refusal::Denied) => deepest = Some(WatchError::of(path, &Refusal::Denied)),
                 Some(Refusal::Missing) => {}
                 Some(refusal) => return Some(WatchError::of(path, refusal)),
@@ -549,7 +551,7 @@ impl PathRegistry {
         ids
     }
 
-    /// Returns the IDs of all watches on entries of the directory `path`, at any depth.
+    /// Returns the IDs that watch anything below the directory `path`, at any depth.
     fn below(&self, path: &Path) -> BTreeSet<u64> {
         self.under(path).flat_map(|(_, dir)| dir.ids()).collect()
     }
@@ -558,8 +560,8 @@ impl PathRegistry {
         self.dirs.range(path.to_path_buf()..).take_while(move |(dir, _)| dir.starts_with(path))
     }
 
-    /// Replaces the watches of this directory and of all directories below it. Each of these paths
-    /// may now lead to a different directory.
+    /// Replaces the watches of this directory and of all directories below it. Call this when the
+    /// paths may lead to different directories than before, for example after a move.
     fn rearm(&mut self, path: &Path) {
         let paths: Vec<PathBuf> = self.under(path).map(|(dir, _)| dir.clone()).collect();
         for path in paths {
@@ -608,9 +610,9 @@ fn count_last_name(last_names: &mut HashMap<OsString, usize>, path: &Path) {
     }
 }
 
-/// Whether `name` belongs to one of the agent's temporary files. Watches on a whole directory
-/// ignore such files; only a watch on the exact name reports them. This prevents an endless loop,
-/// in which each failing run writes a temporary file and so triggers the next run.
+/// Whether `name` belongs to one of the agent's temporary files. Only a watch on the exact name
+/// reports such a file. A watch on the whole directory ignores it. Otherwise, a failing run could
+/// write a temporary file and so trigger the next run, in an endless loop.
 fn is_ours(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(TEMPORARY.as_bytes())
 }

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use super::paths::Scope;
 
-/// Time between two checks of a path: short enough that users see prompt repairs, and long enough
-/// that polling thousands of paths stays cheap.
+/// The time between two checks of a path. It is short enough for the agent to repair a change
+/// promptly. It is long enough to keep the cost low for thousands of paths.
 pub const POLL: Duration = Duration::from_secs(5);
 
-/// How many entries are checked below one polled directory. Changes to further entries are not
-/// noticed.
+/// The maximum number of entries to check below one polled directory. If the directory has more
+/// entries, the agent misses changes to the rest.
 const ENTRIES_MAX: usize = 20_000;
 
 /// A hash of each path's state at the last check.

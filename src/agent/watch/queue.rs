@@ -23,8 +23,8 @@ const EVENT_MAX: usize = 16 + 256;
 const IRRELEVANT_READS: u32 = 8;
 
 /// The shortest pause between reads of the inotify queue. Pauses begin after a burst of events that
-/// concern no watched path. The agent itself can cause such a burst by renaming files. Several
-/// renames happen during one pause, so the reader wakes up once for all of them.
+/// concern no watched path. The agent itself can cause such a burst by renaming files. A pause is
+/// long enough for several renames, so the reader can handle them all in one read.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The upper limit for the pause between reads of the inotify queue. The pause grows while

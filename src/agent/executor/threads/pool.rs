@@ -54,9 +54,8 @@ struct Shared<T, S: 'static> {
     wake: Condvar,
     /// Wakes the task that waits in [`Pool::finished`].
     finished: Notify,
-    /// The agent's event loop, as a future that any thread can poll. After finishing jobs, a pool
-    /// thread runs the event loop itself to get the results handled. This avoids waking another
-    /// thread.
+    /// The agent's event loop, as a future that any thread can poll. A pool thread polls the event
+    /// loop directly to deliver the results of its jobs. So no other thread has to wake up.
     agent_loop: OnceLock<Weak<dyn LoopPoll>>,
     /// Creates a thread's cache, for example of open directory handles. [`Pool::new`] explains
     /// which jobs share a cache. A thread drops its cache before it reports results.
@@ -154,8 +153,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     pub(crate) async fn finished(&self) -> Vec<T> {
         let mut notified = pin!(self.shared.finished.notified());
         // A pool thread usually does not signal `self.shared.finished`. Instead, the thread stores
-        // its results and then polls the event loop, including this future. So check for stored
-        // results each time this future is polled.
+        // its results and polls the event loop. The event loop then polls this future. So check for
+        // stored results each time this future is polled.
         poll_fn(|context| {
             loop {
                 let done = self.shared.lock().take();
@@ -172,8 +171,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Takes a job out of the queue and runs it on the calling thread. Does nothing if the job has
     /// started.
     ///
-    /// This is for cancelled jobs, which only have to return a "cancelled" result. That result
-    /// should not have to wait behind jobs that hang.
+    /// Call this for a cancelled job. Such a job only has to return a "cancelled" result. In the
+    /// queue, it could be stuck behind jobs that hang.
     pub(crate) fn run_now(&self, number: u64) {
         let mut state = self.shared.lock();
         let Ok(at) = state.waiting.binary_search_by_key(&number, |(number, _)| *number) else {
@@ -284,9 +283,9 @@ impl<T: Send + 'static, S> Shared<T, S> {
     fn work(self: Arc<Self>) {
         let mut state = self.lock();
         state.idle -= 1;
-        // This thread's cache, for example of open directories. The `u64` is the number of the
-        // newest job at the time when the cache was created. Later jobs need a new cache, because
-        // this one may be outdated for them.
+        // This thread's cache, for example of open directories. The `u64` is the sequence number of
+        // the last job that may use the cache. Any later job was submitted after the cache was
+        // created. For such a job, the cache may be outdated.
         let mut cache: Option<(u64, S)> = None;
         loop {
             let (guard, job) = self.next(state, &mut cache);
@@ -295,8 +294,8 @@ impl<T: Send + 'static, S> Shared<T, S> {
             if state.waiting.is_empty() && state.first_began.is_some() {
                 // The pool still holds unreported results of earlier jobs. Report these results
                 // now, because `job` could hang. The pool checks for hanging jobs only while more
-                // jobs are queued, and the queue is now empty. So the results could stay unreported
-                // during the whole hang.
+                // jobs are queued, and the queue is now empty. So the pool would not notice that
+                // `job` hangs, and the results could be delayed until `job` ends.
                 cache = None;
                 state = self.report(state);
             }
@@ -345,8 +344,8 @@ impl<T: Send + 'static, S> Shared<T, S> {
         state
     }
 
-    /// Waits for the next job of this thread. Clears `cache` if the thread has to wait. Returns
-    /// `None` when the pool is closed.
+    /// Waits until this thread can take a job, and returns the job. Clears `cache` if the thread
+    /// has to wait. Returns `None` when the pool is closed.
     fn next<'a>(
         self: &'a Arc<Self>,
         mut state: Locked<'a, T, S>,
@@ -380,8 +379,9 @@ impl<T: Send + 'static, S> Shared<T, S> {
             if !limit.timed_out() || state.ended != before || state.waiting.is_empty() {
                 continue;
             }
-            // No job has ended within `STUCK`, so the other threads are probably hanging. They may
-            // have held back earlier results to fill a batch. Report those results now.
+            // No job has ended within `STUCK`, so the other threads are probably hanging. The
+            // results of earlier jobs may still be unreported, because their batch is not full.
+            // Report those results now.
             if state.first_began.is_some() {
                 state = self.report(state);
             }

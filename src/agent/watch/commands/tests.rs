@@ -56,7 +56,7 @@ async fn gone(pid: Pid) {
     .await;
 }
 
-/// A shell with a child process. It writes the child's process ID to a file and waits.
+/// A shell with a child process. The shell writes the child's process ID to a file and waits.
 fn family(dir: &Path) -> (Line, std::path::PathBuf) {
     let note = dir.join("pid");
     (shell(&format!("sleep 600 & echo $! > {}; wait", note.display())), note)

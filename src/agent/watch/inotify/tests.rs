@@ -225,7 +225,7 @@ async fn announced_move_is_reported_to_other_ids_only() {
     put().unwrap();
     assert_eq!(scene.drain(3, "marker").await, BTreeSet::from([1, 2]), "the same name again");
     // The agent has announced that it will rename the temporary file, but another process moves
-    // that file away. The process then writes its own file under the same temporary name, and
+    // that file away. The other process then writes its own file under the same temporary name, and
     // renames it into place.
     let stolen = || {
         fs::write(&temporary, "ours").unwrap();

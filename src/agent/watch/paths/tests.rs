@@ -331,8 +331,8 @@ fn temporary_files_of_the_agent_are_not_reported() {
 
 proptest! {
     /// Creates and removes directories at random. Each change to a requested path must be reported.
-    /// Each existing directory on the way to a requested path must be watched, and no other
-    /// directory.
+    /// Each existing directory on the way to a requested path must be watched. No other directory
+    /// may be watched.
     #[test]
     fn every_change_to_a_requested_path_is_reported(
         steps in prop::collection::vec((0..3u8, 0..14usize), 1..60),
