@@ -58,15 +58,15 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
     pub(crate) graph: Arc<Graph>,
-    /// Whether the graph is complete enough to purge unmanaged files. A conflict or another problem
-    /// can block an export. This host may still have files from the blocked export. In that case,
-    /// the flag is false, and the agent must not purge.
+    /// Whether the graph is complete enough to purge unmanaged files. The flag is false if a
+    /// problem, such as a conflict, keeps an export out of the graph. This host may still have
+    /// files from that export, so the agent must not purge.
     pub(crate) is_whole: bool,
     /// True if the planner updated the previous graph instead of compiling a new one. In that case,
     /// only the fields and meta parameters of collected resources can have changed. The graph file
     /// is unchanged, and so are the resources that this host exports.
     pub(crate) is_amended: bool,
-    /// One line for each export that is not applied, and for each warning.
+    /// One line for each warning, and one for each export that is not applied.
     pub(crate) messages: Vec<String>,
     /// Automatic edges that were omitted, with the reasons.
     pub(crate) notes: Vec<String>,
@@ -131,9 +131,8 @@ impl MadeOf {
 }
 
 impl Planner {
-    /// Creates a planner. After a restart, `pending_removals` is the list that the agent saved from
-    /// [`Plan::pending_removals`]. Each resource in that list is removed once its export has been
-    /// withdrawn.
+    /// Creates a planner. The agent saves [`Plan::pending_removals`] on disk, and passes that list
+    /// here after a restart. A resource in the list is removed when its export has been withdrawn.
     pub(crate) fn new(pending_removals: Vec<Collected>) -> Self {
         Planner { collector: Collector::new(pending_removals), ..Planner::default() }
     }
@@ -237,13 +236,14 @@ impl Planner {
         Some(Arc::clone(&self.graph))
     }
 
-    /// Records that this resource was removed because no host exports it any more. The next step
-    /// does not remove it again.
+    /// Marks a collected resource as removed. The agent removes such a resource when no host
+    /// exports it any more. The next call to [`Planner::step`] then does not remove the resource
+    /// again.
     pub(crate) fn removed(&mut self, id: &ResourceId) {
         self.collected.retain(|one| one.id != *id);
         self.removed.push(id.clone());
-        // The resource is gone from `collected`, but is still in the graph. Force the next step to
-        // compile a new graph.
+        // The resource is gone from `collected`, but is still in the graph. Force the next call to
+        // `step` to compile a new graph.
         self.made_of = None;
     }
 
@@ -254,8 +254,8 @@ impl Planner {
         self.made_of.as_ref().is_some_and(|of| same(of) && of.me == *me)
     }
 
-    /// Makes the planner treat `program` as the program of the last plan. The two must have the
-    /// same content.
+    /// Replaces the planner's pointer to the parsed graph file with `program`. The old and the new
+    /// program must have the same content.
     ///
     /// Call this after parsing an unchanged graph file into a new `Arc`. The planner compares
     /// programs by pointer, so the new `Arc` would otherwise count as a change.
@@ -266,11 +266,11 @@ impl Planner {
         }
     }
 
-    /// Overrides the `max_drop` limit of a collect rule once.
+    /// Makes the next plan ignore the `max_drop` limit of a collect rule.
     ///
-    /// If more exports disappear at once than the rule's `max_drop` allows, the rule keeps its last
-    /// set of exports. After this call, the next plan uses the current exports again. Returns
-    /// whether the rule was keeping its last set.
+    /// `max_drop` limits how many exports may disappear at once. If more disappear, the rule keeps
+    /// using its previous exports. After this call, the rule uses the current exports again.
+    /// Returns whether the rule was still using its previous exports.
     pub(crate) fn accept(&mut self, rule: &str) -> bool {
         let holds = self.collector.holds(rule);
         self.accepted.extend(holds.then(|| rule.into()));
@@ -355,8 +355,8 @@ fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
     })
 }
 
-/// Reports resources that are declared twice on this host. The parser has already rejected
-/// duplicates without a `hosts` key, so only declarations with `hosts` can cause this error.
+/// Reports resources that are declared twice on this host. This can only happen if a declaration
+/// has a `hosts` key, because the parser has already rejected the other duplicates.
 fn declared_twice(program: &Program) -> Result<(), Vec<Diagnostic>> {
     if program.resources.iter().all(|one| one.hosts.is_none()) {
         return Ok(());

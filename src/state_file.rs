@@ -19,7 +19,8 @@ pub(crate) enum Survives {
 /// Writes the file. Its directory has to exist.
 ///
 /// # Errors
-/// The file system returns an error. The file then keeps its old content.
+/// Fails if the file system returns an error. After an error, the file normally keeps its old
+/// content. But if the final sync of the directory fails, the file already has the new content.
 pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("/"));
     let draft = draft(path);

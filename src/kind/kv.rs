@@ -1,7 +1,7 @@
 //! The kind `kv`: sets one key of the store, or removes it.
 //!
-//! A write succeeds only if the key still has the revision that the run read. So a run never
-//! overwrites a value that it has not seen.
+//! A run first reads the key and its revision. The write succeeds only if that revision is still
+//! current. So a run never overwrites a value that it has not seen.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -79,8 +79,8 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
 /// Describes what this `kv` does to its key, so that conflicts with other resources can be found.
 ///
 /// A `kv` with `skiplessthan` never counts as a conflict. Such a `kv` skips the write if its own
-/// value is less than the stored value, so it tolerates other writers. Only a refresh forces the
-/// write.
+/// value is less than the stored value, so it tolerates other writers. During a refresh, however,
+/// it does not skip the write.
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     match str_field(fields, "value") {
         _ if flag(fields, "skiplessthan") => Vec::new(),
@@ -167,12 +167,13 @@ enum Tried {
     Done(Outcome),
     /// The store rejected the write, because the key changed after the read.
     ///
-    /// The write may still have taken effect. Suppose the store applies it, but the answer is lost.
-    /// The client sends the write again, and the store rejects this duplicate.
+    /// The write may have taken effect despite the rejection. Suppose the store applies the write,
+    /// but its response is lost. The client then repeats the request, and the store rejects this
+    /// duplicate.
     ///
-    /// The `Option` is `Some` if the write was sent more than once. In that case, the first request
-    /// may have succeeded. The string describes the write, for example "value set". If the next
-    /// attempt finds the key already correct, the run reports a change with this description.
+    /// If the client repeated the request, the `Option` holds a description of the write, such as
+    /// "value set". If the next attempt finds the key already correct, the run reports a change
+    /// with this description.
     Refused(Option<String>),
 }
 

@@ -69,7 +69,8 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("line", FIELDS, build)
 };
 
-/// The fields of a resource that removes the line again: the same fields, with `state: absent`.
+/// Returns the same fields, but with `state: absent`. A resource with these fields removes the line
+/// again.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let mut inverse = fields.clone();
     inverse.insert("state", Value::Str("absent".to_owned()));
@@ -211,7 +212,8 @@ fn converge(at: ConfinedPath<'_>, wanted: &Wanted, apply: bool) -> Result<Outcom
             return Ok(Outcome::WouldChange(words));
         }
         let mut raced = false;
-        // Check for changes by other programs as late as possible, after the slow sync to disk.
+        // Another program may have changed the file. Check this as late as possible, after the slow
+        // sync to disk.
         let unchanged = || {
             raced = read(at).map_err(io::Error::other)? != old;
             if raced { Err(io::Error::other("changed by others")) } else { Ok(()) }

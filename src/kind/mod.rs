@@ -89,7 +89,7 @@ pub struct FieldDef {
 pub enum Power {
     /// Changes nothing on the machine.
     Inert,
-    /// Writes content below a path.
+    /// Writes data, such as a file or a key in the store.
     Content,
     /// Runs programs or changes the system. Such a resource can be collected only by a rule with
     /// `allow: [power]`.
@@ -168,9 +168,9 @@ impl Kind {
     }
 
     /// The fields that say where a resource acts, such as `path`. These fields cannot be set with
-    /// `recv`, because the agent needs all paths before any resource runs. It uses the paths to add
-    /// automatic edges, and to check that a collected resource stays inside the directory that its
-    /// collect rule allows.
+    /// `recv`, because the agent needs all paths before any resource runs. The agent uses the paths
+    /// to add automatic edges. It also checks the path of a collected resource: the path must be
+    /// inside the directory that the collect rule allows.
     pub fn places(&self) -> &'static [&'static str] {
         self.places
     }
@@ -200,10 +200,12 @@ impl Kind {
     }
 
     /// Identifies what the resource manages, such as a store key or one line of a file. Returns
-    /// `None` for a whole file or directory, whose path is available from [`Resource::hints`].
+    /// `None` if the resource manages a whole file or directory. In that case, [`Resource::hints`]
+    /// gives the path.
     ///
-    /// Used to detect that two resources manage the same thing. For example, a host that cleans up
-    /// after a withdrawn export must not remove a key that another resource still manages.
+    /// Used to detect that two resources manage the same thing. For example, suppose a host is
+    /// about to remove a key because the export was withdrawn. If another resource still manages
+    /// that key, the host must keep the key.
     pub fn subject(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.subject)(id, fields)
     }
@@ -250,15 +252,15 @@ impl Kind {
 /// An event after which a resource has to be checked again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Watch {
-    /// Changes of a path: creation, removal, moves, content and attributes. Creating or moving a
-    /// parent directory also counts.
+    /// Any change to a path: the file is created, removed or moved, or gets new content or
+    /// attributes. Creating or moving a parent directory is also an event.
     Path {
         /// The absolute path, without a trailing slash.
         path: Arc<Path>,
         /// Whether to also report events for the entries of the directory, one level deep.
         children: bool,
     },
-    /// Changes of a directory and of everything below it. The directory itself is watched as with
+    /// Any change to a directory or to anything below it. The directory itself is watched as with
     /// [`Watch::Path`]. Links are not followed.
     Tree(Arc<Path>),
     /// A key of the store. A key that ends in a slash includes everything below it.
@@ -310,17 +312,17 @@ pub struct Context {
     pub outbox: SentValues,
     /// The paths that the resources of the graph manage.
     pub managed: PathsInGraph,
-    /// Keeps the resource's own writes from triggering another run. It makes the file watcher
-    /// ignore the rename of a temporary file into place. Use this field only if no other user can
-    /// write to the temporary file. Otherwise, a change that another user made before the rename
-    /// would go unnoticed.
+    /// Prevents a resource from running again because of a file that it wrote itself. The resource
+    /// writes a temporary file and renames it to the target path. This field makes the file watcher
+    /// ignore that rename. Use this field only if no other user can write to the temporary file.
+    /// Otherwise, a change that another user made before the rename would go unnoticed.
     pub mover: MoveAnnouncer,
     /// Caches an open directory handle, so that consecutive resource runs on one thread can share
     /// it.
     pub ways: OpenDirectories,
     /// If set, the resource's path must be inside this directory. The directory's path is absolute
-    /// and normalized. A collect rule can set this limit. The limit stops an exporting host from
-    /// choosing a path outside the directory.
+    /// and normalized. A collect rule can set this directory, so that an exporting host cannot
+    /// choose a path outside it.
     pub within: Option<Arc<Path>>,
     /// When this token is cancelled, the run kills the processes that it started and returns soon.
     pub cancel: CancellationToken,
@@ -331,8 +333,8 @@ pub struct Context {
 #[derive(Clone, Debug, Default)]
 pub struct SentValues(Arc<Mutex<(Fields, Withheld)>>);
 
-/// Explains why some values cannot be sent to other resources. Maps the name of each such value,
-/// such as `stdout`, to the reason and advice for the user.
+/// Explains why some values cannot be sent to other resources. Each key is the name of a value,
+/// such as `stdout`. The text for that key gives the reason, and advice for the user.
 pub type Withheld = BTreeMap<&'static str, &'static str>;
 
 impl SentValues {
@@ -342,14 +344,14 @@ impl SentValues {
         self.lock().0.insert(key.to_owned(), value);
     }
 
-    /// Records that the value named `key` cannot be sent. In the error message, the text `why`
-    /// directly follows the name. Example: `is longer than 64 KiB; write it to a file`.
+    /// Marks the value named `key` as impossible to send. The error message shows `key`, directly
+    /// followed by the text `why`. An example for `why` is
+    /// `is longer than 64 KiB; write it to a file`.
     pub fn withhold(&self, key: &'static str, why: &'static str) {
         self.lock().1.insert(key, why);
     }
 
-    /// Returns all values from earlier calls to [`SentValues::put`]. The values are then no longer
-    /// stored in `self`.
+    /// Removes and returns all values that [`SentValues::put`] has stored.
     pub fn take(&self) -> Fields {
         std::mem::take(&mut self.lock().0)
     }
@@ -487,8 +489,9 @@ pub trait Resource: Send + Sync + Debug {
     fn fresh(&self) -> Option<Arc<dyn Resource>> {
         None
     }
-    /// Checks the resource, and corrects it if `cx.apply` is set. A resource never has two runs at
-    /// once. The error is one lower-case sentence that names the problem and the next step.
+    /// Checks the resource, and corrects it if `cx.apply` is set. Two runs of the same resource
+    /// never overlap. The error is one lower-case sentence that names the problem and the next
+    /// step.
     async fn run(&self, cx: &Context) -> Result<Outcome, String>;
 }
 

@@ -1,6 +1,6 @@
-//! Keeps a resource from reacting to its own writes. A resource writes a file by renaming a
-//! temporary file into place. It must ignore the inotify event for that move, or it would mistake
-//! the move for a change by another program.
+//! Prevents a resource from reacting to its own writes. A resource writes a temporary file, and
+//! then renames it to the target path. The resource must ignore the inotify event for that rename.
+//! Otherwise, the rename would look like a change by another program.
 //!
 //! Before a run renames a temporary file, it registers ("announces") the temporary name here. The
 //! resource then ignores the event for this one rename, and no others. Other resources that watch
@@ -12,8 +12,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The maximum number of entries in [`OwnMoves`], far above the number of concurrent runs. When the
-/// limit is reached, all entries are dropped. The limit is needed because entries stay behind when
-/// their watch is removed.
+/// limit is reached, all entries are dropped. Without a limit, the list could grow forever: if a
+/// watch is removed before its event arrives, the entry stays on the list.
 const ANNOUNCED_MAX: usize = 1024;
 
 /// A list of the temporary files that the agent itself has renamed. Each file stays on the list
@@ -22,13 +22,13 @@ const ANNOUNCED_MAX: usize = 1024;
 pub struct OwnMoves(Arc<Mutex<HashMap<OsString, u64>>>);
 
 impl OwnMoves {
-    /// Removes a renamed temporary file from the list. Returns the ID of a watch. That watch must
-    /// ignore the inotify event for the rename.
+    /// Removes a renamed temporary file from the list. Returns the ID of the watch that must ignore
+    /// the inotify event for this rename.
     pub fn take(&self, temporary: &OsStr) -> Option<u64> {
         self.lock().remove(temporary)
     }
 
-    /// Forgets all announced renames. Call this after inotify events were lost.
+    /// Empties the list. Call this after inotify events were lost.
     pub fn clear(&self) {
         self.lock().clear();
     }

@@ -1,4 +1,4 @@
-//! The kind `print`: prints a message each time it runs, in the log and as a line on standard
+//! The kind `print`: each run writes a message to the log, and prints it as a line on standard
 //! output.
 //!
 //! A message does not count as a change. It is not printed in a dry run.

@@ -219,7 +219,7 @@ fn in_words(path: &Path, error: &io::Error) -> io::Error {
     io::Error::other(format!("cannot add {} to the archive: {}", path.display(), reason(error)))
 }
 
-/// An input file that must have exactly the size that its tar header declares.
+/// Reads an input file up to the size in its tar header. Fails if the file has become shorter.
 struct Exact {
     file: io::Take<File>,
     left: u64,

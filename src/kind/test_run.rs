@@ -40,7 +40,7 @@ thread_local! {
     static BUILT: RefCell<Vec<ResourceId>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Notes that the resource `id` is being built, so that tests can check this with [`built`].
+/// Adds `id` to the list of built resources. Tests read that list with [`built`].
 pub(super) fn count(id: &ResourceId) {
     BUILT.with_borrow_mut(|all| all.push(id.clone()));
 }

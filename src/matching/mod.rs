@@ -30,7 +30,7 @@ pub struct ThisHost {
     pub host: HostName,
     /// The labels that an operator gave the host.
     pub labels: BTreeMap<String, String>,
-    /// Facts that the host has collected about itself.
+    /// Facts that the host has detected about itself.
     pub facts: BTreeMap<String, String>,
     /// The private key for fields that were sealed for this host. `None` if it is not available.
     pub key: Option<Arc<PrivateKey>>,

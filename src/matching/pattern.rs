@@ -72,8 +72,9 @@ fn is_plain(glob: &str) -> bool {
     !glob.is_empty() && !glob.contains(['*', '?', '[', ']', '{', '}', '\\'])
 }
 
-/// Compiles a glob to a regex. This function avoids the compiler of the `globset` crate. That
-/// compiler panics if the regex does not compile, for example with very deeply nested braces.
+/// Compiles a glob to a regex. The `globset` crate only translates the glob into the text of a
+/// regex. This function compiles that text itself, because `globset` would panic if compiling
+/// failed. Very deeply nested braces can cause such a failure.
 fn glob(text: &str, slashes: bool) -> Result<bytes::Regex, String> {
     if text.is_empty() {
         return Err("an empty glob matches nothing".to_owned());

@@ -13,7 +13,7 @@ use crate::spec::Value;
 /// The values that an expression or template may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// The template can read the variables of one export, such as `name`, and `me` (this host).
+    /// The template can read `me` (this host) and the variables of one export, such as `name`.
     Export,
     /// The template can read only `me` (this host).
     Host,

@@ -10,8 +10,8 @@ use std::ops::Range;
 /// each column that it crosses. A huge graph could thus need millions of bends.
 const BENDS_MAX: usize = 20_000;
 
-/// How many times the layout passes over the columns to reorder their boxes. Each pass sorts the
-/// boxes by the positions of their neighbours in the graph. More passes hardly improve the picture.
+/// How many times the boxes in each column are sorted. The boxes are sorted by the positions of
+/// their neighbours in the graph. Sorting more often hardly improves the picture.
 const SWEEPS: usize = 6;
 
 /// The vertical positions of resources and edges, in points.

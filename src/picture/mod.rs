@@ -50,7 +50,8 @@ pub struct Node {
     pub exported: bool,
     /// The hosts that export the resource. Empty unless the resource was collected.
     pub from: Vec<String>,
-    /// The state of the resource in a running agent. Null if the picture shows a graph file.
+    /// The state of the resource in a running agent. Null if the picture was made from a graph file
+    /// instead.
     pub state: Option<String>,
 }
 

@@ -169,8 +169,8 @@ fn draw_box(out: &mut String, one: &Placed<'_>) {
     out.push_str("</g>\n");
 }
 
-/// Draws an edge from the right side of its first box to the left side of its second box. The edge
-/// avoids the boxes in between.
+/// Draws an edge from the right side of the box `edge.from` to the left side of the box `edge.to`.
+/// The edge avoids the boxes in between.
 fn draw_edge(
     out: &mut String,
     edge: &Ends<'_>,

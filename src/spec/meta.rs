@@ -1,7 +1,7 @@
 //! Meta parameters: how the engine treats a resource, whatever its kind.
 //!
-//! Rate limits are stored as the `Duration` between two events. Events per second would need a
-//! float, and floats do not implement `Eq`.
+//! Rate limits are stored as the `Duration` between two events. Storing the number of events per
+//! second would require a float, and floats do not implement `Eq`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -96,8 +96,8 @@ pub enum Retry {
     Forever,
 }
 
-/// A rate limit for the runs that are triggered by events. It is a token bucket: `burst` is its
-/// capacity, and `every` is the time to gain one token.
+/// A rate limit for the runs that are triggered by events. It is a token bucket that holds at most
+/// `burst` tokens. New tokens are added one at a time, at the interval given by `every`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
     /// The average time between two events. Never zero.

@@ -155,14 +155,14 @@ pub enum Where {
     Not(Box<Where>),
     /// The name under which the export was published satisfies the matcher.
     Name(Matcher),
-    /// The name of the exporting host matches.
+    /// The name of the exporting host satisfies the matcher.
     Host(Matcher),
     /// Tests one label of the export. The string is the label's key.
     Label(String, LabelTest),
     /// Tests one label of the exporting host. The string is the label's key. Operators assign host
     /// labels.
     HostLabel(String, LabelTest),
-    /// A field of the export matches.
+    /// A field of the export satisfies the matcher. The string is the field's name.
     Field(String, Matcher),
     /// An expression that returns true or false.
     If(String),
@@ -239,8 +239,8 @@ pub enum Consent {
     Setid,
     /// Allows collected resources to read files on this host.
     LocalSource,
-    /// Allows the rule to collect resources such as `exec` even if etcd authentication does not
-    /// confirm which host wrote the export.
+    /// Allows the rule to collect dangerous resources, such as `exec`, from an unauthenticated
+    /// host. Normally, etcd authentication must confirm which host wrote such an export.
     Unauthenticated,
 }
 
@@ -302,7 +302,8 @@ pub struct Wait {
 impl Wait {
     /// The longest time that a rule may wait: one hour.
     pub const MAX: Duration = Duration::from_secs(3_600);
-    /// By default, [`Wait::max`] is this factor times [`Wait::quiet`], capped at [`Wait::MAX`].
+    /// The default for [`Wait::max`] is [`Wait::quiet`] multiplied by this number, but at most
+    /// [`Wait::MAX`].
     pub const TIMES: u32 = 10;
 }
 

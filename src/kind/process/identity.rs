@@ -1,5 +1,5 @@
-//! The user and group that a process runs as. The run fails if the agent lacks the permission to
-//! switch to them.
+//! The user and group that a process runs as. The resource fails if the agent is not allowed to
+//! switch to this user and group.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -37,7 +37,7 @@ fn enters(uid: u32, gid: u32, (owner, group, mode): (u32, u32, u32)) -> bool {
     uid == 0 || mode >> shift & 1 == 1
 }
 
-/// A user as found on the machine.
+/// The result of looking up a user on this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Account {
     uid: u32,

@@ -33,11 +33,12 @@ const SHOWN_MAX: usize = 80;
 /// How many characters of a command are shown if the command is longer than [`SHOWN_MAX`].
 const SHOWN_OF_LONG: usize = 60;
 
-/// How many bytes of output are kept for comparing, or for sending to another resource. This number
-/// is well below the store's size limit for a value.
+/// How many bytes of a command's output are kept. The kept output can be compared with an expected
+/// text, or sent to another resource. This number is well below the store's size limit for a value.
 pub(super) const OUTPUT_MAX: usize = 64 << 10;
 
-/// How long a process group may clean up after the first signal, before it is killed.
+/// The delay between the first signal to a process group and `SIGKILL`. The processes can use this
+/// time to clean up.
 const TERM_GRACE: Duration = Duration::from_secs(2);
 
 /// How often to check for remaining processes after the leader of a process group has exited. The
@@ -91,8 +92,8 @@ impl fmt::Display for Line {
     }
 }
 
-/// The command as messages show it: in full if it is short and has one line, otherwise only its
-/// start.
+/// Formats a command for messages. If the command is long or has several lines, only its start is
+/// shown.
 fn in_short(command: &str) -> String {
     let first = command.lines().next().unwrap_or_default();
     let shown = if command.chars().count() > SHOWN_MAX {
@@ -173,7 +174,8 @@ fn said(tail: &str) -> String {
     }
 }
 
-/// Runs `line` to its end. Fails if it cannot be started, takes too long, or is cancelled.
+/// Runs the command `line` and waits until it exits. Fails if the command cannot be started, takes
+/// too long, or is cancelled.
 pub(super) async fn run(
     line: &Line,
     limits: Limits,
@@ -215,7 +217,8 @@ pub(super) async fn run(
     Ok(said.ended(status))
 }
 
-/// Waits until all output is read. Does not wait for background processes that keep the pipe open.
+/// Waits until all output is read, but at most for [`DRAIN_LIMIT`]. The limit is needed because a
+/// background process may keep the pipe open.
 async fn drain(pumps: &mut JoinSet<()>) {
     let drained = timeout(DRAIN_LIMIT, async { while pumps.join_next().await.is_some() {} }).await;
     if drained.is_err() {
@@ -259,9 +262,9 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
 /// A started process in its own process group. If this value is dropped before the process has
 /// ended, the whole group is killed.
 pub(crate) struct Running {
-    /// Dropping this field kills the process group. The field must stay above `child`, so that it
-    /// is dropped first. Once the child is reaped, the kernel may give the group ID to an unrelated
-    /// process.
+    /// Dropping this field kills the process group. The field must stay above `child`, so that the
+    /// group is killed before `child` is dropped. Dropping `child` can reap the process. After
+    /// that, the kernel may give the group ID to an unrelated process.
     group: Group,
     child: Child,
     /// The caller must read this pipe, or the process may block.
@@ -357,7 +360,7 @@ impl Group {
         }
     }
 
-    /// Whether the group still has a process. A zombie counts.
+    /// Whether the group still has any process, even a zombie.
     fn exists(&self) -> bool {
         self.leader.is_some_and(|leader| killpg(leader, None) != Err(Errno::ESRCH))
     }
@@ -464,7 +467,7 @@ impl Tail {
     }
 }
 
-/// Reads to the end, so that the command never blocks on its output.
+/// Reads an output pipe until it closes, so that the command never blocks on a full pipe.
 async fn pump(
     mut from: impl AsyncRead + Unpin,
     push: fn(&mut CapturedOutput, &[u8]),

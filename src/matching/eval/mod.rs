@@ -6,8 +6,8 @@
 //! within 64 MiB and 50 ms, whatever the input.
 //!
 //! Existing values are never copied. Expressions cannot compare or concatenate lists and maps. List
-//! and map literals cannot contain variables. Otherwise, a template could repeat `set x = [x, x]`
-//! and double the size of `x` each time.
+//! and map literals cannot contain variables. If variables were allowed there, a template could
+//! repeat `set x = [x, x]` and double the size of `x` each time.
 
 mod filters;
 pub(crate) mod parse;
@@ -24,7 +24,8 @@ use crate::spec::Value;
 /// The limit on the work for evaluating one template or expression. One unit is the work of copying
 /// or comparing one byte.
 const BUDGET: usize = 16 << 20;
-/// The cost of a step, and of each list item that is read or created.
+/// How many units of [`BUDGET`] one evaluation step costs. Reading or creating one list item costs
+/// the same.
 pub(super) const STEP: usize = 32;
 /// How many units of [`BUDGET`] it costs to scan one byte, for example in a substring search.
 pub(super) const SLOW: usize = 4;
@@ -48,7 +49,8 @@ pub(super) struct Run<'v> {
     left: usize,
     vars: &'v Vars<'v>,
     exports: Val<'v>,
-    /// The names defined by `set` and `for`. The last definition of a name counts.
+    /// The names defined by `set` and `for`. If a name appears more than once, its last value is
+    /// used.
     named: Vec<(&'v str, Val<'v>)>,
     /// The text that the template has written so far.
     out: String,
