@@ -347,8 +347,8 @@ fn changes_beyond_burst_are_healed_one_at_a_time() {
     assert!((0.8..5.0).contains(&took), "{took} s");
 }
 
-/// Four commands that record how many of them run at once. Each command appends its count to
-/// `DIR/seen`.
+/// Returns a graph with four commands. Each command counts how many of the four are running, and
+/// appends that number to `DIR/seen`.
 fn crowd(meta: &str) -> String {
     let mut text = String::from("graph: g\nresources:\n  exec:\n");
     for n in 0..4 {
@@ -391,8 +391,8 @@ fn sighup_retries_failed_resources() {
     agent.status_where(5, "it is well", |one| state_of(one, "exec[e]") == "ok");
 }
 
-/// Each graph has eight commands that take one second each. Its longest path has at most three
-/// commands. This test is coarse; `cargo xtask bench` measures the overhead precisely.
+/// Each graph has eight commands that take one second each. The longest path through a graph has at
+/// most three commands. This test is coarse; `cargo xtask bench` measures the overhead precisely.
 #[test]
 fn graph_takes_as_long_as_its_longest_path() {
     let graphs = [

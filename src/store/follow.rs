@@ -51,8 +51,8 @@ pub fn follow(store: Arc<dyn Store>, prefix: &str) -> mpsc::Receiver<FollowEvent
     messages
 }
 
-/// The keys and the latest revision that were already sent to the reader. After an interruption,
-/// they are compared with the store to find the changes that the reader missed.
+/// Records which keys the reader has received, and up to which revision. After an interruption, the
+/// follower compares this record with the store to find the missed changes.
 struct ReportedEntries {
     store: Option<u64>,
     revision: i64,
@@ -162,9 +162,9 @@ impl Follower<'_> {
         let mut changes = Vec::new();
         if there.entries.iter().any(|entry| entry.revision >= next) {
             let changed = self.store.changed(self.prefix, next).await?;
-            // `there` (the keys) and `changed` (the values) may come from different revisions.
-            // Resume the watch after the older revision, so that no change between the two reads is
-            // lost.
+            // The keys and the changed values come from two separate reads, which may have
+            // different revisions. Resume the watch after the older revision, so that no change
+            // between the two reads is lost.
             revision = revision.min(changed.revision);
             changes.extend(changed.entries.into_iter().map(Change::Put));
         }
@@ -205,7 +205,8 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(10);
 
-    /// A store for tests. A test can make the store's calls fail or its watches end early.
+    /// A store for tests. A test can inject errors into the store's calls, and can end a watch
+    /// early.
     #[derive(Default)]
     struct UnreliableStore {
         inner: MemoryStore,
@@ -316,7 +317,8 @@ mod tests {
         }
         let mut messages = follow(Arc::clone(&store) as Arc<dyn Store>, "/a/");
         assert_eq!(next(&mut messages).await, "reset 3");
-        // The store rejects the watch, so the watch misses the next two changes.
+        // The store rejects the follower's first watch. So the follower must find the next two
+        // changes by reading the store.
         put(&store, "/a/put", "new").await;
         let delete = vec![Op::Delete { key: "/a/gone".to_owned() }];
         store.inner.txn(Txn { when: Vec::new(), then: delete }).await.unwrap();

@@ -1,7 +1,7 @@
 //! The shared key-value store. In a cluster, etcd provides it. A standalone agent keeps it in
 //! memory.
 //!
-//! All functions take full keys, including [`PREFIX`].
+//! All functions take full keys: the caller, not the store, adds [`PREFIX`].
 
 use std::time::Duration;
 

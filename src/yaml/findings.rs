@@ -48,8 +48,8 @@ impl Findings {
         self.errors
     }
 
-    /// Adds `diagnostic`, and calls `hint` to compute its help text. Only the first [`HINTS_MAX`]
-    /// calls of this function compute a hint.
+    /// Adds `diagnostic`, and calls `hint` to compute its help text. After [`HINTS_MAX`] such
+    /// diagnostics, `hint` is no longer called.
     pub(super) fn add_with_hint(
         &mut self,
         diagnostic: Diagnostic,
@@ -60,8 +60,8 @@ impl Findings {
         self.add(Diagnostic { help: help.or(diagnostic.help), ..diagnostic });
     }
 
-    /// Adds an error about a key that is not in `known`. The message starts with `lead` and ends
-    /// with `place`.
+    /// Adds an error about a key that is not in `known`. The message starts with the text `lead`.
+    /// It ends with the text `place`, such as " in an edge".
     pub(super) fn unknown_key<'a>(
         &mut self,
         lead: &str,

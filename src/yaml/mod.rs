@@ -32,9 +32,9 @@ use self::tree::parser::Document;
 /// small `file` resources.
 pub const TEXT_BYTES_MAX: usize = 32 << 20;
 
-/// Reads a file. One call finds all mistakes, and lists them in the order of the file. It checks
-/// the syntax, keys, field values, duplicate names, edges to missing resources, and cycles. The
-/// program is returned only if there are no errors; warnings are allowed.
+/// Parses the text of a graph file. Finds all mistakes in one call, and sorts them by position. The
+/// checks cover the syntax, keys, field values, duplicate names, edges to missing resources, and
+/// cycles. The program is returned only if there are no errors; warnings are allowed.
 pub fn parse(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
     parse_with(kind::all(), text)
 }
@@ -89,8 +89,9 @@ pub fn rules(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     (rules.filter(|_| errors == 0), found)
 }
 
-/// Returns all errors and warnings for a file, as `quorate check` prints them. If there is no
-/// error, the file compiles into a graph, no matter which resources the host collects.
+/// Returns all errors and warnings for a file, as `quorate check` prints them. A file without
+/// errors always compiles into a graph. Resources that the host collects later cannot make the
+/// compilation fail.
 pub fn check(text: &str) -> Vec<Diagnostic> {
     parse(text).1
 }

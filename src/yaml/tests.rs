@@ -177,7 +177,7 @@ fn document_after_an_empty_one_is_rejected() {
     assert_eq!(messages("graph: a\n---\n---\ngraph: b\n"), 1);
 }
 
-/// A valid file, in which a part is replaced by a piece of another text.
+/// Takes a valid graph file and replaces a few bytes with random characters or YAML syntax.
 fn mutated() -> impl Strategy<Value = String> {
     let bases = prop::sample::select(vec![example('a'), RICH.into(), EDGES.into(), TYPES.into()]);
     let pieces = prop_oneof![

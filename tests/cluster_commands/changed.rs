@@ -22,8 +22,8 @@ fn cluster_size_changes_without_losing_writes() {
         println!("size {n}: {:?}\n{}", started.elapsed(), said.out);
         let voters = if n == "1" { "voter" } else { "voters" };
         assert!(said.out.ends_with(&format!("done: {n} {voters}\n")), "{}", said.all());
-        // Wait for the new size, because each agent updates its view of the cluster only once a
-        // second.
+        // Each agent updates its view of the cluster only once a second. So wait until the status
+        // shows the new size.
         hosts[0].until("the size", |report| {
             [up(report).to_string(), report["cluster"]["voters"].to_string()] == [n, n]
         });

@@ -91,8 +91,8 @@ fn refused(what: &str, answer: Result<impl std::fmt::Debug, StoreError>) {
     }
 }
 
-/// Uses the certificate of h1 to write keys of other hosts and of the cluster. The store must
-/// reject these writes, and accept writes to h1's own keys.
+/// With the certificate of h1, tries to write to keys that belong to other hosts or to the cluster.
+/// The store must reject these writes, and accept writes to h1's own keys.
 async fn impersonate(store: &EtcdStore) {
     let write = |ops: Vec<Op>| store.txn(Txn { when: Vec::new(), then: ops });
     for key in [
@@ -203,7 +203,7 @@ fn host_cannot_write_records_of_another_with_auth() {
     }
     hosts[0].until("three voters", |report| up(report) == 3);
 
-    // A host that joins later can export, but only in its own name.
+    // A host that joins later can export too, but it cannot pose as another host.
     let mut late = prepared("h4");
     late.join_secured(Some(&seed), &["--token", &token]);
     let four = ["f-h1", "f-h2", "f-h3", "f-h4"];

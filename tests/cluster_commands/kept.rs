@@ -80,8 +80,8 @@ fn stopped_host_recovers_unless_a_quorum_is_possible() {
     let mut hosts = hosts(3, 3);
     put(&hosts[0], "a", "kept");
     // Add a dummy write after `a`, because a recovery may lose the newest write. etcd does not
-    // immediately record on disk that a write is committed. It saves that information together with
-    // the next write.
+    // immediately record on disk that a write is committed. etcd records the commit only when it
+    // saves the next write.
     put(&hosts[0], "last", "may go");
     hosts[0].kill();
     let said = hosts[0].cluster(&["recover", "--lost-quorum"]);

@@ -71,9 +71,9 @@ fn cluster_with_own_authority_recovers() {
     assert!(asks.out.starts_with("etcd authentication enabled"), "{}", asks.all());
 }
 
-/// The cluster uses certificate files from an external CA. Their paths are passed only on the
-/// agent's command line. So `cluster recover` does not know the paths while the agent is stopped.
-/// The recovery must work anyway.
+/// The cluster uses certificate files from an external CA. The paths of these files appear only on
+/// the agent's command line. While the agent is stopped, `cluster recover` therefore cannot find
+/// out the paths. The recovery must work anyway.
 #[test]
 fn cluster_with_certificate_files_recovers() {
     let authority = Authority::new("a test");

@@ -95,8 +95,8 @@ fn idle_resource_uses_at_most_12_kib() {
     assert!(each <= 12.0, "{each:.1} KiB a resource: {few} KiB for 500, {many} KiB for 2500");
 }
 
-/// The system calls that the test counts: those that take a file name, change a file's mode, or
-/// sync to disk. Other calls are not counted, because their number depends on timing.
+/// Selects the system calls to count. A call is counted if it takes a file name, changes a file's
+/// mode, or syncs to disk. Other calls are not counted, because their number depends on timing.
 const COUNTED: &str = "trace=%file,fchmod,fsync,fdatasync,syncfs";
 
 /// Whether to skip a test because strace is missing. In CI, tests are never skipped.
@@ -149,7 +149,7 @@ fn file_needs_at_most_five_system_calls() {
 }
 
 /// Creates a test directory with a graph that manages two subdirectories with `n` files each. Both
-/// are on the same file system.
+/// subdirectories are on the same file system.
 fn two_folders(n: usize) -> Site {
     let site = Site::apart();
     let mut text = "graph: durable\nresources:\n  file:\n".to_owned();

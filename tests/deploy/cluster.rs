@@ -136,7 +136,7 @@ impl Cluster {
         self.agents.remove(name).expect("a running agent").kill();
     }
 
-    /// Waits until all hosts have converged on the deploy that is meant for them.
+    /// Waits until `deploy status` shows every host as converged.
     pub(crate) fn all_converge(&self) {
         let count = self.hosts.len();
         self.until("all hosts converge", |states| {
@@ -169,7 +169,8 @@ impl Cluster {
         self.folder.path().join("site")
     }
 
-    /// Writes a file of the directory that is deployed. `OUT` in the text becomes [`Cluster::out`].
+    /// Writes the file `name` into [`Cluster::directory`]. `OUT` in the text becomes
+    /// [`Cluster::out`].
     pub(crate) fn write(&self, name: &str, text: &str) {
         let path = self.directory().join(name);
         fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
@@ -233,7 +234,8 @@ impl Cluster {
     /// of the resource updates this time.
     pub(crate) fn since(&self, host: &str, name: &str) -> Value {
         let status = self.agent(host).status();
-        // Collected resources keep the name that they were exported with.
+        // Try two names. A local resource is named after its path, but a collected resource keeps
+        // the name of its export.
         let ids = [self.path(host, name).display().to_string(), name.to_owned()];
         let ids = ids.map(|name| Value::String(format!("file[{name}]")));
         let all = status["resources"].as_array().cloned().unwrap_or_default();

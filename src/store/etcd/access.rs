@@ -47,9 +47,9 @@ pub(crate) struct Exported {
 /// The maximum number of cached endpoints. Without a limit, the cache would grow as members change
 /// their URLs.
 const MAX_PREPARED: usize = 64;
-/// How long the connection settings for a URL (an `Endpoint`) are cached. Connections from a cached
-/// `Endpoint` resume an earlier TLS session, which skips the check of the server's certificate.
-/// When the cache entry expires, the next connection checks the certificate again.
+/// How long the connection settings for a URL (an `Endpoint`) are cached. With cached settings, a
+/// new connection resumes an earlier TLS session. A resumed session does not check the server's
+/// certificate. When the cache entry expires, the next connection checks the certificate again.
 const PREPARED_FOR: Duration = Duration::from_secs(60);
 /// How long a server may take to answer a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);

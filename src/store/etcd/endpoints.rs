@@ -1,8 +1,8 @@
 //! Selects one etcd member to receive the requests. That member stays in use until it fails.
 //! Learners and members of other clusters are not used.
 //!
-//! The `etcd-client` library has no failover of its own. It keeps sending some calls to an
-//! unreachable URL, and those calls fail.
+//! The `etcd-client` library has no failover of its own. If one of several URLs is unreachable, the
+//! library still sends some calls there, and those calls fail.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::store::PREFIX;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The shortest and the longest delay between two searches for a working member.
 const SEARCH_DELAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
-/// The delay between two searches for a working member grows during an outage. It is the duration
-/// of the outage so far, divided by this number.
+/// The delay between two searches for a working member grows during an outage. To get the delay,
+/// divide the duration of the outage so far by this number.
 const DELAY_FRACTION: u32 = 16;
 /// The intervals of HTTP/2 pings on channels with open streams. `PING_OTHERS` is for an external
 /// etcd. `PING_OURS` is for an etcd that an agent has started; such an etcd allows more frequent
@@ -89,7 +89,7 @@ struct Inner {
     /// The start time of the current search for a working member. `None` if no search is going on.
     searching_since: Option<Instant>,
     serial: u64,
-    /// The last URL at which a different cluster answered, and that cluster's ID. Used in error
+    /// The URL and the cluster ID of the most recent answer from a wrong cluster. Used in error
     /// messages.
     foreign: Option<(String, u64)>,
 }
@@ -168,7 +168,7 @@ impl Endpoints {
         self.guard().expected
     }
 
-    /// Returns the last URL at which a different cluster answered, and that cluster's ID. Returns
+    /// Returns the URL and the cluster ID of the most recent answer from a wrong cluster. Returns
     /// `None` if that URL is no longer among [`Endpoints::urls`].
     pub fn foreign(&self) -> Option<(String, u64)> {
         let inner = self.guard();
@@ -348,8 +348,8 @@ enum ProbeResult {
 
 /// Whether this error means that only `root` may make the request.
 ///
-/// Some versions of etcd require `root` for the status of a member. The affected versions are
-/// 3.4.42 to 3.4.45, 3.5.28 to 3.5.31, and 3.6.0 to 3.6.11.
+/// Some versions of etcd report a member's status only to the user `root`. The affected versions
+/// are 3.4.42 to 3.4.45, 3.5.28 to 3.5.31, and 3.6.0 to 3.6.11.
 pub(crate) fn requires_root(error: &etcd_client::Error) -> bool {
     const REFUSED: [i32; 2] = [3, 7];
     match error {

@@ -33,15 +33,15 @@ pub(crate) use endpoints::{read_cluster_key, requires_root};
 const FIRST_PAGE: i64 = 60;
 /// The maximum number of entries per page, so that no single answer takes too long.
 const MAX_PAGE: i64 = 4_000;
-/// The maximum number of entries per prefix when several prefixes are read in one request. A prefix
-/// with one record per host stays below this limit in most clusters. Even if all records have the
-/// maximum size, the answer holds only 16 MiB per prefix.
+/// The maximum number of entries per prefix when several prefixes are read in one request. Some
+/// prefixes have one record per host, and most clusters have fewer hosts than this limit. Even if
+/// all records have the maximum size, the answer holds only 16 MiB per prefix.
 const SHARED_PAGE: i64 = 256;
 /// For etcd, a limit of 0 means all entries.
 const NO_LIMIT: i64 = 0;
-/// Large ranges of keys are read in pages. This is the target size of a page in bytes. etcd limits
-/// a page by its number of entries, so that number is estimated from the entry sizes on the
-/// previous page.
+/// Large ranges of keys are read in pages. This is the target size of a page in bytes. An etcd
+/// request can only limit the number of entries. So the client uses the entry sizes on the previous
+/// page to estimate how many entries fit.
 const PAGE_BYTES: usize = 2 << 20;
 /// How long a call may take before it fails. This is longer than the time needed to detect a failed
 /// leader and elect a new one.
@@ -51,8 +51,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// long.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The number of short attempts per call. Each short attempt has the time limit
-/// [`ATTEMPT_TIMEOUT`]. These attempts together last about as long as a leader election, so the
-/// call reaches a new leader quickly. After them, the time limit doubles with each attempt, in case
+/// [`ATTEMPT_TIMEOUT`]. Together, the short attempts take about as long as a leader election. So
+/// the call reaches a new leader quickly. For each later attempt, the time limit doubles, in case
 /// the store is just slow.
 const SHORT_ATTEMPTS: u32 = 4;
 /// The maximum size of an answer from etcd. The client library's default of 4 MiB is too small for
@@ -83,7 +83,7 @@ impl EtcdStore {
         EtcdStore { endpoints, ready: None }
     }
 
-    /// Creates a store that delays every request until `turn` holds `true`.
+    /// Creates a store that delays every request until the value in the channel `turn` is `true`.
     pub fn new_when_ready(endpoints: Arc<Endpoints>, turn: watch::Receiver<bool>) -> Self {
         EtcdStore { endpoints, ready: Some(turn) }
     }
@@ -258,9 +258,9 @@ impl EtcdStore {
                     self.endpoints.fail(&bound);
                     tries += 1;
                     if tries >= SHORT_ATTEMPTS {
-                        // Double the time limit for the next attempt. The `min` prevents an
-                        // overflow: one call can double the limit about 200 times if its attempts
-                        // fail immediately.
+                        // Double the time limit for the next attempt. A call can make about 200
+                        // attempts if each one fails immediately. Without the `min`, the limit
+                        // would then overflow.
                         limit = (limit * 2).min(CALL_TIMEOUT);
                     }
                     // Without this delay, the loop would spin if the only remaining endpoint
@@ -395,8 +395,8 @@ fn revision(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, ResponseHeader::revision)
 }
 
-/// Converts an etcd key-value pair to an [`Entry`]. Invalid UTF-8 in a key becomes U+FFFD. The
-/// resulting key matches none of quorate's keys.
+/// Converts an etcd key-value pair to an [`Entry`]. Invalid UTF-8 in a key becomes U+FFFD. A key
+/// with that character matches none of quorate's own keys.
 pub(crate) fn entry(kv: &KeyValue) -> Entry {
     Entry {
         key: String::from_utf8_lossy(kv.key()).into_owned(),

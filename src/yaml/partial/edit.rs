@@ -1,9 +1,9 @@
 //! Reads only the resources that an edit has changed.
 //!
-//! This module finds the smallest run of consecutive resources that contains all changes, and
-//! parses only that range of the text. It first prepends two lines that imitate the parent keys,
-//! such as `resources:` and `file:`, with their original indentation. The parser then reads the
-//! range exactly as it would in the whole text.
+//! This module finds the smallest range of whole resources that covers all changed bytes. Only that
+//! range of the text is parsed. Before parsing, the module puts two lines in front of the range.
+//! These lines imitate the parent keys, such as `resources:` and `file:`, and have the same
+//! indentation. The parser then reads the range exactly as it would in the whole text.
 //!
 //! If the range is not a list of resources, or causes any error or warning, the caller must parse
 //! the whole text instead. Only that full parse reports mistakes.
@@ -37,8 +37,8 @@ pub struct Edit {
     shift: Shift,
 }
 
-/// Computes the edit from the text `old` to the text `new`. `program` was read from `old`. Returns
-/// `None` if the whole text must be read.
+/// Computes the edit from the text `old` to the text `new`. `program` is the result of parsing
+/// `old`. Returns `None` if the caller must parse all of `new` instead.
 pub fn edit(old: &str, program: &Program, seams: &Seams, new: &str) -> Option<Edit> {
     edit_with(kind::all(), old, program, seams, new)
 }
@@ -152,8 +152,8 @@ impl<'a> Cut<'a> {
     /// Returns the [`Shift`] that converts positions in the parsed excerpt to positions in the
     /// whole file. The excerpt consists of `self.context`, `self.text` and `self.end`.
     ///
-    /// `before` is the first resource in the excerpt, as it was parsed before the edit. Its line
-    /// number is used to compute the line at which `self.text` starts in the file.
+    /// The parameter `before` is the old version of the excerpt's first resource. From that
+    /// resource's line number, the function computes where `self.text` starts in the file.
     fn to_the_whole(&self, old: &str, before: &ResourceSpec) -> Shift {
         let name = before.span;
         let above = breaks(&old[self.old.start..name.start.max(self.old.start)]);
@@ -195,8 +195,8 @@ impl<'a> Cut<'a> {
     }
 
     /// Parses the changed range. Returns three things: the byte offset of each resource, the parsed
-    /// resources, and the number of YAML values. The offsets count from the start of
-    /// `self.context`, which is prepended to the range.
+    /// resources, and the number of YAML values. The parser receives `self.context` followed by the
+    /// changed range, so the offsets include the length of `self.context`.
     fn read(
         &self,
         kinds: &[&Kind],

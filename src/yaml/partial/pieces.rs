@@ -1,7 +1,7 @@
 //! Cuts a large text into pieces, reads them independently, and joins the results.
 //!
-//! Each cut should lie between two entries of a list. The places are guessed from the indentation,
-//! and the parser then confirms each guess. Suppose a cut seems to lie in the list under
+//! Each cut should lie between two entries of a list. This module guesses from the indentation
+//! where to cut. The parser then checks each guess. Suppose a cut seems to lie in the list under
 //! `resources:` and `file:`. The piece after the cut gets these two keys as its first lines. The
 //! piece before the cut gets a dummy entry (`- ~`) as its last line.
 //!
@@ -46,11 +46,11 @@ pub struct Piece<'a> {
 pub struct Part {
     program: Program,
     seams: Seams,
-    /// The top-level YAML keys, such as `resources`, in this part of the graph file. The list has
-    /// only keys from the original text. The extra keys from [`KeyPath::heading`] are not listed.
+    /// The top-level YAML keys, such as `resources`, in this part of the graph file. Does not
+    /// include the parent keys that [`KeyPath::heading`] prepends for parsing.
     keys: Vec<String>,
-    /// The keys below `resources`, such as `file`. The list omits keys that [`KeyPath::heading`]
-    /// adds.
+    /// The keys below `resources`, such as `file`. Does not include the parent keys that
+    /// [`KeyPath::heading`] prepends for parsing.
     kinds: Vec<String>,
     /// Whether this part of the graph file starts in the middle of a list of resources.
     goes_on: bool,
@@ -152,7 +152,7 @@ impl<'a> KeyPath<'a> {
 }
 
 impl Piece<'_> {
-    /// Reads the piece. Returns `None` if the whole text must be read.
+    /// Parses the piece. Returns `None` if the caller must parse the whole text instead.
     pub fn read(&self) -> Option<Part> {
         self.read_with(kind::all())
     }
@@ -192,8 +192,8 @@ impl Piece<'_> {
         Some(Part { program, seams, keys, kinds: kinds_here, goes_on })
     }
 
-    /// Returns the top-level keys, and the keys below `resources`. Omits the keys that were only
-    /// prepended for parsing.
+    /// Returns the top-level keys, and the keys below `resources`. Leaves out the parent keys that
+    /// [`KeyPath::heading`] has prepended to this piece.
     fn keys(&self, document: &Document) -> Option<(Vec<String>, Vec<String>)> {
         let all = seams::entries(&document.root)?;
         let resources = all.iter().filter(|entry| &*entry.key.text == "resources");
@@ -265,8 +265,8 @@ struct LineShape<'a> {
     /// The most recent top-level key, such as `resources` or `edges`.
     section: &'a str,
     kind: Option<(&'a str, usize)>,
-    /// The YAML list that contains the previous line. `None` if that line is outside the lists of
-    /// resources and edges.
+    /// The YAML list that contains the most recently processed line. `None` if that line is not in
+    /// a list of resources or edges.
     way: Option<KeyPath<'a>>,
 }
 

@@ -74,8 +74,8 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
 }
 
 /// Reports duplicate resource IDs in `specs`. Skips a duplicate if either declaration has a `hosts`
-/// key, because the planner checks those for each host. Returns where the graph file first declares
-/// each ID.
+/// key. The planner checks such duplicates separately for each host. Returns where the graph file
+/// first declares each ID.
 fn unique<'a>(
     specs: impl Iterator<Item = &'a ResourceSpec>,
     most: usize,
@@ -139,8 +139,8 @@ struct Names<'a> {
 }
 
 impl Names<'_> {
-    /// Checks one end of an edge. Reports an error if this host neither applies the resource `id`
-    /// nor has a collect rule for its kind.
+    /// Checks one end of an edge. The end is valid if this host applies the resource `id`, or has a
+    /// collect rule for that kind of resource. Otherwise reports an error.
     fn check_end(&self, id: &ResourceId, span: Span, sink: &mut Findings) {
         if self.here.contains_key(id) || self.may_be_collected(id.kind()) {
             return;
@@ -159,8 +159,9 @@ impl Names<'_> {
         sink.add_with_hint(found, || self.meant(id));
     }
 
-    /// Checks the entries in a rule's `after`, `before` and `notify`. Each entry must refer to a
-    /// declared rule, or to a resource that is declared or could be collected.
+    /// Checks the entries in a rule's `after`, `before` and `notify`. Each entry refers to a rule
+    /// or to a resource. A rule must be declared. A resource must either be declared or have a kind
+    /// that this host collects.
     fn check_references(&self, rule: &FullRule, sink: &mut Findings) {
         for reference in rule.after.iter().chain(&rule.before).chain(&rule.notify) {
             let known = match reference {

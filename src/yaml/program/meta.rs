@@ -1,7 +1,7 @@
 //! Reads the meta parameters of a resource.
 //!
-//! An unknown parameter is an error. Otherwise, a misspelt `noop` would let a resource make changes
-//! although the user wanted a dry run.
+//! An unknown parameter is an error. Ignoring it would be dangerous: with a misspelt `noop`, a
+//! resource would make real changes instead of a dry run.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

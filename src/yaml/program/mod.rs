@@ -36,7 +36,7 @@ pub(super) fn read(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Prog
     program
 }
 
-/// The content of a file that was read but not yet checked as a whole.
+/// The parsed sections of a graph file. They have not yet been checked against each other.
 #[derive(Default)]
 pub(super) struct Parts {
     pub(super) program: Program,
@@ -64,7 +64,8 @@ pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Par
             }
             "comment" => {}
             "resources" => resources(kinds, value, &mut program, &mut shelf, sink),
-            // Read the edges after the resources, so that an unknown kind is reported only once.
+            // Read the edges after the resources. A resource and an edge may use the same unknown
+            // kind, and only the resource should get the error.
             "edges" => edges.push(value),
             "collect" => rules::read(kinds, &value, &mut program.collect, sink),
             "remote" => {

@@ -23,12 +23,12 @@ struct Owners<'a> {
     parts: HashMap<String, Owner<'a>>,
 }
 
-/// The maximum number of entries of [`Owners::whole`] that a resource is compared with. The limit
-/// keeps the conflict check fast when many resources manage the same file or key.
+/// A resource is compared with at most this many resources from [`Owners::whole`]. The limit keeps
+/// the conflict check fast when many resources manage the same file or key.
 const COMPARED_MAX: usize = 20;
 
-/// Reports resources that manage the same file or store key, if they contradict or duplicate each
-/// other.
+/// Compares resources that manage the same file or store key. Reports contradictions and
+/// duplicates.
 pub(crate) fn check<'a>(
     kinds: &[&Kind],
     resources: impl Iterator<Item = &'a ResourceSpec>,

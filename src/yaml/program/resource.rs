@@ -53,7 +53,8 @@ const MARK: &str = "@@";
 /// The keys that every resource can have, in addition to its kind's fields.
 pub(crate) const COMMON_KEYS: [&str; 6] = ["name", "meta", "recv", "hidden", "export", "hosts"];
 
-/// Keys that some versions of mgmt accepted as meta parameters, because of a bug in their decoder.
+/// Some versions of mgmt accepted these keys as meta parameters, because of a bug in mgmt's
+/// decoder.
 const ACCIDENTAL_META: [&str; 4] = ["base", "edgeable", "groupable", "reversible"];
 
 /// Reads one item of a kind's list. If the item has a name, adds the item to `specs`.
@@ -181,7 +182,8 @@ impl Draft {
         }
     }
 
-    /// Reports a resource that names itself in `recv`, or an exported resource that has `recv`.
+    /// Checks `recv`. A resource must not receive a value from itself. An exported resource must
+    /// not use `recv` at all.
     fn check_receives(&self, id: &ResourceId, export: Option<&Export>, sink: &mut Findings) {
         for one in self.receives.values() {
             if one.receive.from == *id {

@@ -337,8 +337,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the key `max_drop` or `hold`. `max_drop` is the percentage of exports that may
-    /// disappear at once. If more exports disappear, the rule keeps its previous exports for a
-    /// while. The key `hold` sets the length of this period.
+    /// disappear at once. If a larger share disappears, the rule keeps its previous exports for a
+    /// while. The key `hold` says for how long.
     fn shrinking(&mut self, key: &str, value: &Node, expect: &mut Expect) {
         let Some(text) = scalar::text(key, value, self.sink) else { return };
         if key == "hold" {
@@ -441,8 +441,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Checks the rule as a whole. Reports keys that exclude each other. Some kinds, such as
-    /// `exec`, can take control of the host. A rule for such a kind must permit this by listing the
-    /// keyword `power` under `allow`. Reports an error if that keyword is missing.
+    /// `exec`, can take control of the host. A rule that collects such a kind must have
+    /// `allow: [power]`. Reports an error if that setting is missing.
     fn whole(&mut self, rule: &FullRule, entries: &[Entry]) {
         let has =
             |name: &str| entries.iter().any(|one| &*one.key.text == name && !one.value.is_null());

@@ -25,7 +25,8 @@ pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<Hos
             if let Some(why) = wrong.first().filter(|_| wrong.len() == names.len()) {
                 return refuse(lead, why, value, sink);
             }
-            // The list has at least one valid host name, so invalid names only cause warnings.
+            // A list of only invalid names was rejected above. In any other list, an invalid name
+            // is just a warning.
             for why in wrong {
                 sink.add(Diagnostic::warning(value.span, format!("{lead}: {why}")));
             }

@@ -1,7 +1,7 @@
 //! The JSON Schema (2020-12) of a graph file. The schema is generated from the same key tables that
 //! the parser uses.
 //!
-//! `quorate check` also finds mistakes that a schema cannot express: duplicate names, edges to
+//! A schema cannot detect every mistake. Use `quorate check` to find duplicate names, edges to
 //! missing resources, cycles, and invalid values.
 
 use serde_json::{Map, Value, json};

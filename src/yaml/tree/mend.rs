@@ -111,8 +111,8 @@ mod tests {
 
     #[test]
     fn no_value_is_changed_on_the_way() {
-        // The tab after `mode:` may become a space. A tab inside `content` belongs to the value, so
-        // it must be kept, or the file must be rejected.
+        // The tab after `mode:` may become a space. A tab inside `content` is part of the value.
+        // The parser must either keep that tab or reject the file.
         let said = content("mode:\t\"0600\"\n    content: \"a:\\tb\"");
         assert_eq!(said.as_deref(), Ok("a:\tb"));
         let literal = content("mode:\tx600\n    content: |\n      a:\tb");

@@ -1,6 +1,6 @@
 //! Parses a text to a tree. There are limits on size, depth and the expansion of aliases.
 //!
-//! A second document, a duplicate key, and a key that is not text are errors.
+//! The parser rejects a second document, duplicate keys, and keys that are not text.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -23,9 +23,8 @@ const DEPTH_MAX: usize = 64;
 /// about seven values, and an edge about nine.
 pub(crate) const VALUES_MAX: usize = 4_000_000;
 
-/// The limit for the total length of all strings in a document, in bytes. The strings under an
-/// anchor are counted again for each alias that refers to it. Files without aliases never reach
-/// this limit.
+/// The limit for the total length of all strings in a document, in bytes. Each alias adds the
+/// length of all strings that it expands to. Files without aliases never reach this limit.
 const EXPANDED_BYTES_MAX: usize = 2 * TEXT_BYTES_MAX;
 
 /// The position of the start of a text.

@@ -105,7 +105,8 @@ impl Line<'_> {
     }
 }
 
-/// Finds a character that only looks like a space, in the indentation or after a colon or dash.
+/// Finds a character that looks like a space but is not one. Searches the indentation, and the
+/// position after each colon or dash.
 fn spaces(line: &Line<'_>, _info: &str) -> Option<Diagnostic> {
     let mut before = None;
     for (at, c) in line.text.char_indices() {
@@ -166,8 +167,7 @@ fn quotes(line: &Line<'_>, info: &str) -> Option<Diagnostic> {
     Some(found.with_help(help))
 }
 
-/// Finds a key with a missing space after its colon, or with another character in place of the
-/// colon.
+/// Finds a line such as `name:a` or `name = a`, where the user meant `name: a`.
 fn colon(line: &Line<'_>, info: &str) -> Option<Diagnostic> {
     if !info.contains("simple key") {
         return None;
@@ -188,7 +188,8 @@ fn colon(line: &Line<'_>, info: &str) -> Option<Diagnostic> {
     Some(found.with_help(format!("write a colon and a space: `{key}: {}`", brief(value.trim()))))
 }
 
-/// Suggests quotes if YAML has read an unquoted `{{ ... }}` template as a map.
+/// YAML reads an unquoted `{{ ... }}` template as a map. This function adds a hint to the resulting
+/// error: put the template in quotes.
 pub(crate) fn explain(text: &str, found: &mut [Diagnostic]) {
     for one in found.iter_mut().filter(|one| one.help.is_none()) {
         let rest = text.get(one.span.start..).unwrap_or_default();

@@ -27,8 +27,8 @@ fn build(id: &ResourceId, _: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldErro
     find("noop").expect("it is a kind").build(id, &Fields::new())
 }
 
-/// Returns a graph file with three resources: `mute[m]`, `thing[a]` and `thing[b]`. The parameter
-/// becomes the value of the key `recv` in `thing[b]`.
+/// Returns a graph file with three resources: `mute[m]`, `thing[a]` and `thing[b]`. The argument
+/// `recv` is inserted as the `recv` setting of `thing[b]`.
 fn file(recv: &str) -> String {
     format!(
         "graph: g\nresources:\n  mute:\n  - name: m\n  thing:\n  - name: a\n  - name: b\n    \
