@@ -80,7 +80,8 @@ pub enum HostNameError {
     /// The text contains a character that host names cannot have.
     #[error("`{0}` is not allowed in a host name; use letters, digits, `-`, `_` and `.`")]
     Character(char),
-    /// The text starts with a dot or a dash, like a hidden directory or a flag.
+    /// The text starts with a dot or a dash. Such a name would look like a hidden directory or a
+    /// command-line flag.
     #[error("a host name must start with a letter or a digit")]
     Start,
 }

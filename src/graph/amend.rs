@@ -9,16 +9,17 @@ use super::compile::{collected_vertex, local_vertex};
 use super::{Collected, Graph, Origin, ResourceSpec, Vertex};
 use crate::kind;
 
-/// Returns `old` with updated field values for the local resources in `specs`. Returns `None` if
-/// the update may affect other resources, for example because it adds a resource or changes a path
-/// or a `recv`.
+/// Copies the graph `old`, and updates the field values of the local resources in `specs`. Returns
+/// `None` if the update may affect other resources, for example because it adds a resource or
+/// changes a path or a `recv`.
 pub fn amend(old: &Arc<Graph>, specs: &[ResourceSpec]) -> Option<Arc<Graph>> {
     let here = specs.iter().filter(|spec| !spec.export.as_ref().is_some_and(|one| one.hidden));
     replace(old, here.map(|spec| local_vertex(kind::all(), spec).ok()))
 }
 
-/// Returns `old` with updated field values for the collected resources. `collected` must list all
-/// collected resources, changed or not. Returns `None` if other resources may be affected.
+/// Copies the graph `old`, and updates the field values of the collected resources. `collected`
+/// must list all collected resources, changed or not. Returns `None` if the update may affect other
+/// resources.
 pub fn amend_collected(old: &Arc<Graph>, collected: &[Collected]) -> Option<Arc<Graph>> {
     let same = |one: &Collected| {
         old.vertices.get(&one.id).is_some_and(|before| {

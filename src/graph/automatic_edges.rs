@@ -105,9 +105,9 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
 /// The strongly connected components of the graph, computed as if all automatic edges were already
 /// added. The map gives the number of each resource's component.
 ///
-/// An edge can create a cycle only if both ends are in the same component. All other edges skip the
-/// slow search for a cycle. Without this shortcut, the time would be quadratic when many files
-/// depend on a long chain of resources.
+/// An edge can create a cycle only if both ends are in the same component. So the slow search for a
+/// cycle is needed only for such edges. Without this shortcut, the time would be quadratic when
+/// many files depend on a long chain of resources.
 struct Tangles<'a>(BTreeMap<&'a ResourceId, usize>);
 
 type Ends<'a> = (&'a ResourceId, &'a ResourceId);
@@ -143,8 +143,9 @@ impl<'a> Tangles<'a> {
     }
 }
 
-/// Whether `first` runs before `last`. The search goes backwards from `last`, which is a directory.
-/// A directory has few predecessors, but it can have thousands of files as successors.
+/// Whether `first` runs before `last`. The search starts at `last` and follows the edges backwards.
+/// This is cheap because `last` is a directory. A directory has few predecessors, although it can
+/// have thousands of files as successors.
 fn runs_before(
     before: &BTreeMap<&ResourceId, Vec<&ResourceId>>,
     first: &ResourceId,

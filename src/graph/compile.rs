@@ -1,8 +1,8 @@
 //! Compiles a graph from two inputs: a parsed graph file (`Program`) and the resources collected
 //! from other hosts.
 //!
-//! A mistake in a resource from another host does not stop this host's graph. The resource is
-//! omitted and reported.
+//! If a collected resource has a mistake, the graph still compiles. That resource is left out and
+//! reported.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ pub struct Compiled {
     /// One message for each collected resource that was left out, with the reason. These messages
     /// appear in the status and in the log.
     pub messages: Vec<String>,
-    /// Omitted automatic edges, with the reasons; for the debug log.
+    /// One message for each automatic edge that was left out, with the reason. These messages go to
+    /// the debug log.
     pub notes: Vec<String>,
 }
 
@@ -83,7 +84,7 @@ pub(super) fn local_vertex(
 
 /// Returns the resource without any state from earlier runs. A new graph contains only such
 /// resources at first. [`Graph::keep`] then replaces each unchanged resource with its instance from
-/// the previous graph, which has the state.
+/// the previous graph. That instance still has its state.
 fn without_memory(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
     resource.fresh().unwrap_or(resource)
 }

@@ -1,4 +1,4 @@
-//! Finds cycles among declared edges, and names all members of each cycle.
+//! Finds cycles among declared edges, and lists all resources in each cycle.
 //!
 //! A cycle is an error even if its edges refer to resources that do not exist.
 

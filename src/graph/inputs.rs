@@ -1,4 +1,5 @@
-//! Relative paths of input files in a graph file, such as `source: files/motd`.
+//! Resolves the relative paths of input files. For example, a graph file may contain
+//! `source: files/motd`.
 //!
 //! The parser does not know the directory of the graph file, so it keeps these paths relative.
 //! [`ResourceSpec::locate`] makes them absolute before the resources are used.
@@ -8,9 +9,9 @@ use crate::graph::ResourceSpec;
 use crate::kind::{self, Kind};
 use crate::spec::{Fields, Value};
 
-/// A function that turns the normalised relative path of an input file into an absolute path. If
-/// the path has a trailing slash in the graph file, the argument has one too. The error says why
-/// the path cannot be resolved.
+/// A function that turns the normalised relative path of an input file into an absolute path. The
+/// relative path keeps any trailing slash that it has in the graph file. The error says why the
+/// path cannot be resolved.
 pub type PathOf<'a> = &'a (dyn Fn(&str) -> Result<String, String> + Sync);
 
 impl ResourceSpec {
@@ -24,8 +25,8 @@ impl ResourceSpec {
             let Some(value) = self.fields.get(field) else { continue };
             let path = match self.publishes(field) {
                 // A relative path in an export is normally an error, because other hosts may lack
-                // the file. Report only a warning if this host exports the resource without
-                // applying it (`@@`). A collect rule can still replace the path.
+                // the file. For a resource marked `@@`, report a warning instead. This host does
+                // not apply such a resource, and a collect rule can still replace the path.
                 true if self.export.as_ref().is_some_and(|export| export.hidden) => {
                     let message =
                         format!("{}: the exported field `{field}` is a relative path", self.id);
@@ -84,8 +85,8 @@ pub(super) fn provisional(kind: &Kind, fields: &Fields) -> Option<Fields> {
     let relative = relative_inputs(kind, fields);
     let mut checked = (!relative.is_empty()).then(|| fields.clone())?;
     for field in relative {
-        // Ignore `../` here. If a path is outside the graph file's directory, the method `locate`
-        // reports that later.
+        // Remove each `../`, so that the path stays below `SOMEWHERE`. If the real path leads out
+        // of the graph file's directory, `locate` reports the mistake later.
         let absolute = |path: &str| Ok(SOMEWHERE.to_owned() + &path.replace("../", ""));
         if let Some(Ok(value)) = fields.get(field).map(|value| replaced(value, &absolute)) {
             checked.insert(field, value);

@@ -54,8 +54,8 @@ impl fmt::Debug for Built {
 pub struct FieldMistake {
     /// The field with the mistake, or `None` if the mistake concerns the whole resource.
     pub field: Option<&'static str>,
-    /// The message. It points to the field's value in the graph file, or else to the resource's
-    /// name.
+    /// The message, with the position of the field's value in the graph file. If the field has no
+    /// position, the position of the resource's name is used.
     pub diagnostic: Diagnostic,
 }
 
@@ -98,8 +98,8 @@ impl ResourceSpec {
     ///
     /// The built resource is cached, with two exceptions. A resource with relative input paths is
     /// not cached, because those paths are not resolved yet. A resource with a `hosts` selector is
-    /// not cached either. Otherwise, each agent would keep resources in memory that are meant only
-    /// for other hosts.
+    /// not cached either. Such a resource may be meant only for other hosts, so caching it could
+    /// waste memory.
     pub fn build(&mut self, kinds: &[&Kind]) -> Vec<FieldMistake> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
         // Validate with placeholders for relative paths. `locate` sets the real paths later.
@@ -257,8 +257,8 @@ pub struct Collected {
     pub rule: Option<Arc<str>>,
     /// The directory that the resource is confined to, if any. The path is normalised and absolute.
     pub within: Option<Arc<Path>>,
-    /// Whether the export was withdrawn. If so, this resource removes what the export had created,
-    /// for example with `state: absent`. The agent applies this removal once.
+    /// Whether the export was withdrawn. If so, the fields describe a removal, such as
+    /// `state: absent` for a file. The agent applies this removal once.
     pub gone: bool,
     /// The built resource.
     pub built: Built,

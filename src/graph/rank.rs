@@ -2,8 +2,9 @@
 //!
 //! This module does not report cycles; [`super::declared_cycles`] does.
 
-/// Returns the rank of each of the `n` vertices. A vertex without predecessors has rank 0. Any
-/// other vertex ranks one above its highest predecessor. Each edge is a pair `(from, to)`.
+/// Returns the rank of each of the `n` vertices. A vertex without predecessors has rank 0. The rank
+/// of any other vertex is 1 more than the highest rank among its predecessors. Each edge is a pair
+/// `(from, to)`.
 ///
 /// A cycle does not cause an endless loop. The ranks in and after the cycle are then unreliable.
 pub fn ranks(n: usize, edges: impl Iterator<Item = (usize, usize)> + Clone) -> Vec<usize> {

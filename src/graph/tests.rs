@@ -354,9 +354,9 @@ async fn remember_runs(graph: &Graph) -> [bool; 3] {
     let (cx, refresh) = (context(), Context { refresh: true, ..context() });
     let [message, password] = [resource("msg").run(&cx).await, resource("password").run(&cx).await];
     cx.outbox.take();
-    // Find out whether the `exec` resource remembers running its command. Run the resource without
-    // a refresh, so that `refreshonly` skips the command. If the resource remembers no earlier run,
-    // it sends its default value for `stdout`, and `fallback` is true.
+    // Find out whether the `exec` resource remembers an earlier run of its command. Run the
+    // resource without a refresh, so that `refreshonly` skips the command. If the resource
+    // remembers no earlier run, it sends its default value for `stdout`, and `fallback` is true.
     let command = resource("exec");
     command.run(&cx).await.unwrap();
     let fallback = cx.outbox.take().contains_key("stdout");

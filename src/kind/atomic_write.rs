@@ -83,8 +83,8 @@ pub(super) fn replace_if<'a>(
         match &old {
             Some(old) => carry(old, &file)?,
             // The new file was created with `mode`, but the umask may have cleared some bits. If
-            // the file has exactly the permissions that the umask allows, restore the full `mode`.
-            // Otherwise, the permissions come from the directory's default ACL, so keep them.
+            // the file's mode equals `mode & !umask()`, restore those bits. Any other mode comes
+            // from the directory's default ACL and must stay unchanged.
             None if file.metadata()?.mode() & MODE_MASK == mode & !umask() => {
                 file.set_permissions(Permissions::from_mode(mode))?;
             }
@@ -101,8 +101,8 @@ pub(super) fn replace_if<'a>(
     write().map_err(|error| explain(at.path, &error))
 }
 
-/// Returns a note for the run's message if the replaced file had other hard links. The parameter
-/// `names` is the file's link count.
+/// Returns a note for the user if the replaced file had other hard links. The parameter `names` is
+/// the file's link count.
 pub(super) fn unlinked(names: u64) -> &'static str {
     if names > 1 { " (its other hard links keep the old content)" } else { "" }
 }

@@ -1,7 +1,8 @@
 //! Copies extended attributes: the access control list (ACL), the SELinux label and `user.*`.
 //!
-//! Rewriting a file fails if its attributes cannot be copied. Without these attributes, the new
-//! file could be readable by more users than the old one.
+//! When the agent replaces a file, it copies these attributes to the new file. Without them, the
+//! new file could be readable by more users than the old one. So if the attributes cannot be
+//! copied, the replacement fails.
 
 use std::ffi::OsStr;
 use std::fs::{File, Permissions};
@@ -25,8 +26,8 @@ const LABEL: &[u8] = b"security.selinux";
 /// The prefix of user-defined attributes.
 const NOTES: &[u8] = b"user.";
 
-/// Copies the extended attributes from the file `name` in `dir` to the open file `new`. Does
-/// nothing unless `name` is a regular file. Only the owner can access `new` until the caller sets
+/// Copies the extended attributes from the file `name` in `dir` to the open file `new`. If `name`
+/// is not a regular file, nothing is copied. Only the owner can access `new` until the caller sets
 /// the final mode.
 pub(super) fn carry_from(dir: BorrowedFd<'_>, name: &Path, new: &File) -> io::Result<()> {
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;

@@ -1,9 +1,10 @@
 //! Keeps the path of a collected resource inside the directory allowed by the collect rule. The
 //! path comes from another host, so it is not trusted.
 //!
-//! A symbolic link cannot lead out of that directory, even if it is created during a run. The path
-//! is opened one component at a time, and each directory stays open. A `..` in a link's target goes
-//! back to the parent directory. The lookup fails if that parent is outside the allowed directory.
+//! A symbolic link cannot lead out of that directory, even if the link is created during a run. The
+//! path is opened one component at a time, and each directory stays open. A `..` in a link's target
+//! goes back to the parent directory. The lookup fails if that parent is outside the allowed
+//! directory.
 
 use std::ffi::OsString;
 use std::io;
@@ -61,8 +62,8 @@ impl ConfinedPath<'_> {
         }
         match directory.strip_prefix(within) {
             Ok(rest) => beneath(directory::directory(within)?, within, rest),
-            // The parameter `directory` is an ancestor of `within`. The exporting host has no
-            // influence on that part of the path, so open the directory without confinement.
+            // Here, `directory` is above the allowed directory (`within`). The exporting host
+            // cannot choose that part of the path, so open `directory` without confinement.
             Err(_) if within.starts_with(directory) => directory::directory(directory),
             Err(_) => Err(outside(within, None)),
         }

@@ -2,9 +2,9 @@
 //! all later operations on the file use that handle.
 //!
 //! A symbolic link in the path is followed only if it is trusted. A link is trusted if it belongs
-//! to root or to the agent's user. It is also trusted if one of them owns the link's directory, and
-//! nobody else can write there. Without this check, a user who owns a directory in the path could
-//! use a link to redirect the agent to any file.
+//! to root or to the agent's user. A link is also trusted if its directory belongs to one of these
+//! two users, and only the owner can write there. Without this check, a user who owns a directory
+//! in the path could use a link to redirect the agent to any file.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
@@ -91,8 +91,8 @@ struct ThreadState {
 }
 
 /// A directory handle that is cached from one resource run to the next. It is reused only if `path`
-/// and `within` are both unchanged. The field `within` names the directory that the resource must
-/// stay inside.
+/// and `within` are both unchanged. The field `within` is the directory that the resource must stay
+/// inside.
 #[derive(Debug)]
 struct Kept {
     path: PathBuf,
@@ -130,8 +130,8 @@ impl OpenDirectories {
     /// Locks the cached directory, so that other threads do not modify it at the same time. May
     /// wait for another thread to release the lock.
     ///
-    /// This thread keeps the lock until the directory leaves the cache. It can thus write several
-    /// files in that directory and wait only once.
+    /// This thread keeps the lock until the directory leaves the cache. So the thread waits only
+    /// once, even if it writes several files in that directory.
     pub(super) fn take_turn(&self) {
         if let Some(hand) = &self.0
             && let Some(kept) = &mut *hand.lock()
@@ -418,8 +418,8 @@ impl Drop for Temporary<'_> {
 }
 
 /// The umask of the process, cached after the first call. It is read from `/proc`, because
-/// `umask(2)` can read the umask only by changing it. A command that started at that moment would
-/// inherit the wrong value.
+/// `umask(2)` can read the umask only by changing it. If another thread started a command during
+/// that change, the command would inherit the wrong umask.
 pub(super) fn umask() -> u32 {
     static MASK: OnceLock<u32> = OnceLock::new();
     *MASK.get_or_init(|| {

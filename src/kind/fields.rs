@@ -62,8 +62,8 @@ pub(super) fn mistake(field: &'static str, message: String, help: &str) -> Field
     FieldError { field: Some(field), message, help: Some(help.to_owned()) }
 }
 
-/// Rejects texts with a NUL byte. The kernel would cut the text at that byte and so change its
-/// meaning.
+/// Rejects each field in `names` whose value contains a NUL byte. The kernel would ignore the text
+/// after that byte, which would change the value's meaning.
 pub(super) fn no_nul(fields: &Fields, names: &[&'static str], errors: &mut Vec<FieldError>) {
     for name in names {
         if str_field(fields, name).is_some_and(|text| text.contains('\0')) {
@@ -148,7 +148,8 @@ impl<'a> Reader<'a> {
         items.filter_map(|(key, value)| Some((key.clone(), as_text(value)?))).collect()
     }
 
-    /// Rejects texts with a NUL byte. The kernel would use only the part before that byte.
+    /// Rejects each field in `names` whose value contains a NUL byte. The kernel would ignore the
+    /// text after that byte.
     pub(super) fn no_nul(&mut self, names: &[&'static str]) {
         no_nul(self.fields, names, &mut self.errors);
     }

@@ -5,7 +5,7 @@
 //! Sealing always gives the same bytes for the same fields and keys. An unchanged export is
 //! therefore not written again.
 //!
-//! The ciphertext is bound to the export's host, channel, kind and name, and to its labels,
+//! The ciphertext is bound to these values of the export: host, channel, kind, name, labels,
 //! recipients and unencrypted fields. So decryption fails if someone copies the ciphertext into
 //! another export. It also fails if someone changes one of these values, for example the
 //! unencrypted path of a file.
@@ -96,9 +96,9 @@ impl Keys {
         }
     }
 
-    /// The public key of a host. The parameter `since` is the revision at which etcd authentication
-    /// began, or `None` if authentication is off. A key from before that revision is ignored,
-    /// because any client could have written it.
+    /// The public key of a host. The parameter `since` is the store revision at which etcd
+    /// authentication was enabled, or `None` if authentication is off. Before that revision, any
+    /// client could write a key, so older keys are ignored.
     pub fn get(&self, host: &HostName, since: Option<i64>) -> Option<&PublicKey> {
         let (key, revision) = self.0.get(host)?;
         since.is_none_or(|since| *revision >= since).then_some(key)
@@ -114,8 +114,8 @@ pub struct Sealer<'a> {
     pub key: &'a PrivateKey,
     /// The public keys of the other hosts.
     pub keys: &'a Keys,
-    /// The revision at which etcd authentication began. Entries in the field `keys` are ignored if
-    /// they were written before this revision.
+    /// The store revision at which etcd authentication was enabled. A public key in `keys` is
+    /// ignored if it was written before this revision.
     pub since: Option<i64>,
 }
 

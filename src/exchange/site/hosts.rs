@@ -18,7 +18,7 @@ pub const LABELS_MAX: usize = 64;
 /// The format version of a [`HostRecord`] and of a [`CachedSite`].
 const VERSION: u64 = 1;
 
-/// The key prefix in the store for the settings that operators give to hosts, such as labels.
+/// The prefix of the store keys that hold the settings of each host, such as its labels.
 pub fn hosts_prefix() -> String {
     format!("{PREFIX}h/")
 }
@@ -122,8 +122,8 @@ pub fn check_label(key: &str, value: &str) -> Result<(), String> {
 /// Contains only what this host has read from the store so far.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Site {
-    /// Whether all settings were read at least once. Before that, this host neither collects nor
-    /// publishes.
+    /// Whether all settings have been read at least once. While this is false, the host does not
+    /// collect or publish exports.
     pub complete: bool,
     /// The policy on exports.
     pub policy: Policy,
@@ -169,8 +169,8 @@ struct CachedSite {
 }
 
 impl SiteRecords {
-    /// Encodes the records so that the agent can save them on disk. Returns `None` until all of
-    /// them have been read from the store.
+    /// Encodes the records so that the agent can save them on disk. Returns `None` until both the
+    /// host settings and the policy have been read from the store.
     pub fn keep(&self) -> Option<Vec<u8>> {
         if !(self.hosts && self.policy) {
             return None;
@@ -201,8 +201,7 @@ impl SiteRecords {
         }
     }
 
-    /// Drops an entry if its key starts with `prefix`. Then adds all entries from the parameter
-    /// `snapshot`.
+    /// Removes all entries whose keys start with `prefix`. Then adds all entries of `snapshot`.
     pub fn replace(&mut self, prefix: &str, snapshot: Snapshot) {
         self.entries.retain(|key, _| !key.starts_with(prefix));
         self.entries.extend(snapshot.entries.into_iter().map(|entry| (entry.key.clone(), entry)));

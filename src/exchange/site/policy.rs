@@ -84,8 +84,8 @@ impl Policy {
         rules.iter().enumerate().map(ready).collect::<Result<_, String>>().map(Judge)
     }
 
-    /// Decodes the policy from the value that is stored under [`key`]. A policy in another format
-    /// is unreadable.
+    /// Decodes the policy from the value that is stored under [`key`]. Returns
+    /// [`Policy::Unreadable`] if the format is unknown or the policy is invalid.
     pub fn decode(bytes: &[u8]) -> Self {
         match read(bytes) {
             Ok(policy) => match policy.judge() {

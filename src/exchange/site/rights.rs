@@ -2,8 +2,8 @@
 //! for exports. The host's etcd permissions are derived from this list.
 //!
 //! Powerful kinds such as `exec` are listed only if a rule of the export policy allows them. A
-//! policy rule may allow only certain export names. This list has no names, so the etcd permissions
-//! cover all names of a listed kind.
+//! policy rule can be limited to certain resource names, but this list ignores that limit. If a
+//! kind is listed, the etcd permissions cover all resources of that kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::exchange::requests::listing::StoredSite;
 use crate::ident::HostName;
 use crate::kind::{self, Power};
 
-/// For each of these hosts, the pairs (channel, kind) under which the host may publish exports.
+/// Returns what each host in `hosts` may export, as pairs of a channel and a resource kind.
 pub fn slots(
     parts: &StoredSite,
     hosts: &BTreeSet<HostName>,

@@ -1,5 +1,5 @@
-//! Tests that updating single resources of a graph gives the same result as compiling the whole
-//! graph from scratch.
+//! Tests updates of individual resources in a graph. The updated graph must equal a graph that is
+//! compiled from scratch.
 
 use std::collections::BTreeMap;
 

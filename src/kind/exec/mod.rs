@@ -52,8 +52,8 @@ struct Fallback {
 #[derive(Debug)]
 struct Exec {
     settings: Arc<Settings>,
-    /// Whether this instance of the resource has run the command. Until it has, other resources
-    /// receive the [`Fallback`] values instead of the command's output.
+    /// Whether this instance of the resource has run the command. While this is false, other
+    /// resources receive the [`Fallback`] values instead of the command's output.
     ran: AtomicBool,
 }
 
@@ -95,8 +95,9 @@ impl Settings {
             if is_newer(times, &last) {
                 return Ok(true);
             }
-            // No file in `mtimes` has changed. If there are other guards, they decide. Without
-            // other guards, the command runs only on a refresh.
+            // No file in `mtimes` has changed. If `creates`, `ifcmd` or `nifcmd` is set, those
+            // guards decide whether the command runs. If none is set, the command runs only on a
+            // refresh.
             let alone = self.creates.is_none() && self.guard.is_none() && self.nif.is_none();
             if alone && !cx.refresh {
                 return Ok(false);
@@ -179,8 +180,8 @@ impl Exec {
         for (key, head) in printed {
             match head.text() {
                 Some(text) => cx.outbox.put(key, Value::Str(text.to_owned())),
-                // The output is too long or is not text. Send nothing, because the receiving
-                // resource could not tell that the value is incomplete.
+                // The output is too long or is not text. Do not send a part of it, because the
+                // receiving resource would treat that part as the whole output.
                 None => cx.outbox.withhold(key, head.why_no_text()),
             }
         }

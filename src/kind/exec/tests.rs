@@ -1,4 +1,4 @@
-//! Runs commands as real processes, in temporary directories.
+//! Tests the kind `exec`. The tests run commands as real processes, in temporary directories.
 
 use std::fs;
 use std::path::PathBuf;

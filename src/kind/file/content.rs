@@ -126,7 +126,8 @@ fn copy(path: &Path) -> Result<Material<'static>, Trouble> {
     if bytes > 0 {
         return Ok(Material::File { file, bytes, mode });
     }
-    // Files that the system generates, for instance in /proc, have no size until they are read.
+    // The reported size is 0, but the file may still have content, as files in /proc do. Read the
+    // file to find out.
     let mut content = Vec::new();
     let read = file.take(CONTENT_MAX as u64 + 1).read_to_end(&mut content);
     read.map_err(|error| lacking("source", path, &error))?;
@@ -180,9 +181,9 @@ fn join(fragments: &[Fragment]) -> Result<Material<'static>, Trouble> {
     for fragment in fragments {
         if fragment.directory {
             for path in files_in(&fragment.path)? {
-                // Follow a symbolic link only if no other user could have created it. Otherwise, a
-                // user who can write to this directory could link to files that only the agent can
-                // read.
+                // Follow only trusted symbolic links, such as links owned by root. Without this
+                // check, a user with write access to this directory could add a link to a secret
+                // file. The agent would then copy the secret.
                 let opened = directory::file(&path);
                 add(&path, opened.and_then(|file| file.metadata().map(|found| (file, found))))?;
             }
@@ -230,7 +231,7 @@ fn in_lines(content: Vec<u8>, starts: &[usize]) -> Vec<u8> {
     all
 }
 
-/// Adds the content of a file and returns its mode.
+/// Appends the data of one fragment to `content`. Returns the fragment's mode.
 fn append(
     path: &Path,
     opened: io::Result<(File, fs::Metadata)>,

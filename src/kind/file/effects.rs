@@ -1,7 +1,8 @@
 //! Checks a path and changes it, on the calling thread.
 //!
 //! A symbolic link at the end of the path is not followed. A link earlier in the path is followed
-//! only if root or the agent's user controls it. A cancelled run stops before the next step.
+//! only if it is trusted, for example because root owns it. A cancelled run stops before the next
+//! step.
 
 use std::fs;
 use std::io::{self, ErrorKind};

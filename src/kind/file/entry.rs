@@ -337,9 +337,10 @@ pub(in crate::kind) fn open_source(path: &Path) -> io::Result<(File, fs::Metadat
 
 /// Whether only root or the agent's user can write to a file with this owner and mode.
 ///
-/// The agent writes a file under a temporary name and then renames it. If this function returns
-/// true, the agent can ignore the inotify event for that rename. Otherwise, another user may have
-/// written to the temporary file, so the event must trigger a new check.
+/// The agent writes a file under a temporary name and then renames it. The rename causes an inotify
+/// event. If this function returns true, the agent can ignore that event. If it returns false,
+/// another user may have written to the temporary file. The event must then trigger a new check of
+/// the file.
 fn is_ours_alone(rights: Rights) -> bool {
     let ours = |owner| owner == 0 || owner == Uid::effective().as_raw();
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)
@@ -460,11 +461,11 @@ fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<
 }
 
 /// Computes the mode that a new file or directory would have if the agent's umask were 022. The
-/// parameter `first` is the mode that was requested at creation. The callback `found` reads the
-/// actual mode.
+/// parameter `first` is the mode that was passed to `open` or `mkdir`. The callback `found` reads
+/// the mode that the file or directory has now.
 ///
-/// Returns the mode to pass to `chmod`. Returns `None` if the umask is already 022, or if a default
-/// ACL determined the permissions.
+/// The caller applies the result with `chmod`. Returns `None` if the umask is already 022, or if a
+/// default ACL determined the permissions.
 fn usual(first: Mode, found: impl FnOnce() -> io::Result<u32>) -> io::Result<Option<u32>> {
     let mask = umask();
     if mask == USUAL_MASK {

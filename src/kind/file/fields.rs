@@ -68,7 +68,8 @@ pub(super) fn wanted(
     Ok((path, wanted))
 }
 
-/// The facts about a `file` resource's own path that are needed to validate its other fields.
+/// The path that a `file` resource manages, with its wanted type and state. These values are needed
+/// to validate the resource's other fields.
 struct Spot<'a> {
     path: &'a Path,
     directory: bool,
@@ -162,8 +163,8 @@ fn check_content(
     Some(content)
 }
 
-/// Rejects a field that sets the content, if the path is a directory or the state is `absent`. The
-/// parameter `name` is the name of that field.
+/// Checks the field `name`, which sets the file's content. Such a field is a mistake if the path is
+/// a directory or the state is `absent`.
 fn check_filled(name: &'static str, directory: bool, state: State, errors: &mut Vec<FieldError>) {
     if directory {
         let help = format!("remove the slash at the end of the path, or remove `{name}`");

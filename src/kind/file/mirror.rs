@@ -116,8 +116,9 @@ impl Mirror<'_> {
         Ok(tree::describe(&steps))
     }
 
-    /// Rejects a source that contains the managed directory or is inside it. The copy would grow
-    /// forever, or a purge would remove the source. Also rejects an empty source with `purge`.
+    /// Rejects a source that contains the managed directory or is inside it. With such a source,
+    /// the copy would grow forever, or a purge would remove the source. Also rejects an empty
+    /// source if `purge` is set.
     fn refuse(&self) -> Result<(), Trouble> {
         let Some(source) = &self.source else { return Ok(()) };
         let shown = source.path.display();
@@ -245,9 +246,10 @@ fn list_there(
             let wanted = want.as_ref().is_some_and(|want| want.form == Form::Directory);
             let thing = match seen.sort {
                 EntryKind::Special => Thing::Special,
-                // Mount points must not be removed, so detect them. Most have a different device
-                // number, but a bind mount needs the extra check `is_mount`. A directory that the
-                // source also has (`wanted`) is never removed, so it needs no extra check.
+                // Mount points must not be removed, so detect them. Most mount points have a
+                // different device number than `root`. A bind mount may have the same number, so
+                // also call `is_mount`. Skip that call if the source has this directory too
+                // (`wanted`), because the directory is then never removed.
                 EntryKind::Directory => {
                     let other = seen.identity.0 != root.device;
                     let mut bound = || root.is_mount(&path).map_err(|error| cannot(&path, error));
@@ -333,7 +335,7 @@ fn explain(base: &Path, step: &Step, error: &io::Error) -> Trouble {
 }
 
 /// Converts an I/O error into a [`Trouble`]. Some errors suggest that another program changed the
-/// tree at the same time. They become [`Trouble::Raced`], which makes the caller try again.
+/// tree at the same time. These errors become [`Trouble::Raced`], which makes the caller try again.
 fn failed(path: &Path, doing: &str, error: &io::Error) -> Trouble {
     let text = format!("{}: cannot {doing}: {}", path.display(), os_reason(error));
     let raced = [Errno::ENOENT, Errno::ENOTDIR, Errno::EEXIST, Errno::ENOTEMPTY, Errno::ELOOP];

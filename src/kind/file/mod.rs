@@ -11,8 +11,8 @@
 //!
 //! A symbolic link at the end of the path, or inside a managed directory, is never followed. A link
 //! earlier in the path is followed only if it is trusted. A link is trusted if root or the agent's
-//! user owns it. It is also trusted if one of them owns the link's directory, and nobody else can
-//! write there.
+//! user owns it. A link is also trusted if its directory belongs to one of these two users, and
+//! only the owner can write there.
 
 mod content;
 mod effects;
@@ -144,8 +144,8 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("file", FIELDS, build)
 };
 
-/// The fields that name input files. With `symlink`, `source` is the link's target and not an
-/// input.
+/// Returns the fields that hold the paths of input files. If `symlink` is set, `source` is the
+/// link's target, so it is not an input file.
 fn inputs(fields: &Fields) -> &'static [&'static str] {
     match flag(fields, "symlink") {
         true => &["fragments", "template"],

@@ -9,8 +9,8 @@ use crate::spec::Fields;
 /// The path that a `file` resource manages, given its name and fields. A trailing slash means a
 /// directory.
 ///
-/// The result is the field `path`, or else the resource name. `dirname` replaces the directory
-/// part, and `basename` replaces the last part.
+/// Starts with the field `path`, or with the resource name if that field is absent. If `dirname` is
+/// set, it replaces the directory part. If `basename` is set, it replaces the last part.
 pub fn result_path(name: &str, fields: &Fields) -> String {
     let path = text(fields, "path").unwrap_or(name);
     match (text(fields, "dirname"), text(fields, "basename")) {

@@ -15,7 +15,7 @@ use crate::spec::Fields;
 /// set-group-id and sticky. The file type bits never count.
 pub(super) const MODE_MASK: u32 = 0o7777;
 
-/// Set-user-id and set-group-id, which the kernel clears when the owner changes.
+/// The set-user-id and set-group-id bits. The kernel clears them when a file gets a new owner.
 const SET_ID_BITS: u32 = 0o6000;
 
 const READ_BITS: u32 = 0o444;
@@ -162,8 +162,8 @@ pub(super) enum Observed {
         attributes: Attributes,
         same: bool,
     },
-    /// A directory. If the resource would remove it, `empty` says whether it has no entries.
-    /// Otherwise, `empty` is always false.
+    /// A directory. `empty` is true if the directory was checked and has no entries. The check is
+    /// made only if the resource would remove the directory.
     Directory {
         attributes: Attributes,
         empty: bool,
@@ -337,8 +337,8 @@ pub(super) fn kept(there: Attributes, rights: Rights) -> Rights {
 }
 
 /// Computes the new mode for an existing file whose content is made of fragments. The file must not
-/// be more widely readable than any fragment. For example, a fragment with mode 0640 changes the
-/// file from 0644 to 0640.
+/// be more widely readable than any fragment. For example, if the file has mode 0644 and a fragment
+/// has mode 0640, the new mode is 0640.
 ///
 /// The parameter `all` holds the permissions that all fragments share. Returns `None` if the mode
 /// stays the same.
@@ -366,9 +366,10 @@ fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
     ids.map(Action::SetOwner).into_iter().chain(mode).collect()
 }
 
-/// Returns the owner and the mode that must be set. The caller must set the owner first. A value
-/// that is already correct is returned as `None`. There is one exception: `chown` clears set-id
-/// bits. So if the owner changes, a mode with these bits is returned even if it is correct now.
+/// Returns the owner and the mode that must be set. The caller must set the owner first. Each
+/// result is `None` if the file already has the wanted value, with one exception. A change of owner
+/// clears the set-id bits. If the wanted mode has these bits, it must be set again after that
+/// change.
 pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
     let Rights { ids, mode } = rights;
     let change = Ids {
@@ -399,8 +400,9 @@ pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Actio
 /// Describes the steps for the user, for example `content written, mode set to 0644 (was 0600)`.
 pub(super) fn describe(actions: &[Action], wanted: &Wanted) -> String {
     let words = actions.iter().map(|action| match action {
-        // After another action, write `file created` instead of `created`. For example, a file may
-        // replace a directory. The message `removed, file created` then shows the new type.
+        // If this is not the first action, say `file created` instead of `created`. For example,
+        // when a file replaces a directory, the message is `removed, file created`. The user can
+        // then see what was created.
         Action::MakeFile(_) | Action::Write { new: true, .. } if actions[0] != *action => {
             "file created".to_owned()
         }

@@ -37,8 +37,8 @@ pub(in crate::kind) struct Root {
 }
 
 impl Root {
-    /// Opens a directory only for reading. A symbolic link in the path is not followed if another
-    /// user could have created it.
+    /// Opens a directory only for reading. A symbolic link in the path is followed only if it is
+    /// trusted, for example because root owns it.
     pub(in crate::kind) fn source(path: &Path) -> io::Result<Self> {
         Root::of(directory::directory(path)?)
     }
@@ -270,8 +270,8 @@ mod tests {
         assert!(!dir.path().join("d").exists());
     }
 
-    /// The test below runs itself again with a bind mount. This environment variable tells the
-    /// child process which directory contains the mount.
+    /// The test below creates a bind mount and starts a copy of itself as a child process. This
+    /// environment variable tells the child process which directory contains the mount.
     const BOUND: &str = "QUORATE_TEST_BOUND";
 
     /// This test needs the permission to mount. It mounts in a separate namespace.

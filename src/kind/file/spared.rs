@@ -30,10 +30,11 @@ impl Spared {
         Spared { note: state_file(state_dir, &id), directory: directory.to_owned() }
     }
 
-    /// Returns the paths that a purge must not remove, because they may belong to exports.
+    /// Returns the paths that a purge must not remove. These paths may have been collected from
+    /// other hosts.
     ///
-    /// These paths normally come from the stored list. If there is no list yet, all paths that
-    /// `steps` would remove are protected. They are saved as the new list if `keep` is true.
+    /// The result is normally the stored list. If there is no list yet, the result contains every
+    /// path that `steps` would remove. If `keep` is true, that result is saved as the new list.
     pub(super) fn paths(&self, steps: &[Step], keep: bool) -> Result<BTreeSet<PathBuf>, Trouble> {
         let failed = |why: String| Trouble::Failed(format!("{}: {why}", self.directory.display()));
         match std::fs::read(&self.note) {
@@ -65,8 +66,8 @@ impl Spared {
     }
 
     /// Deletes the stored list of protected files. The list protects files that may have been
-    /// collected from other hosts. Call this function once the graph contains all collected files,
-    /// which makes the list unnecessary.
+    /// collected from other hosts. Call this function when the graph contains all collected files.
+    /// From then on, the list is not needed.
     pub(super) fn forget(&self) {
         if let Err(error) = std::fs::remove_file(&self.note)
             && error.kind() != ErrorKind::NotFound

@@ -338,8 +338,8 @@ async fn missing_group_is_reported_by_name() {
     assert!(!scene.path("f").exists(), "nothing is half done");
 }
 
-/// Only root may change the owner of a file. If the test does not run as root, it expects an error
-/// that advises running the agent as a user with access.
+/// Only root may change the owner of a file. When run by any other user, the test expects an error.
+/// The error must suggest running the agent as a user who has access.
 #[tokio::test]
 async fn owner_and_group_are_set_by_number_or_refused_in_words() {
     let scene = Scene::new();

@@ -34,8 +34,8 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         let help = "declare one resource per file, or use `purge: true` on the directory";
         doubts.push(FieldError { field, message, help: Some(help.to_owned()) });
     }
-    // Warn about `{{ … }}` only if it names a quorate variable, such as `me.host`. Other uses may
-    // be the template syntax of another program.
+    // Warn about `{{ … }}` only if it contains a quorate variable, such as `me.host`. Any other
+    // `{{ … }}` may be template syntax for another program.
     let ours = |content: &&str| {
         content.split("{{").skip(1).any(|inside| {
             let inside = inside.trim_start();
