@@ -237,8 +237,9 @@ async fn start_with_conflicting_directory_name_or_port_is_rejected() {
     stop_all([handle]).await;
 }
 
-/// This test needs an agent in a separate process, which it can kill. So the test starts itself
-/// again as a child process, with `QUORATE_TEST_AGENT` set. The child only runs the agent.
+/// This test kills an agent, so the agent must run in a separate process. The test therefore starts
+/// a copy of itself as a child process, with `QUORATE_TEST_AGENT` set. The child only runs the
+/// agent.
 #[test]
 fn killed_agent_leaves_no_etcd_and_rejoins() {
     const NAME: &str = "killed_agent_leaves_no_etcd_and_rejoins";
@@ -299,8 +300,9 @@ fn killed_agent_leaves_no_etcd_and_rejoins() {
     });
 }
 
-/// [`EtcdStore::read_many`] reads all prefixes in one transaction. If etcd rejects that because its
-/// database is full, the prefixes are read one by one. Both ways must return the same entries.
+/// [`EtcdStore::read_many`] reads all prefixes in one transaction. When its database is full, etcd
+/// can reject this transaction. The function then reads the prefixes one by one. Both ways must
+/// return the same entries.
 #[tokio::test(flavor = "multi_thread")]
 async fn sequential_and_batched_reads_return_same_entries() {
     let site = Site::plain("h1");

@@ -123,7 +123,7 @@ struct Counted {
     /// Number of entries that `Store::changed` returned.
     changed: AtomicUsize,
     txns: AtomicUsize,
-    /// Number of changes that watches received, by prefix.
+    /// For each watched prefix, the number of changes that were received.
     received: Arc<Mutex<Vec<(String, usize)>>>,
 }
 
@@ -366,8 +366,8 @@ async fn changes_during_an_outage_are_read_after_compaction() {
     assert_eq!(store.ranges.load(Ordering::SeqCst), 0, "nothing is read as a whole");
     let read = store.changed.load(Ordering::SeqCst);
     // Allow two extra reads. The collecting host may have written two keys of its own just before
-    // the connection broke: its presence record and its public key. It then reads them back as
-    // missed changes.
+    // the connection broke: its presence record and its public key. After reconnecting, the host
+    // reads all keys that changed during the outage. These may include its own two keys.
     assert!((2..=4).contains(&read), "{read} values for one record and its publisher key");
 }
 

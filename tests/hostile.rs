@@ -1,5 +1,6 @@
-//! Hostile graph files. `check`, `run` and a running agent must reject each file with a message. No
-//! file may make the program exceed a time limit or a memory limit.
+//! Tests hostile graph files. The commands `quorate check` and `quorate run` must reject each file
+//! with a message. An agent that is already running must do the same. No file may make the program
+//! exceed a time limit or a memory limit.
 
 mod support;
 

@@ -1,5 +1,5 @@
-//! Tests resource kinds in a running agent. Each test depends on the agent's watches, on the state
-//! directory, or on a restart of the agent.
+//! Tests resource kinds in a running agent. Each test needs an agent that watches for changes, uses
+//! its state directory, or restarts.
 
 mod support;
 
@@ -47,7 +47,7 @@ fn watchcmd_output_runs_exec_until_it_leaves_the_graph() {
     nix::unistd::mkfifo(&site.path("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
     // Opening the pipe for writing blocks until the `watchcmd` has the other end open. From then
-    // on, the watch is active.
+    // on, each line written to the pipe triggers the exec.
     let open = || std::fs::OpenOptions::new().write(true).open(site.path("pipe")).unwrap();
     let mut pipe = open();
     wait_for(5, "the exec runs at the start", || runs(&site, 1));

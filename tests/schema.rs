@@ -183,8 +183,8 @@ fn properties(root: &Value, schema: &Value, value: &Value, at: &str, wrong: &mut
     }
 }
 
-/// Returns a Rust function that the test uses in place of `pattern`, a regular expression from the
-/// schema.
+/// `pattern` is a regular expression from the schema. Returns a Rust function that does the same
+/// check.
 fn meaning(pattern: &Value) -> fn(&str) -> bool {
     match pattern.as_str() {
         Some("^[-+]?[0-9][0-9a-fA-FxXoO_.]*$") => looks_like_a_number,
@@ -230,7 +230,8 @@ fn is(value: &Value, name: &str) -> bool {
 /// Converts a YAML text to JSON by the rules of YAML 1.2, as an editor does before it validates a
 /// file.
 fn read(text: &str) -> Value {
-    // Editors support JSON's surrogate pairs and a tab after a colon, but this parser does not.
+    // Replace two things that editors accept but this parser does not: a JSON surrogate pair, and a
+    // tab after a colon.
     let text = text.replace("\\ud83d\\ude80", "🚀").replace(":\t", ": ");
     let text = text.trim_start_matches('\u{feff}');
     let mut events = Parser::new_from_str(text).map(|event| event.expect("good YAML").0);

@@ -13,8 +13,8 @@ use crate::support::etcd::etcd;
 use crate::support::host::WITH_FAULTS;
 use crate::support::{Agent, LONG, wait_with};
 
-/// The time limit for the next deploy after `quorate deploy` was killed. It allows 30 s for the
-/// killed command's etcd lease to expire, plus 2 s.
+/// The time limit for the next deploy after `quorate deploy` was killed. The etcd lease of the
+/// killed command takes up to 30 s to expire. The limit adds 2 s to that.
 const NEXT: Duration = Duration::from_secs(30 + 2);
 
 #[test]
@@ -98,7 +98,8 @@ fn killed_agent_runs_old_or_new_deploy_as_a_whole() {
         assert_eq!(agent.exit_code(LONG), 137, "{step}: {}", agent.log());
         files.iter().for_each(|name| drop(fs::remove_file(cluster.path(step, name))));
     }
-    // Stop the store, so that each agent has to use the deploy in its state directory.
+    // Kill h1, which runs the store. Each agent then has to use the deploy that it saved in its
+    // state directory.
     cluster.kill("h1");
     for step in STEPS {
         cluster.agents.insert(step.to_owned(), start(&cluster, step));

@@ -43,7 +43,7 @@ fn mistakes_for_one_host_are_all_listed_and_store_nothing() {
 }
 
 /// Starts a cluster in which h3 runs its own graph file and exports the file `a`. The host h2
-/// collects that file with a local rule.
+/// collects `a`, using a rule from its own `--collect` file.
 fn collecting() -> Cluster {
     let mut cluster = Cluster::of(&["h1", "h2", "h3"]);
     cluster.manages(&["motd"]);

@@ -49,7 +49,8 @@ fn mistake_for_the_last_host_prevents_the_first_step() {
     assert_eq!(cluster.stored()[0], [1]);
 }
 
-/// Starts a deploy in steps. Its first step lasts until the file `go` exists on h1.
+/// Starts `quorate deploy --steps`. The first step of the deploy lasts until the file `go` exists
+/// on h1.
 fn start_slow_deploy(cluster: &Cluster, steps: &str) -> std::process::Child {
     cluster.also_runs(&[("h1", "while test -d OUT -a ! -e OUT/h1/go; do sleep 0.05; done")]);
     let mut command = cluster.command(&["--steps", steps, "site"]);

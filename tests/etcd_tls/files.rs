@@ -1,4 +1,5 @@
-//! Certificates in files that another program maintains.
+//! Tests agents that read their certificates from files. In real use, another program maintains
+//! these files.
 
 use crate::support::authority::{Authority, mode};
 use crate::support::in_process::{Site, etcdctl, healthy, put, refused, started, stop_all};

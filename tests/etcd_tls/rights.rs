@@ -25,7 +25,7 @@ async fn founder() -> (Site, ClusterHandle) {
     (site, handle)
 }
 
-/// A host that joins with a token. With `client`, it runs no etcd.
+/// Starts a host that joins with a token. If `client` is true, the host runs no etcd.
 async fn joined(first: (&Site, &ClusterHandle), name: &str, client: bool) -> (Site, ClusterHandle) {
     let site = Site::new(name);
     let url = first.0.client_url();

@@ -60,8 +60,9 @@ impl Deed {
     }
 }
 
-/// Whether the etcd of `server` allows the request. The error "member not found" counts as allowed,
-/// because the test's membership change deliberately names a member that does not exist.
+/// Whether the etcd of `server` allows the request. The request `ChangeMembers` deliberately uses a
+/// member ID that does not exist. So the error "member not found" means that etcd allowed the
+/// request.
 async fn may(server: &Site, who: Who<'_>, deed: Deed) -> bool {
     let mut words = vec![format!("--endpoints={}", server.client_url())];
     let files = match who {
@@ -141,13 +142,12 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
     stop_all([one]).await;
 }
 
-/// Whether a host can get the CA key by pretending to run an etcd member. The parameter `name` is
-/// the name of the pretending host. The member actually belongs to another host. The first
-/// parameter is the agent of that other host.
+/// Whether `host` can get the CA key by pretending to run an etcd member. That member really runs
+/// on the host `first`. The parameter `one` is the agent of `first`, and `name` is the name of
+/// `host`.
 ///
-/// The store records which host runs each member. This function overwrites the member's record, so
-/// that the record names the pretending host. The function then requests the CA key with that
-/// host's credentials.
+/// The store records which host runs each member. This function writes `name` into the member's
+/// record. It then requests the CA key with the certificate of `host`.
 async fn gets_key(one: &ClusterHandle, (first, host): (&Site, &Site), name: &str) -> bool {
     let id = show_id(one.state.identity().member.expect("a member"));
     let claim = one.store.range(&format!("/quorate/1/host/{name}")).await.expect("an answer");

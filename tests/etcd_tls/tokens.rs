@@ -89,8 +89,8 @@ async fn three_agents_join_by_tokens_within_5_seconds() {
         let trust = vec![format!("--cacert={}", file("authority.crt"))];
         assert!(!etcdctl(&ask("http", &[])).await.0, "plain on {port}");
         assert!(!etcdctl(&ask("https", &trust)).await.0, "without a certificate on {port}");
-        // Try a valid certificate only on the client port. With TLS, the peer port does not serve
-        // client requests at all.
+        // The next request uses a valid certificate and must succeed. Skip it on the peer port:
+        // with TLS, that port serves no client requests at all.
         if port != sites[1].client {
             continue;
         }

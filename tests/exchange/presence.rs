@@ -1,5 +1,5 @@
-//! Tests what happens to exports when their agent is killed, restarts, runs with `--noop`, or has
-//! the host name of another agent.
+//! Tests what happens to the exports of an agent that is killed or restarted. Also tests agents
+//! that run with `--noop`, and two agents with the same host name.
 
 use super::*;
 
@@ -27,8 +27,8 @@ pub(super) const COLLECTS: &str = "graph: lb\nresources:\n  file:\n  - name: her
     content: \"{% for e in exports %}{{ e.name }}\\n{% endfor %}\"\n- rule: files\n  kind: \
     file\n  into: DIR/here/\n";
 
-/// One etcd and a collecting agent, `lb1`. The field `seen` is the test's own store client. It
-/// watches the same keys as `lb1`, so that the test can count the watch events.
+/// One etcd and a collecting agent, `lb1`. The field `seen` is the test's own store client. This
+/// client watches the same keys as `lb1`, and counts the events that arrive.
 pub(super) struct Site {
     pub(super) etcd: Etcd,
     pub(super) folder: tempfile::TempDir,
@@ -104,8 +104,8 @@ impl Site {
     }
 
     /// Waits until all three hosts have a presence record in the store, then resets the event
-    /// counters of `seen`. Without the wait, `lb1` might write its presence record after the reset,
-    /// and that write would be counted.
+    /// counters in `self.seen`. Without the wait, `lb1` might write its presence record after the
+    /// reset, and that write would be counted.
     fn forget(&self) {
         let there = || self.watching.exports.borrow().hosts.len();
         wait_for("all are there", &[], || there() == 3);
@@ -137,8 +137,8 @@ impl Site {
     }
 }
 
-/// The test revokes the lease, as etcd does when the lease expires. With `QUORATE_LEASES=whole`,
-/// the test waits for the expiry instead. That takes another minute.
+/// To save time, the test revokes the lease of the killed agent. With `QUORATE_LEASES=whole`, the
+/// test waits until the lease expires instead. That takes another minute.
 #[test]
 fn exports_of_killed_host_go_with_its_lease() {
     let site = Site::new();

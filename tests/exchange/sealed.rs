@@ -1,4 +1,5 @@
-//! Tests sealed fields with real agents. Only some hosts can read such a field.
+//! Tests sealed fields with real agents. A sealed field is an encrypted field of an export. Only
+//! selected hosts can decrypt it.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -165,7 +166,8 @@ fn sealed_fields_are_opened_only_by_named_hosts() {
     });
     assert_eq!(record(&etcd).expect("it is there"), before, "the record was not written again");
 
-    // If a host has lost its key, the secret is sealed again for its new key.
+    // Delete the key of `lb1`. The exporting host must then encrypt the secret again, for the new
+    // key of `lb1`.
     drop(agents.remove(1));
     std::fs::remove_file(folder.join("state-lb1/seal.key")).expect("its key");
     std::fs::remove_file(folder.join("lb1-db-password")).expect("its file");
@@ -200,8 +202,9 @@ fn newly_sealed_field_is_never_published_in_the_open() {
         let now = store.range(&prefix).await.expect("etcd answers").revision;
         store.watch(&prefix, now + 1).await.expect("etcd answers")
     });
-    // Add 4,000 resources, so that the agent switches to the new graph slowly. The delay exposes a
-    // possible race, in which the agent publishes the old, unencrypted export during the switch.
+    // Add 4,000 resources, so that the agent switches to the new graph slowly. A faulty agent could
+    // publish the old, unencrypted export during the switch. A slow switch makes this race more
+    // likely.
     let many: String = (0..4_000).map(|at| format!("  - name: n{at}\n")).collect();
     let edit = graph("{to: [web1], seal: [content]}", &format!("  noop:\n{many}"));
     let edit = edit.replace("DIR", &folder.display().to_string());

@@ -36,7 +36,8 @@ fn host_without_etcd_is_a_client_and_says_what_to_install() {
     healthy(&[&first, &agent], 1);
 }
 
-/// The etcd program that `QUORATE_ETCD` names must exist, print its version, and be new enough.
+/// `QUORATE_ETCD` selects the etcd program. That program must exist, print its version, and be new
+/// enough.
 #[test]
 fn named_etcd_must_exist_answer_and_support_learners() {
     let host = Host::new("h1");

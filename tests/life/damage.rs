@@ -66,7 +66,7 @@ fn member_rejoins_after_its_data_was_deleted() {
 }
 
 /// Deletes the etcd data of a running member. The host must rejoin as a new member. If the host
-/// kept its old member ID, the cluster would rely on it for writes that it has lost.
+/// kept its old member ID, the cluster would assume that the host still has the deleted data.
 #[test]
 fn member_rejoins_after_data_loss_while_running() {
     let (hosts, agents) = three();

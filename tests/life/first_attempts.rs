@@ -87,8 +87,8 @@ fn collected_resources_share_one_directory() {
     assert_eq!(made, ["dir", "x", "z"]);
 }
 
-/// etcd can listen only on IP addresses, so the agent resolves host names for it. The agent still
-/// advertises the names to other hosts.
+/// etcd can listen only on IP addresses, so the agent resolves host names before it passes them to
+/// etcd. The agent still advertises the names to other hosts.
 #[test]
 fn host_names_in_urls_are_advertised_as_typed() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
@@ -120,8 +120,8 @@ fn deploy_of_missing_file_creates_no_state() {
     assert!(!host.state().exists(), "a refused line made a folder");
 }
 
-/// Starts h2 with the state directory of h1, so that h2 is rejected. Afterwards, a third host must
-/// still be able to join, and h1 must not log excessively.
+/// Starts h2 with the state directory of h1. That start must be rejected. Afterwards, a third host
+/// must still be able to join, and h1 must not log excessively.
 #[test]
 fn one_ctrl_c_ends_each_agent_after_directory_conflict() {
     let (h1, h2, h3) = (Host::new("h1"), Host::new("h2"), Host::new("h3"));

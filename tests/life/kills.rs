@@ -57,7 +57,7 @@ fn kill(host: &Host, agent: &mut Agent) {
     assert!(killed.elapsed() < Duration::from_secs(1), "{:?}", killed.elapsed());
 }
 
-/// Starts an agent on a new host, and kills it while it creates a cluster.
+/// Starts an agent on a new host, and kills the agent while it is creating a cluster.
 fn founds(after: Duration) {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);
@@ -117,9 +117,9 @@ impl Site {
             self.agents[victim] = self.start(victim);
         }
         healthy(&self.agents.iter().collect::<Vec<_>>(), 3);
-        // Wait until the cluster's member list matches the member IDs that the three hosts have
-        // saved. This can take a while: a host that was killed while leaving may first finish
-        // leaving, and then rejoin with a new ID.
+        // Each host saves its own member ID. Wait until the cluster lists exactly these three IDs.
+        // This can take a while: a host that was killed while leaving may first finish leaving, and
+        // then rejoin with a new ID.
         self.agents[0].until(LONG, |s| {
             let own = self.hosts.each_ref().map(|host| host.identity("member"));
             let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();

@@ -107,7 +107,8 @@ fn cluster_keeps_data_after_first_host_leaves() {
     }
 }
 
-/// The only voter is lost for good. The learner has all data.
+/// The only voter is lost permanently. The learner has a copy of all data, so it can recover the
+/// cluster.
 #[test]
 fn learner_recovers_cluster_after_only_voter_is_lost() {
     let hosts = ["h1", "h2"].map(Host::new);

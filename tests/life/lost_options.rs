@@ -29,7 +29,8 @@ resources:
 const AT_ONCE: usize = 12;
 /// The number of test cases to run if `QUORATE_OPTIONS` is not set.
 const USUAL: usize = 12;
-/// How long each agent runs, in seconds. This is enough time to decide which files to purge.
+/// How long each agent runs, in seconds. That gives the agent enough time to decide which files to
+/// purge.
 const DECIDES: &str = "9";
 
 #[derive(Clone, Copy, Debug)]
@@ -51,8 +52,8 @@ enum Wrong {
     AllMissing,
 }
 
-/// The host under test, whose agent is restarted with missing, changed or added command line
-/// options. In some cases, it collects a file from a second host.
+/// The host under test. The test restarts this host's agent with a mistake in the command line. In
+/// some test cases, the host collects a file from a second host.
 struct Site {
     host: Host,
     words: Vec<String>,
@@ -149,8 +150,8 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     let takes = |at: usize| options.get(at + 1).is_some_and(|next| !next.starts_with("--"));
     let mut options = options.to_vec();
     match wrong {
-        // Drop all options except `--hostname`. A test host needs `--hostname` to keep its name. A
-        // real host would take its name from the machine.
+        // Drop all options except `--hostname`. Without that option, a real host would still get
+        // its name from the machine. A test host gets its name only from the option.
         Wrong::AllMissing => options.truncate(2),
         Wrong::Missing(flag) => {
             let at = at(flag);

@@ -130,7 +130,7 @@ fn rolling_etcd_upgrade_loses_no_write() {
     assert_eq!(written.failed, 0, "{written:?}");
     let after: Vec<_> = hosts.iter().map(|host| host.identity("member")).collect();
     assert_eq!(after, before, "they are the same members");
-    // A host that joins later works with the upgraded members.
+    // A new host must be able to join the upgraded cluster.
     let fourth = Host::new("h4");
     let mut command = Command::new(PROGRAM);
     command.arg("run").args(fourth.words(&[&hosts[0]])).env("QUORATE_ETCD", &next);

@@ -1,4 +1,5 @@
-//! Tests that agents and clusters cannot share a state directory, a host name or an address.
+//! Tests that two agents cannot share a state directory or a host name. Also tests hosts whose seed
+//! address belongs to a different cluster.
 
 use std::fs;
 use std::time::Duration;
@@ -168,7 +169,7 @@ fn state_of_one_cluster_is_rejected_at_seed_of_another() {
     second.role(LONG, "learner");
     assert_eq!(second.stop(Signal::SIGTERM, LONG).0, 0);
     fs::remove_dir_all(host.state().join("etcd")).unwrap();
-    // No host of the original cluster answers.
+    // Kill h1, so that no host of the original cluster answers.
     drop(first);
     let sentence = format!(
         "seed {} is in cluster *, but this host belongs to cluster {}; correct `--seeds`, or run \

@@ -50,7 +50,8 @@ fn wanted() -> Vec<usize> {
     numbers("QUORATE_PAIRS", usual)
 }
 
-/// Starts an agent for a cluster of five. The agent dies at the step that `fault` names.
+/// Starts an agent for a cluster of five. If `fault` is set, the agent dies at the step with that
+/// name.
 fn start(host: &Host, seed: Option<&Host>, fault: Option<String>) -> Agent {
     let mut words = host.words(&seed.into_iter().collect::<Vec<_>>());
     let size = words.iter().position(|word| word == "--ideal-cluster-size").expect("a size");
@@ -83,9 +84,10 @@ fn left_over(hosts: &[Host]) -> Result<(), String> {
     })
 }
 
-/// Runs one test case. A joining host dies at the step `joiner`, and the controller dies at the
-/// step `decider`. Returns the time from the last kill until there are five voters and no leftover
-/// records in the store.
+/// Runs one test case. The parameter `joiner` is the step at which a joining host dies. The
+/// parameter `decider` is the step at which the controller dies. Returns how long the cluster takes
+/// to recover after the last kill. A recovered cluster has five voters, and no leftover records in
+/// the store.
 fn play(joiner: &str, decider: &str) -> Duration {
     let hosts = ["h1", "h2", "h3", "h4", "h5"].map(Host::new);
     let armed = hosts[0].folder().join("armed");
@@ -100,7 +102,7 @@ fn play(joiner: &str, decider: &str) -> Duration {
         let mut command = Command::new(PROGRAM);
         command.args(["cluster", "move-leader", heir.expect("one of two"), "--prefix"]);
         // Ignore the result, because the command may get no answer. In this test case, the agent on
-        // the new leader's host dies as soon as it becomes the controller.
+        // the new leader's host becomes the controller and dies immediately.
         command.arg(hosts[2].state()).output().expect("the program runs");
     }
     agents.push(start(&hosts[3], seed(3), Some(joiner.to_owned())));

@@ -114,7 +114,8 @@ fn host_that_leaves_at_once_releases_its_name() {
     assert!(read(&hosts[1], PerHost::Host.of("h2")).is_some());
 }
 
-/// Sends SIGTERM to the leader, to a follower, and to a host that waits for a quorum.
+/// Sends SIGTERM to each of three voters in turn. Then restarts one host alone, and sends it SIGINT
+/// while it waits for a quorum.
 #[test]
 fn every_role_stops_within_3_seconds_and_stays_a_member() {
     let (hosts, mut agents) = three();
@@ -131,8 +132,8 @@ fn every_role_stops_within_3_seconds_and_stays_a_member() {
     healthy(&again.each_ref(), 3);
 }
 
-/// Freezes the etcd of every host, so that a stopping agent keeps waiting for answers. Further
-/// signals must end that wait.
+/// Freezes the etcd of every host, so that a stopping agent keeps waiting for answers. Sending the
+/// agent more signals must end that wait.
 #[test]
 fn second_signal_skips_waits_and_third_ends_everything() {
     let (hosts, [mut first, mut second, _third]) = three();
@@ -203,7 +204,7 @@ fn hundred_killed_agents_leave_no_etcd_and_lose_no_write() {
     let agent = host.start(&[]);
     healthy(&[&agent], 1);
     // The only acceptable reason for archiving data here is `unfounded`. It means that a kill left
-    // etcd with an empty Raft log, with which etcd can never elect a leader.
+    // etcd with an empty Raft log. With such a log, etcd can never elect a leader.
     let archived = host.archived();
     assert!(archived.iter().all(|reason| reason == "unfounded"), "{archived:?}");
 }

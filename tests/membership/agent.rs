@@ -1,5 +1,5 @@
-//! One simulated agent. It uses the real agent's decision code, and replaces the I/O with a thin
-//! layer that passes events and commands.
+//! One simulated agent. It runs the decision code of the real agent, but does no real I/O. This
+//! module sends events to that code, and simulates the resulting commands.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -40,8 +40,8 @@ pub(crate) struct Agent {
     refresh_at: u64,
     /// Why the agent's etcd exited. Cleared when the agent receives the exit event.
     pub(crate) child_ended: Option<Cause>,
-    /// A copy of the field `claim`, made when the agent offered to become a member. The agent
-    /// compares this copy with `claim` to detect that the reservation of its host name has changed.
+    /// The value that `claim` had when the agent offered to become a member. If `claim` now has a
+    /// different value, the reservation of the host name has changed since the offer.
     held: Option<NameClaim>,
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,
@@ -50,9 +50,10 @@ pub(crate) struct Agent {
     /// cluster.
     plan: Option<(u64, bool)>,
     /// Whether the controller had time to notice the last fault before this agent was asked to
-    /// stop. That takes `SETTLED` milliseconds.
+    /// stop. The controller needs up to `SETTLED` milliseconds to notice a fault.
     pub(crate) calm: bool,
-    /// Whether the agent no longer acts as controller and no longer refreshes its name claim.
+    /// Becomes true during the shutdown. From then on, the agent does not act as the controller,
+    /// and does not refresh the lease on its host name.
     ceased: bool,
     pub(crate) decider: Option<Decider>,
 }
@@ -353,8 +354,8 @@ impl World {
         }
     }
 
-    /// Checks whether the controller has nominated this host, and whether the host's offer to join
-    /// is still valid.
+    /// Handles a host that has offered to become a member. Checks whether the offer is still valid,
+    /// and whether the controller has chosen this host.
     fn follow_orders(&mut self, i: usize, agent: &mut Agent) {
         if agent.membership.awaits_claim() && agent.claim != agent.held {
             self.tell(i, agent, Event::Claim);
@@ -522,8 +523,8 @@ impl World {
         }
     }
 
-    /// Compares the outcome of a shutdown with the agent's plan to leave or to stay in the cluster.
-    /// Skips the check if there was a fault meanwhile.
+    /// Checks that a stopped agent did as it had planned: it either left the cluster or stayed a
+    /// member. Skips the check if a fault happened during the shutdown or just before it.
     fn judge_plan(&mut self, i: usize, agent: &Agent) {
         let Some((since, goes)) = agent.plan else { return };
         if !agent.calm || self.disturbed > since || self.unlucky >= since {

@@ -58,8 +58,8 @@ impl World {
         let member = self.hosts[i].child.as_ref().and_then(|c| c.member);
         let leads = member.is_some() && member == self.etcd.leader && self.led(i);
         // A controller with a pending action keeps running, even if its member is no longer the
-        // leader. A real controller would not notice the new leader in the middle of an action
-        // either.
+        // leader. This is realistic: during an action, a real controller does not notice that the
+        // leader has changed.
         let busy = agent.decider.as_ref().is_some_and(|decider| decider.pending.is_some());
         if !leads && !busy {
             agent.decider = None;
@@ -216,8 +216,8 @@ impl World {
         fence: LeaderClaim,
     ) {
         let (seen, observation) = looked;
-        // Simulate extra message loss for membership changes, because the test must cover recovery
-        // from these losses.
+        // The test must cover the recovery from a lost message during a membership change. So drop
+        // these messages more often than others.
         let luck = match (self.ask(i), self.dice.below(10)) {
             (Some(Luck::Lost) | None, _) | (_, 0) => Luck::Lost,
             (_, 1) => Luck::Mute,

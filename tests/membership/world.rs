@@ -28,7 +28,8 @@ const END: u64 = 600_000;
 /// The cluster ID that all simulated members report.
 pub(crate) const CLUSTER: u64 = 7;
 /// The initial length of the simulated Raft log. A learner can count as ready while it is up to
-/// 5,000 entries behind. With a short log, even a learner without data would count as ready.
+/// 5,000 entries behind. So the log must be longer than that. Otherwise, even a learner without
+/// data would count as ready.
 const LOG: u64 = 10_000;
 
 /// A small random number generator (splitmix64). A seed gives the same numbers on every machine.
@@ -83,7 +84,8 @@ pub(crate) struct Host {
     /// not count, because the controller's health check can miss them.
     pub(crate) reached_at: u64,
     reached_since: Option<u64>,
-    /// Before this time, the host's etcd hangs if it tries to join the cluster as a new member.
+    /// The end time of a simulated fault. During the fault, the host's etcd hangs if it tries to
+    /// join the cluster as a new member.
     lame_until: u64,
 }
 
@@ -267,9 +269,9 @@ impl World {
                 continue;
             }
             let since = *self.hosts[i].reached_since.get_or_insert(self.now);
-            // Update `reached_at` only after 4.5 s of continuous contact with the leader. The
-            // controller could miss a shorter contact. The controller checks once a second, and can
-            // be busy for three seconds.
+            // The controller checks the members once a second, and can be busy for three seconds.
+            // So it may not notice a member that is reachable only briefly. Update `reached_at`
+            // only after 4.5 s of continuous contact with the leader.
             if self.now - since > 4_500 {
                 self.hosts[i].reached_at = self.now;
             }
@@ -509,9 +511,10 @@ impl World {
 
     /// Deletes the data of a member, but only if the cluster can tolerate the loss.
     ///
-    /// Does nothing while the cluster shrinks. The controller's view of the cluster can be two
-    /// seconds old. The controller might therefore remove a healthy voter before noticing the data
-    /// loss. Two voters would then be gone at once, and the cluster could lose its quorum.
+    /// Does nothing while the cluster shrinks, because the controller is then about to remove a
+    /// voter. The controller can take two seconds to notice the data loss, and might remove a
+    /// healthy voter meanwhile. Two voters would then be gone at once, and the cluster could lose
+    /// its quorum.
     fn lose_disk(&mut self, i: usize) {
         let voters = self.etcd.voters();
         let whole = |id: &u64| self.hosts.iter().any(|h| h.folder.data == Some(*id));

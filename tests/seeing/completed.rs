@@ -1,5 +1,5 @@
-//! Shell completion with the script that `quorate completions` prints. Tests of shells that are not
-//! installed are skipped.
+//! Tests the shell completion scripts that `quorate completions` prints. If a shell is not
+//! installed, its tests are skipped.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -20,8 +20,8 @@ resources:
     value: x
 ";
 
-/// A script that imitates completion in bash. It calls the completion function of `quorate` with
-/// the words typed so far and the position of the last word.
+/// A bash script that simulates a press of the Tab key. The script's arguments are the words typed
+/// so far. It calls the completion function of `quorate`, and prints the suggestions.
 const BASH: &str = r#"
 source <(quorate completions bash)
 COMP_WORDS=("$@") COMP_CWORD=$(($# - 1)) COMP_LINE="$*"
@@ -56,7 +56,8 @@ impl Desk {
         std::fs::create_dir(site.path("bin")).expect("a folder");
         std::os::unix::fs::symlink(PROGRAM, site.path("bin/quorate")).expect("a link");
         // The test graph has an export named `kv[ab]`. A completion script must quote this name.
-        // Otherwise, the shell would treat the name as a glob and offer the file `kva`.
+        // Otherwise, the shell would treat the name as a glob. Create a file that matches this
+        // glob, so that missing quotes cause a wrong suggestion.
         std::fs::write(site.path("kva"), "").expect("a file");
         Desk(site)
     }

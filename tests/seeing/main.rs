@@ -1,4 +1,4 @@
-//! Output for people and programs: graphs, the status and its changes, logs, and metrics.
+//! Tests the output of quorate: printed graphs, the status, status updates, logs and metrics.
 
 mod completed;
 #[path = "../support/mod.rs"]

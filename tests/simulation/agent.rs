@@ -1,5 +1,5 @@
-//! One simulated agent. It uses the real agent's decision code, and replaces the I/O with a thin
-//! layer that passes data. The environment provides time, other hosts and faults.
+//! One simulated agent. It runs the decision code of the real agent, but does no real I/O. The
+//! module `world` simulates time, other hosts and faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,8 +57,8 @@ pub(crate) struct Agent {
 /// The writes that an agent wants to send to the store.
 pub(crate) struct Wish {
     pub(crate) txns: Vec<Txn>,
-    /// The presence record to write. The record needs a lease, and is written with the last
-    /// transaction in `txns`.
+    /// The presence record to write. The caller attaches a lease to the record, and adds this write
+    /// to the last transaction in `txns`.
     pub(crate) claim: Option<Claim>,
 }
 
@@ -171,7 +171,8 @@ impl Agent {
         self.program = understood(text);
     }
 
-    /// Builds the graph from the current program and exports, and returns the event for the engine.
+    /// Builds the graph from the parsed graph file and the known exports. Returns the event that
+    /// passes this graph to the engine.
     pub(crate) fn rebuild(&mut self) -> Event {
         let exports = self.roster.exports();
         let (me, site) = (matching::ThisHost::new(self.host.clone()), Arc::default());

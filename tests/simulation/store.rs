@@ -70,7 +70,8 @@ impl Store {
         self.leases.get_mut(&lease.0).map(|ends| *ends = now + TTL).is_some()
     }
 
-    /// Removes expired leases. Returns the changes to their keys.
+    /// Removes expired leases, and deletes the keys that are attached to them. Returns these
+    /// deletions.
     pub(crate) fn expire(&mut self, now: u64) -> Vec<Change> {
         let ended: Vec<i64> =
             self.leases.iter().filter(|(_, ends)| **ends <= now).map(|(id, _)| *id).collect();

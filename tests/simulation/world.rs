@@ -17,7 +17,8 @@ use super::store::Store;
 
 /// The simulated time at which faults stop, in milliseconds.
 const TROUBLE: u64 = 120_000;
-/// End of the simulation. After the last fault, there is time for all leases and waits to end.
+/// The time at which the simulation ends. It is late enough for all leases and timers to expire
+/// after the last fault.
 const END: u64 = 300_000;
 
 /// A small random number generator (splitmix64). A seed gives the same numbers on every machine.
@@ -277,7 +278,7 @@ impl World {
         Ok(())
     }
 
-    /// Notifies the agent if it watches this path or a path below it.
+    /// Notifies the agent of a change at `path`, if the agent watches `path` or anything below it.
     fn stir(&mut self, at: usize, path: &str) {
         let Some(agent) = &self.hosts[at].agent else { return };
         let mut touched = Vec::new();

@@ -34,9 +34,9 @@ pub(crate) fn numbers(variable: &str, usual: impl FnOnce() -> Vec<usize>) -> Vec
     }
 }
 
-/// Starts an agent after a kill, and retries while its host name is taken. This happens if the old
-/// process was killed before it saved its identity. The cluster then treats the new process as a
-/// different agent, and rejects it until the old lease expires.
+/// Starts an agent after a kill, and retries while its host name is taken. The name may still be in
+/// use if the old process was killed before it saved its identity. The cluster then treats the new
+/// process as a different agent, and rejects it until the old lease expires.
 pub(crate) fn insist(start: impl Fn() -> Agent) -> Agent {
     let deadline = Instant::now() + Duration::from_secs(2 * LONG);
     loop {

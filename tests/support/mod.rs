@@ -1,5 +1,5 @@
-//! Shared code of the test programs: runs agents as processes and reads what a user sees, such as
-//! files, output, exit codes and `quorate status`.
+//! Shared code for the test programs. It starts agents as processes. It also reads their visible
+//! results: files, output, exit codes and `quorate status`.
 
 #![expect(dead_code, reason = "each test program uses a part of the kit")]
 
@@ -27,7 +27,7 @@ pub(crate) use self::program::PROGRAM;
 pub(crate) const LONG: u64 = 40;
 /// Time between two checks of a condition.
 const LOOK: Duration = Duration::from_millis(2);
-/// A longer polling interval, for conditions that have to start a program on every check.
+/// A longer polling interval. Use it if every check of the condition starts a program.
 const RARE_LOOK: Duration = Duration::from_millis(20);
 
 /// Waits until `condition` returns a value. Panics with `what` after `seconds`.
@@ -91,8 +91,9 @@ impl Site {
         Site { folder: tempfile::tempdir().expect("a temporary folder") }
     }
 
-    /// Creates an empty folder outside the system's temporary folder. The agent watches parent
-    /// folders, so it would wake up whenever another program creates a temporary file.
+    /// Creates an empty folder outside the system's temporary folder. The agent watches the parent
+    /// folders of its files. If the system's temporary folder were one of them, other programs
+    /// would keep waking the agent by creating files there.
     pub(crate) fn apart() -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
         Site { folder: folder.expect("a temporary folder") }

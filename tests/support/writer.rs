@@ -102,8 +102,8 @@ async fn write(urls: Vec<String>, end: &AtomicBool, count: &AtomicUsize) -> Writ
     Written { good: good.len(), lost: lost.copied().collect(), failed, gap }
 }
 
-/// Keeps `endpoints` up to date with the URLs of the current voters. Watches the key in the store
-/// where the controller publishes these URLs.
+/// Keeps `endpoints` up to date with the URLs of the current voters. The controller publishes these
+/// URLs under one key in the store, and this function watches that key.
 pub(crate) async fn learn(store: EtcdStore, endpoints: Arc<Endpoints>) {
     let mut news = follow(Arc::new(store), &keys::endpoints());
     while let Some(message) = news.recv().await {

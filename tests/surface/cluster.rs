@@ -135,9 +135,9 @@ fn collected_file_fails_until_its_directory_exists() {
     });
 }
 
-/// Runs an example from mgmt, the tool that quorate is modelled on. The example has a mistake: no
-/// resource creates the directory for the collected file. The `file` resource must keep failing
-/// until the test adds a resource for that directory.
+/// Runs an example from mgmt, the tool that quorate is modelled on. The example exports a file and
+/// collects it into a directory. The example has a mistake: no resource creates that directory. The
+/// `file` resource must keep failing until the test adds the missing resource.
 fn shipped(letter: &str) {
     let graph = |more: &str| {
         format!(

@@ -107,9 +107,9 @@ const ROWS: [(&str, Shown); 49] = [
     ("timer2", (DRIVEN, "fn command_runs_at_the_interval_of_its_timer")),
 ];
 
-/// The name of each test script of mgmt, with the test that covers the same behaviour here. Only
-/// the scripts about YAML and about stopping an agent are listed. The others test mgmt's language,
-/// Go library and network interfaces, which quorate does not have.
+/// Maps each test script of mgmt to the quorate test that covers the same behaviour. Only the
+/// scripts about YAML and about stopping an agent are listed. The others test mgmt's language, Go
+/// library and network interfaces, which quorate does not have.
 const SHELL_ROWS: [(&str, Shown); 29] = [
     ("t1", ("tests/cli.rs", "fn help_lists_commands_examples_and_exit_codes")),
     ("t2", (FILES, "fn graph_creates_and_removes_files")),

@@ -11,9 +11,8 @@ use super::support::Site;
 /// commands sleep for ten seconds.
 const SLEEP: u32 = 500;
 
-/// The permitted overhead in seconds, with room for a busy machine. The overhead is a graph's run
-/// time minus the time of its longest chain of commands. `cargo xtask bench timing` measures the
-/// real overhead.
+/// A graph may take this many seconds longer than its longest chain of commands. The limit leaves
+/// room for a busy machine. `cargo xtask bench timing` measures the real overhead.
 const EXCESS_MAX: u64 = 5;
 
 /// A test graph of shell commands that sleep. Each command writes its start time to the file

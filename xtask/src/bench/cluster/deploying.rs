@@ -24,14 +24,14 @@ const AGENTS: [usize; 2] = [3, 100];
 const SMALL: (usize, usize) = (10, 1_000);
 /// The number of files in a deploy of the [`memory`] benchmark, and the size of each file in bytes.
 const LARGE: (usize, usize) = (1, 1 << 20);
-/// How many deploys [`memory`] makes to see whether memory use grows.
+/// The number of deploys in the [`memory`] benchmark, which checks for growing memory use.
 const MANY: usize = 300;
 /// The pause before a measurement, so that all hosts are idle.
 const QUIET: Duration = Duration::from_secs(2);
 /// The key prefixes for deploy data and for deploy records.
 const KEYS: [&str; 2] = ["/quorate/1/deploy-data/", "/quorate/1/deploy/"];
-/// The baseline measurement copies a deploy to these two etcd keys. The first key gets the deploy's
-/// data. The second key gets the deploy's record.
+/// To measure the speed of etcd alone, the benchmark copies a deploy to these two keys. The first
+/// key gets the deploy's data. The second key gets the deploy's record.
 const PLAIN: [&str; 2] = ["/plain/data", "/plain/record"];
 
 /// A directory to deploy. Each agent copies the deployed files into its working directory.
@@ -132,8 +132,8 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures how long it takes to write the files of a deploy. The etcd baseline writes no files, so
-/// this time is measured separately.
+/// Measures how long it takes to write the files of a deploy. The measurement of etcd alone
+/// ([`write_plainly`]) does not include that work.
 ///
 /// Replaces the files of all hosts directly, without agents or etcd, on one thread per processor.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
@@ -168,8 +168,8 @@ fn watches(hosts: &[Host]) -> anyhow::Result<Vec<Receiver<Instant>>> {
     voters.take(hosts.len()).map(|host| watch(&host.gateway(), "/plain/", PLAIN[1])).collect()
 }
 
-/// Opens an etcd watch on `prefix`. Whenever an event arrives for a key that begins with `key`,
-/// sends the current time to the returned channel.
+/// Opens an etcd watch on `prefix`. The parameter `key` is a second prefix, which filters the
+/// events. For each matching event, the returned channel receives the time of arrival.
 fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<Instant>> {
     let mut lines = member.watch(prefix)?.lines();
     // etcd sends keys in base64, so search for the base64 form of the prefix `key`. Base64 encodes
