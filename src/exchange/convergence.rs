@@ -59,7 +59,7 @@ pub struct DeployStatus {
 pub struct RejectedDeploy {
     /// The number of the deploy.
     pub id: u64,
-    /// The first mistake, with its place in the graph file.
+    /// The first error in the graph file, including the error's position.
     pub why: String,
 }
 
@@ -142,7 +142,7 @@ pub struct Missing {
     pub why: &'static str,
 }
 
-/// The hosts that keep the cluster from converging. Empty if it has converged.
+/// The hosts that keep the cluster from converging. The list is empty if the cluster has converged.
 pub fn missing(
     present: &[HostName],
     said: &BTreeMap<HostName, ConvergenceRecord>,

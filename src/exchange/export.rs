@@ -9,7 +9,7 @@ use super::records;
 use crate::ident::{HostName, ResourceId};
 use crate::spec::{Fields, HostSelector};
 
-/// The channel (a namespace for exports) that is used if an export names none.
+/// The default channel of an export. A channel is a namespace for exports.
 pub const DEFAULT_CHANNEL: &str = "default";
 
 /// The address of an export in the store. Host, kind, name and channel are read from the store key,
@@ -33,8 +33,7 @@ impl Address {
         ExportTopic::new(&self.channel, &self.kind)
     }
 
-    /// The kind and name that the resource gets when this host collects it, unless a collect rule
-    /// renames it.
+    /// The default kind and name of the collected resource. A collect rule can change the name.
     pub fn id(&self) -> ResourceId {
         ResourceId::new(self.kind.as_str(), self.name.as_str())
     }

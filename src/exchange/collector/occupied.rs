@@ -34,8 +34,8 @@ pub(super) enum Subject {
 
 impl Subject {
     /// Returns what the resource manages, for example a file or one line of a file. To learn the
-    /// path, the function has to construct the resource from the fields. It skips that step if the
-    /// cache `built` already holds the resource.
+    /// path, the function has to construct the resource from the fields. If the cache `built`
+    /// already holds the resource, the function uses the cached resource.
     pub(super) fn of(id: &ResourceId, fields: &Fields, built: &Built) -> Vec<Subject> {
         let Some(kind) = kind::find(id.kind()) else { return Vec::new() };
         let path = match built.of(fields) {

@@ -26,7 +26,7 @@ pub enum ReasonCode {
     Xc06,
     /// The record or its fields do not form a valid resource.
     Xc07,
-    /// More or fewer exports than the rule expects.
+    /// The rule found more or fewer exports than it expects.
     Xc08,
     /// An edge of the rule would create a cycle.
     Xc09,
@@ -117,7 +117,7 @@ impl HeldExport {
 }
 
 /// Creates a [`HeldExport`] and formats its message. The parameter `suffix` is appended to the
-/// message, for example `(rule `r`)`.
+/// message. For example, the suffix can name the collect rule.
 pub(super) fn held(
     id: ResourceId,
     from: &HostName,
@@ -147,13 +147,13 @@ pub struct Collection {
     /// All messages for the user, sorted and deduplicated. The list includes warnings about rules.
     /// The list also has the message from each entry of `held`.
     pub messages: Vec<String>,
-    /// Whether a problem, such as a conflict or a failed template, keeps some exports from being
-    /// applied. If so, `purge` must not run, because it could remove the files of these exports.
+    /// Whether some exports are not applied because of a problem, such as a conflict or a failed
+    /// template. If so, `purge` must not run, because it could remove the files of these exports.
     pub is_withheld: bool,
     /// Whether a rule with `wait` is delaying changes.
     pub is_waiting: bool,
-    /// The time at which the caller must run the next step, even if no input changes. The clock is
-    /// the same as for the `now` argument of [`super::Collector::step`].
+    /// The time at which the caller must run the next step, even if the input stays the same. This
+    /// time uses the same clock as the `now` argument of [`super::Collector::step`].
     pub next_look: Option<Duration>,
     /// A list that says how to remove the collected resources. The agent saves the list on disk,
     /// because an export may be withdrawn while the agent is stopped. After a restart, the agent

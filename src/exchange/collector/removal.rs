@@ -33,8 +33,9 @@ use crate::spec::{CollectRule, Fields, FullRule};
 /// function adds the removals to `resources`. That list must be sorted by kind and name, and stays
 /// sorted.
 ///
-/// The parameter `pending` holds the removals that the agent saved before its last restart.
-/// Obsolete entries are dropped from it, for example if the resource is exported again.
+/// The parameter `pending` holds the removals that the agent saved before its last restart. This
+/// function drops obsolete entries from `pending`. For example, a removal is obsolete if the
+/// resource is exported again.
 pub(super) fn remove(
     context: &Context<'_>,
     held: &[HeldExport],
@@ -77,10 +78,11 @@ fn removing(rules: &Rules) -> impl Iterator<Item = &Arc<CompiledRule>> {
     rules.full().filter(|rule| removes(&rule.declared))
 }
 
-/// Handles a resource that is in the running graph, but is no longer collected. Returns what takes
-/// its place in the next graph:
-/// - Usually a resource that undoes it. For a file, that is the same path with `state: absent`.
+/// Handles a resource that is in the running graph, but is no longer collected. Returns the
+/// replacement for the next graph:
+/// - Usually the opposite resource. For a file, that is the same path with `state: absent`.
 /// - The same resource, if this host cannot tell yet whether the export was withdrawn.
+/// - The same resource, if it is a removal that has already started.
 /// - `None`, if the resource leaves the graph without being undone.
 fn of_this_run(
     context: &Context<'_>,
@@ -165,9 +167,9 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
-    // This resource's export may have been rejected by this host rather than withdrawn. Rejected
-    // exports are listed in `held`. Search that list by kind and exporting host, not by name: a
-    // rule can rename exports, so editing the rule can change the name.
+    // Perhaps the export still exists, and this host has only rejected it. Rejected exports are
+    // listed in `held`. Search that list by kind and exporting host, not by name. The name is
+    // unreliable: a rule can rename exports, and the rule may have been edited.
     let its = |held: &&HeldExport| {
         held.id.kind() == one.id.kind() && held.from.iter().any(|host| one.from.contains(host))
     };
@@ -193,16 +195,16 @@ fn removal(
     if context.known.now { Removal::Goes } else { Removal::Stays }
 }
 
-/// Lists the removals to save on disk, in case an export is withdrawn while the agent is stopped. A
-/// removal is the opposite of a collected resource. For a file, it is the same file with
-/// `state: absent`.
+/// Lists the removals that the agent saves on disk. The agent needs them if an export is withdrawn
+/// while the agent is stopped. A removal is the opposite of a collected resource. For a file, the
+/// removal is the same file with `state: absent`.
 ///
 /// Each collected resource gets a removal if its rule has `gone: remove`, except in these cases:
 /// - This host exported the resource. After a restart, this host's own exports can look withdrawn
 ///   until the agent publishes them again.
 /// - The opposite resource has a field that may hold a secret. Secrets must not reach the disk.
 ///
-/// The result also keeps the unfinished removals from the previous list, the parameter `before`.
+/// The parameter `before` is the previous list. Its unfinished removals stay in the result.
 pub(super) fn pending(
     rules: &[CollectRule],
     collected: &[Collected],

@@ -33,8 +33,8 @@ pub(super) struct CompiledRule {
     pub(super) gather: Option<Vec<(String, FieldTemplate)>>,
     /// The directory that all paths must stay inside, if the rule names one.
     within: Option<String>,
-    /// The directory that the rule confines its resources to, as a normalised path. A running
-    /// resource can access only the files below this directory.
+    /// The rule's target directory, as a normalised path. A running resource can access only the
+    /// files below this directory.
     pub(super) fence: Option<Arc<Path>>,
     /// The hosts that win a conflict, in order of preference.
     pub(super) preferred: Option<Globs>,
@@ -356,7 +356,8 @@ fn make(
     })
 }
 
-/// Removes the fields that the rule's `take` or `drop` setting excludes, and returns their names.
+/// Filters the fields according to the rule's setting `take` or `drop`. Returns the names of the
+/// removed fields.
 fn keep(take: &Take, fields: &mut Fields) -> Vec<String> {
     let stays = |name: &str| match take {
         Take::All => true,

@@ -58,8 +58,8 @@ pub enum PresenceState {
     /// reassigned the name to this agent. This happens when a host is reinstalled, or when a
     /// snapshot is restored on a new machine.
     Inherited {
-        /// The session ID of the agent that had the host name before. This agent continues under
-        /// the same ID, so that the old exports do not expire before they are replaced.
+        /// The session ID of the previous owner of the host name. This agent continues under the
+        /// same ID, so that the old exports do not expire before they are replaced.
         session: String,
         /// The revision of the presence record.
         revision: i64,
@@ -83,8 +83,9 @@ pub enum PresenceState {
 ///
 /// The parameter `written` is the revision at which this process last published exports, or 0 if it
 /// has not published yet. The revision helps to detect a duplicate: a second agent that runs on a
-/// copy of the state directory and thus has the same identity. A duplicate is detected when it
-/// publishes at a revision after `written`. While `written` is 0, no duplicate is detected.
+/// copy of the state directory and thus has the same identity. If another process has published
+/// after the revision `written`, that process is a duplicate. While `written` is 0, no duplicate is
+/// detected.
 pub fn standing(
     me: &AgentInstance,
     present: Option<&Present>,
@@ -112,9 +113,9 @@ pub fn standing(
     }
 }
 
-/// Whether a second agent, running on a copy of the state directory, has published since this
-/// process last wrote. In that case, this process stops publishing. If both continued, they would
-/// overwrite each other's exports forever.
+/// Detects a second agent that runs on a copy of the state directory. Returns true if that agent
+/// has published since the last write of this process. In that case, this process stops publishing.
+/// If both agents continued, they would overwrite each other's exports forever.
 fn is_copied(me: &AgentInstance, own: &StoredExports, written: i64) -> bool {
     let other = own.publisher.as_ref().is_some_and(|publisher| publisher.run != me.run);
     written > 0 && other && own.revision > Some(written)

@@ -87,7 +87,7 @@ impl WantedExport {
         record::digest_of(&self.fields, about)
     }
 
-    /// The export's address in the store when `from` publishes it.
+    /// The export's address in the store. The parameter `from` is the exporting host.
     pub fn address(&self, from: &HostName) -> Address {
         let WantedExport { channel, kind, name, .. } = self;
         let (channel, kind, name) = (channel.clone(), kind.clone(), name.clone());
@@ -100,7 +100,8 @@ impl WantedExport {
     }
 }
 
-/// The exports of `program` on the host `me`. Meta parameters are never published.
+/// The exports that the parsed graph file `program` declares for the host `me`. Meta parameters are
+/// never published.
 pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedExport> {
     let here = |one: &&ResourceSpec| {
         one.hosts.as_ref().is_none_or(|hosts| is_among(hosts, &me.host, &me.labels))

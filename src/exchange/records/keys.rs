@@ -46,8 +46,7 @@ pub fn slot_prefix(slot: &ExportTopic) -> String {
     format!("{PREFIX}{RECORD}/{channel}/{kind}/")
 }
 
-/// The key prefix for the exports that the host `from` has published with the given channel and
-/// kind.
+/// The key prefix for one host's exports in one topic (channel and kind).
 pub fn own_prefix(slot: &ExportTopic, from: &HostName) -> String {
     format!("{}{}/", slot_prefix(slot), encode_segment(from.as_str()))
 }
@@ -89,8 +88,8 @@ pub fn chunk(from: &HostName, digest: &str, number: usize) -> String {
     format!("{}{}/{number:04}", bodies_prefix(from), encode_segment(digits))
 }
 
-/// The inverse of [`chunk`]: extracts the digest and the piece number from a key. Returns `None` if
-/// `key` is not the key of a piece that belongs to the host `from`.
+/// The inverse of [`chunk`]: extracts the digest and the piece number from a key. The key must name
+/// a piece from the given host. For any other key, returns `None`.
 pub fn chunk_of(from: &HostName, key: &str) -> Option<(String, usize)> {
     let (digits, number) = key.strip_prefix(&bodies_prefix(from))?.split_once('/')?;
     let found = (format!("sha256:{}", decode_segment(digits)?), number.parse().ok()?);
@@ -98,8 +97,8 @@ pub fn chunk_of(from: &HostName, key: &str) -> Option<(String, usize)> {
 }
 
 /// The common prefix of export records (`x/`), publisher records (`xo/`) and separately stored
-/// large fields (`xb/`). One watch on this prefix receives the changes to all three in the order in
-/// which they were written.
+/// large fields (`xb/`). A single etcd watch on this prefix covers all three. The watch receives
+/// the changes in the order in which they were written.
 pub fn exports_prefix() -> String {
     format!("{PREFIX}{RECORD}")
 }

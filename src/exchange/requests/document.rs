@@ -1,5 +1,5 @@
-//! Exports of many hosts as one JSON document. With it, users can test rules without a cluster. A
-//! document with an unknown key is rejected.
+//! Reads and writes a JSON document that holds the exports of many hosts. With such a document,
+//! users can test collect rules without a cluster. A document with an unknown key is rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,14 +2,15 @@
 //! decision depends on the code that starts the message, such as `XC05`. These codes are part of
 //! quorate's interface.
 
-/// Whether the message degrades the agent's health. Returns true if an export could not be applied
-/// or published. Returns false if a policy or a rule excludes the export on purpose.
+/// Whether the message degrades the agent's health. The result is usually true if an export could
+/// not be applied or published. Some cases are exempt, for example an export that the policy
+/// excludes on purpose.
 pub fn degrades(message: &str) -> bool {
     let (code, text) = message.split_once(' ').unwrap_or((message, ""));
     match code {
         "XC02" | "XC11" | "XC12" | "XC13" => false,
-        // XC14 usually reports an export that is excluded on purpose. It degrades the agent's
-        // health only if it reports an unreadable policy.
+        // XC14 usually reports an export that is excluded on purpose. But XC14 can also report an
+        // unreadable policy. Only that second case degrades the agent's health.
         "XC14" => text.starts_with("exports:"),
         _ => ["XC", "XE"].iter().any(|kind| {
             let number = code.strip_prefix(kind);
@@ -18,8 +19,8 @@ pub fn degrades(message: &str) -> bool {
     }
 }
 
-/// Finds the messages about failed templates, and returns the resources that they name. The result
-/// omits the error texts, because those could contain secrets.
+/// Returns the resources whose templates failed, according to `messages`. The error texts could
+/// contain secrets, so the result omits them.
 pub fn template_failures(messages: &[String]) -> Vec<String> {
     let resource = |message: &String| {
         let (subject, _) = message.strip_prefix("XC05 ")?.split_once(": ")?;

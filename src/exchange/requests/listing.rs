@@ -35,7 +35,7 @@ pub struct Row {
     /// The hosts that may collect the export.
     pub to: Vec<String>,
     /// The labels that a host needs in order to collect the export. The JSON has the same format as
-    /// in the export's record. `None` unless the export selects hosts by their labels.
+    /// in the export's record. Set only if the export selects hosts by their labels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to_labels: Option<Json>,
     /// The export's lifetime: `session`, `permanent` or a duration.
@@ -48,8 +48,8 @@ pub struct Row {
     pub why: Option<String>,
     /// The store revision of the last change.
     pub revision: i64,
-    /// The time of the last change, in seconds since 1970 by the exporting host's clock. `None` if
-    /// the record contains no time.
+    /// The time of the last change, in seconds since 1970. It comes from the clock of the exporting
+    /// host. `None` if the record contains no time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<u64>,
     /// The size of the record in the store, in bytes.
@@ -72,8 +72,8 @@ pub struct Row {
 }
 
 impl Row {
-    /// Completes a row whose fields were too large for the record and had to be fetched separately
-    /// (see [`Row::missing_body`]). If the fetch failed, adds the reason instead.
+    /// Adds the fields of a large export to the row. Such fields must be fetched separately (see
+    /// [`Row::missing_body`]). If the fetch failed, the row gets the reason instead.
     pub fn add_fields(&mut self, content: Content) {
         self.fields = content.open().map(json_fields);
         if let Some(fields) = &mut self.fields {
@@ -133,10 +133,10 @@ fn records_prefix(channel: Option<&str>, kind: Option<&str>) -> String {
 struct Hosts {
     sessions: BTreeMap<HostName, String>,
     present: BTreeMap<HostName, Option<String>>,
-    /// An export can have a lifetime: it stays valid for that many seconds after its host goes
-    /// offline. The store has one expiring key per host and lifetime. This set lists the keys that
-    /// still exist. For example, `(web1, 60)` means that web1's exports with a lifetime of 60
-    /// seconds are still valid.
+    /// An export can stay valid for some time after its host goes offline. This time is the
+    /// export's lifetime. The store has one expiring key per host and lifetime. This set lists the
+    /// keys that still exist. For example, `(web1, 60)` means that web1's exports with a lifetime
+    /// of 60 seconds are still valid.
     kept: BTreeSet<(HostName, u64)>,
     said: BTreeMap<HostName, HostRecord>,
 }

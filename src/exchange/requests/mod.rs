@@ -1,5 +1,6 @@
 //! The requests that an agent receives on its socket, and the agent's answers. The requests concern
-//! hosts, exports and the export policy. To stay compatible, later versions may only add fields.
+//! hosts, exports and the export policy. Later versions must stay compatible, so the only permitted
+//! change is to add fields.
 
 pub mod document;
 pub mod health;
@@ -67,7 +68,7 @@ pub enum Request {
     Purge {
         /// Restricts the purge to the host with this name. `None` means all hosts that are offline.
         from: Option<String>,
-        /// Only lists the records that would be removed.
+        /// If true, the agent lists the matching records but does not remove them.
         dry: bool,
     },
 }

@@ -15,9 +15,9 @@ use crate::store::{Compare, Entry, Op};
 
 /// Finds the separately stored data that a purge must keep.
 ///
-/// A large export stores its fields outside its record, in a "body". This function returns the
-/// digests of the bodies that the remaining exports of `host` use. The parameter `gone` holds the
-/// keys of the purged records.
+/// A large export stores its fields outside its record, in a "body". The remaining exports of
+/// `host` still need their bodies. This function returns the digests of these bodies. The parameter
+/// `gone` holds the keys of the purged records.
 pub fn bodies(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> BTreeSet<String> {
     let left = left(parts, host, gone);
     left.filter_map(|(address, entry)| record::decode(&address.kind, &entry.value).body)

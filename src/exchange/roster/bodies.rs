@@ -1,5 +1,6 @@
-//! Bodies: large fields that are stored beside their record. This module tracks which bodies this
-//! host needs. It keeps a fetched body as long as a record refers to it.
+//! Tracks which bodies this host needs. A body holds the fields of a large export, and is stored
+//! outside the export's record. A fetched body stays in the cache as long as a record refers to
+//! that body.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -26,8 +27,8 @@ impl fmt::Debug for Wanting {
     }
 }
 
-/// A cache for the fields of large exports. These fields are stored outside the export's record, in
-/// a "body", which this host fetches separately.
+/// A cache for the fields of large exports. These fields are stored in a "body" outside the
+/// export's record. This host fetches each body separately.
 #[derive(Debug, Default)]
 pub(super) struct Bodies {
     pub(super) wanting: Option<Wanting>,
@@ -55,13 +56,14 @@ impl Bodies {
         known
     }
 
-    /// Caches the result of fetching the body with this digest: an export's fields, or an error.
+    /// Caches a fetched body under its digest. The parameter `content` holds either the export's
+    /// fields or an error.
     pub(super) fn keep(&mut self, digest: &str, content: Content) {
         self.fetched.insert(digest.to_owned(), content);
     }
 
-    /// Removes unused bodies from the cache. A body stays only if its digest is in `named`, which
-    /// lists the digests that export records still refer to.
+    /// Removes unused bodies from the cache. The parameter `named` lists the digests of the bodies
+    /// that are still in use.
     pub(super) fn forget<'a>(&mut self, named: impl Iterator<Item = &'a str>) {
         if self.fetched.is_empty() {
             return;

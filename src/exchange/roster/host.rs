@@ -20,12 +20,12 @@ pub(super) struct StoredRecord {
     pub(super) life: Life,
     pub(super) generation: u64,
     pub(super) digest: Option<String>,
-    /// The separately stored body that contains the export's fields, if they are not in the record.
+    /// Set if the export's fields are stored outside the record, in a [`Body`].
     pub(super) body: Option<Body>,
     /// The names of the sealed (encrypted) fields, and the hosts that can decrypt these fields.
     pub(super) seal: Option<Seal>,
-    /// Whether the local agent still has to fetch the export's fields, which a large export stores
-    /// outside its record. False if the agent does not need them.
+    /// Whether the local agent still has to fetch the export's fields. Only the fields of a large
+    /// export must be fetched separately. False if the agent does not need the fields.
     pub(super) waits: bool,
 }
 
@@ -36,7 +36,7 @@ impl StoredRecord {
     }
 }
 
-/// The checksum of a host's export records with the same channel and kind.
+/// The checksum of a host's export records in one topic (channel and kind).
 #[derive(Debug, Default)]
 struct Total {
     sum: Sum,
@@ -48,17 +48,18 @@ struct Total {
 #[derive(Debug, Default)]
 pub(super) struct Host {
     pub(super) records: BTreeMap<Address, StoredRecord>,
-    /// The addresses of the exports that are too large to store their fields in their record.
+    /// The addresses of the large exports. The fields of a large export are stored outside its
+    /// record.
     pub(super) apart: BTreeSet<Address>,
     /// The number of exports whose fields the local agent still has to fetch. Large exports store
     /// their fields outside their record.
     waiting: usize,
     totals: BTreeMap<String, Total>,
-    /// Maps each generation to its number of records. A generation is a version number of the
-    /// host's export set.
+    /// How many records belong to each generation. A generation is a version number of the host's
+    /// exports.
     generations: BTreeMap<u64, usize>,
-    /// The addresses of the exports that have changed in the store, but whose changes are not in
-    /// use yet. The changes take effect together, once all of the host's latest records have
+    /// The addresses of the exports that have changed in the store. The roster does not use these
+    /// changes yet. They all take effect together, once all of the host's latest records have
     /// arrived.
     dirty: BTreeSet<Address>,
     /// The host's exports that are currently in use. They are replaced only when all records of a
@@ -250,7 +251,7 @@ impl Host {
         (lives && !self.shown.gone).then_some(&known.export)
     }
 
-    /// The digests of all large fields that this host's exports store separately (see [`Body`]).
+    /// The digests of this host's bodies. A [`Body`] holds the fields of a large export.
     pub(super) fn bodies(&self) -> impl Iterator<Item = &str> {
         let known = self.apart.iter().filter_map(|address| self.records.get(address));
         known.filter_map(|known| known.body.as_ref().map(|body| body.digest.as_str()))

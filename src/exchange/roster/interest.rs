@@ -11,7 +11,7 @@ use crate::matching::{Filter, Subject, ThisHost, is_among};
 use crate::spec::rule::Own;
 use crate::spec::{CollectRule, Fields, FullRule};
 
-/// The rules of a host, used to decide which exports it needs.
+/// The collect rules of a host. They determine which exports the host needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interest {
     rules: Arc<[CollectRule]>,
@@ -47,9 +47,9 @@ impl Interest {
         slots
     }
 
-    /// Returns a function that decides whether an export's fields are worth fetching. Without the
-    /// fields, it cannot evaluate a collect rule completely. So it returns true if any rule might
-    /// select the export.
+    /// Returns a function that decides whether an export's fields are worth fetching. A collect
+    /// rule cannot be evaluated completely without the fields. So the function returns true if any
+    /// rule might select the export.
     pub fn wanting(&self) -> Wanting {
         let full = |rule: &CollectRule| match rule {
             CollectRule::Legacy { .. } => None,

@@ -44,7 +44,8 @@ pub struct Present {
     pub lease: Option<LeaseId>,
 }
 
-/// All data in the store about exports, and the live exports derived from this data.
+/// Holds the export data that was read from the store. From this data, the roster computes the list
+/// of live exports.
 #[derive(Debug, Default)]
 pub struct Roster {
     hosts: BTreeMap<HostName, Host>,
@@ -89,9 +90,9 @@ impl Roster {
         self.settle()
     }
 
-    /// Tracks only these topics (channel and kind) from now on. The records of other topics are
-    /// dropped. They are also ignored when the roster checks whether all exports of a host have
-    /// arrived. Returns whether the live exports have changed.
+    /// Tracks only these topics (channel and kind) from now on. The roster drops the records of all
+    /// other topics, and no longer waits for such records to arrive. Returns whether the live
+    /// exports have changed.
     pub fn follow(&mut self, slots: BTreeSet<ExportTopic>) -> bool {
         for (name, host) in &mut self.hosts {
             let gone = |address: &&Address| !slots.contains(&address.slot());
@@ -132,8 +133,9 @@ impl Roster {
         self.settle()
     }
 
-    /// Treats the records received from the host `name` as complete, even if they do not match the
-    /// checksums which that host published. Returns whether the live exports have changed.
+    /// Stops waiting for more records from the host `name`. The records received so far count as
+    /// complete, even if they do not match the host's checksums. Returns whether the live exports
+    /// have changed.
     pub fn accept(&mut self, name: &HostName) -> bool {
         if let Some(host) = self.hosts.get_mut(name) {
             host.accepted = true;
@@ -171,8 +173,8 @@ impl Roster {
         named.collect()
     }
 
-    /// Stores the result of fetching the fields of a large export: the fields, or an error. Returns
-    /// whether the live exports have changed.
+    /// Stores the fetched fields of a large export. If the fetch failed, `content` holds the error
+    /// instead. Returns whether the live exports have changed.
     pub fn fetched(&mut self, digest: &str, content: Content) -> bool {
         self.bodies.keep(digest, content);
         let with_it: Vec<(Address, StoredRecord)> = self

@@ -151,11 +151,10 @@ type History = (String, Vec<Option<Vec<u8>>>);
 fn any_history() -> impl Strategy<Value = Vec<History>> {
     let from = || prop_oneof![Just("h1"), Just("h2"), Just("h10")];
     let name = prop_oneof![Just("a"), Just("b"), Just("/c")];
-    // Give each export record a version number (generation) from 1 to 4. Each host also has a
-    // publisher record, which holds the last version that the host finished publishing. The roster
-    // uses an export record only after the publisher record has reached the export record's
-    // version. The publisher records of h1 and h2 end at version 5 (see below), so all exports of
-    // these two hosts are used in the end.
+    // Give each export record a version number (generation) from 1 to 4. A host's publisher record
+    // holds the last version that the host finished publishing. The roster does not use export
+    // records with a higher version. The publisher records of h1 and h2 end at version 5 (see
+    // below), so all exports of these two hosts are used in the end.
     let value = (1..5u64, any::<bool>(), 0..8u8).prop_map(|(generation, permanent, odd)| {
         let life = if permanent { Life::Permanent } else { Life::Session };
         match odd {
@@ -206,8 +205,8 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
         let (key, values) = &histories[at];
         let Some(value) = values.get(next[at]) else { continue };
         next[at] += 1;
-        // Revisions are counted separately for each key, so that the interleaving of the keys does
-        // not affect them.
+        // Count the revisions separately for each key. A change then gets the same revision in
+        // every interleaving.
         changes.push(match value.clone() {
             Some(value) => {
                 let entry = entry(key.clone(), value, next[at] as i64);
@@ -230,7 +229,8 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
 /// The exports in `roster`, except those of h10.
 ///
 /// A host writes a publisher record to mark its exports as complete. The host h10 never writes that
-/// record. So the exports of h10 can depend on the order in which changes arrive.
+/// record. For h10, the roster's result can therefore depend on the order in which the changes
+/// arrive.
 fn settled(roster: &Roster) -> Vec<Arc<Export>> {
     let all = roster.exports();
     all.iter().filter(|export| export.address.from != host("h10")).cloned().collect()
@@ -247,8 +247,8 @@ proptest! {
         let mut read = Roster::default();
         read.replace("", snapshot);
         prop_assert_eq!(settled(&played), settled(&read));
-        // `played` received the changes step by step, and `read` loaded one snapshot. Both rosters
-        // must have the same digest and the same host lists.
+        // The roster `played` received the changes step by step. The roster `read` loaded one
+        // snapshot. Both rosters must have the same digest and the same host lists.
         prop_assert_eq!(played.digest(), read.digest());
         prop_assert_eq!(played.present_hosts(), read.present_hosts());
         prop_assert!(played.incomplete().eq(read.incomplete()));

@@ -38,7 +38,8 @@ impl Agent {
         self.exports = files.iter().map(one).collect();
     }
 
-    /// Simulates an edit: the graph file now contains `rule` and the extra YAML in `beside`.
+    /// Simulates an edit of the graph file. The new file contains the YAML text `beside`, followed
+    /// by one collect rule with the settings `rule`.
     fn edits(&mut self, beside: &str, rule: &str) {
         let rest = format!("{beside}collect:\n- {{kind: file, within: /, {rule}}}\n");
         self.site.program = Arc::new(program(&rest));
@@ -268,8 +269,8 @@ fn nothing_is_removed_while_exports_are_incomplete() {
     assert_eq!(agent.at(3).resources, removed, "a started removal continues");
 }
 
-/// A test setup with one rule for resources of the kind `line`. The rule renames them and has
-/// `gone: remove`.
+/// A test setup with one rule for resources of the kind `line`. The rule has the setting
+/// `gone: remove`, and renames the resources.
 fn lines() -> Try {
     let line = export("web1", "line[a]", &[], &[("file", "/etc/motd"), ("content", "x")]);
     let rule = "collect:\n- {rule: r, kind: line, within: /etc/, where: {host: web1}, gone: \

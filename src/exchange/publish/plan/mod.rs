@@ -25,8 +25,8 @@ use crate::store::{Compare, Op, Txn};
 /// The maximum number of operations in one transaction. etcd allows 128. Two are reserved: one for
 /// the host's summary of its exports, and one for the key that marks the host as online.
 pub const OPS_MAX: usize = 126;
-/// The maximum number of bytes in keys and values of one transaction. etcd allows 1.5 MiB including
-/// all overhead.
+/// The maximum total size of the keys and values in one transaction, in bytes. etcd allows 1.5 MiB
+/// including all overhead.
 pub const BYTES_MAX: usize = 1 << 20;
 
 /// Describes one export record that this host has in the store.
@@ -60,12 +60,13 @@ pub struct StoredExports {
     pub publisher: Option<Publisher>,
     /// All records, including records from earlier agent processes and from other graph files.
     pub records: BTreeMap<Address, OwnRecord>,
-    /// Large fields are stored outside their record, as a body that is split into pieces. Maps the
-    /// digest of each body to the indexes of the pieces that are in the store.
+    /// Large fields are stored outside their record, as a body that is split into pieces. The key
+    /// of this map is the digest of a body. The value lists the numbers of the pieces that the
+    /// store already has.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
-    /// An export can have a lifetime: it stays valid for that many seconds after its host goes
-    /// offline. The store has one expiring key for each lifetime that this host uses. This set
-    /// holds the lifetimes, in seconds, whose keys still exist.
+    /// An export can stay valid for some time after its host goes offline. This time is the
+    /// export's lifetime. The store has one expiring key for each lifetime that this host uses.
+    /// This set holds the lifetimes, in seconds, whose keys still exist.
     pub lifetimes: BTreeSet<u64>,
 }
 
@@ -99,8 +100,8 @@ pub struct PublishPlan {
     /// The number of exports that this host will have in the store.
     pub exports: usize,
     /// How many exports keep their old version in the store for now. This affects resources with
-    /// `export: true`. The agent publishes their new version only after their dependencies have
-    /// succeeded.
+    /// `export: true`. The agent publishes the new version only after the dependencies of the
+    /// resource have succeeded.
     pub stays: usize,
     /// How many new or changed records are written.
     pub put: usize,
@@ -114,8 +115,8 @@ pub struct PublishPlan {
 /// filling the store.
 pub const HOST_BYTES_MAX: usize = 128 << 20;
 
-/// Plans the changes to the exports of the host `me`. After these changes, its exports in the store
-/// are exactly those in `wanted`.
+/// Plans the changes to the exports of the host `me`. After these changes, the host's exports in
+/// the store are exactly those in `wanted`.
 pub fn plan(
     me: &HostName,
     own: &StoredExports,
@@ -316,8 +317,8 @@ impl Writer<'_> {
         Ok(Written { value, body: Some((body, bytes)) })
     }
 
-    /// A condition for a transaction. It fails if another process has published for this host after
-    /// this process read the store.
+    /// Builds a transaction condition: the host's publisher record has not changed since it was
+    /// read. The condition fails if another process has published for this host in the meantime.
     fn unchanged(&self, me: &HostName) -> Compare {
         match self.own.revision {
             Some(revision) => Compare::Revision(keys::publisher(me), revision),
@@ -375,9 +376,10 @@ impl Writer<'_> {
             .collect()
     }
 
-    /// Builds a write that makes other hosts wait until this host has finished publishing. It
-    /// writes an empty record with the new version number (generation) to `key`. This overwrites
-    /// the value stored under `key`, so pass only a key that will be deleted anyway.
+    /// Builds a write that makes other hosts wait until this host has finished publishing. The
+    /// write stores an empty record under `key`. That record carries the new version number
+    /// (generation). The old value of `key` is lost, so pass only a key that will be deleted
+    /// anyway.
     fn marker(&self, key: &str) -> Op {
         let kind = match keys::parse(key) {
             Some(keys::Key::Record(address)) => address.kind,

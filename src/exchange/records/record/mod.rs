@@ -2,9 +2,9 @@
 //! hosts that may collect it, and the names of its sealed fields. Large fields are stored
 //! separately, and the record refers to them.
 //!
-//! A record that is not exactly in this format is reported and not applied. It is never repaired.
-//! An unknown key also makes a record invalid, because such a key might restrict who may collect
-//! the record.
+//! A record must have exactly this format. The agent reports an invalid record, and never applies
+//! or repairs it. An unknown JSON key also makes a record invalid, because that key might restrict
+//! who may collect the export.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use crate::spec::{Fields, HostSelector, Value};
 
 /// The lowest version of the record format. Publisher records and presence records always use it.
 ///
-/// An export record that uses a newer feature gets a higher version, so that older agents skip it.
-/// For example, an agent that does not support recipient lists would otherwise apply an export that
-/// is meant for other hosts.
+/// If an export record uses a newer feature, the record gets a higher version. Older agents then
+/// skip the record. For example, an old agent does not know about recipient lists. Without the
+/// higher version, that agent would apply exports that are meant for other hosts.
 pub(super) const VERSION: u64 = 1;
 /// The format version of records that have labels or are restricted to certain hosts.
 const VERSION_WITH_TERMS: u64 = 2;
-/// The format version of records that have a lifetime in seconds or a separate [`Body`].
+/// The format version of records that have a separate [`Body`], or a lifetime given in seconds.
 const VERSION_WITH_MORE: u64 = 3;
 /// The format version of records with sealed fields.
 const VERSION_WITH_SEAL: u64 = 4;
@@ -82,8 +82,8 @@ pub struct Decoded {
     /// The hosts that may collect the export. If this selector is invalid, the whole record counts
     /// as unreadable.
     pub to: HostSelector,
-    /// When the record was written, by the clock of its host. `None` if the record contains no
-    /// time.
+    /// When the record was written, according to the clock of the exporting host. `None` if the
+    /// record contains no time.
     pub at: Option<u64>,
 }
 
@@ -200,7 +200,8 @@ fn written(kind: &str, record: &Record, body: Option<&Body>) -> Vec<u8> {
     })
 }
 
-/// Extracts the time from the text `SESSION@TIME`, in seconds since 1970 by the writer's clock.
+/// Extracts the time from the text `SESSION@TIME`. The time is in seconds since 1970, and comes
+/// from the clock of the exporting host.
 fn written_at(session: &str) -> Option<u64> {
     session.rsplit_once('@')?.1.parse().ok()
 }
@@ -216,7 +217,8 @@ pub fn decode(kind: &str, bytes: &[u8]) -> Decoded {
     decode_any(kind, bytes)
 }
 
-/// Like [`decode`], but without a limit on the length. For records that this host wrote itself.
+/// Like [`decode`], but accepts a record of any length. Use it for records that this host wrote
+/// itself.
 pub fn decode_any(kind: &str, bytes: &[u8]) -> Decoded {
     read(kind, bytes).unwrap_or_else(unreadable)
 }
@@ -419,7 +421,7 @@ pub(crate) fn digest_with(fields: String, about: About<'_>) -> String {
     }
 }
 
-/// The maximum size of one export's fields after encoding them as JSON, in bytes.
+/// The maximum size of one export's fields, in bytes of JSON.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
 /// The size of one piece, in bytes. The fields of a large export are stored in pieces (see
 /// [`Body`]). Two pieces fit into one transaction.
@@ -473,7 +475,7 @@ pub fn content_of(body: &Body, bytes: &[u8]) -> Content {
     fields.map_or_else(|content| content, Content::Fields)
 }
 
-/// Reads a record's reference to its separately stored fields.
+/// Reads the digest and the size of a [`Body`] from an export record.
 pub(crate) fn named_body(map: &mut serde_json::Map<String, Json>) -> Result<Body, Content> {
     let digest = text(map, "body")?;
     let digits = digest.strip_prefix("sha256:").unwrap_or_default();
@@ -533,8 +535,8 @@ impl Seal {
         names.join(", ")
     }
 
-    /// Checks that the numbers of encrypted fields and of hosts are within the limits. Each host
-    /// that can decrypt must also be a recipient of the export.
+    /// Checks the size limits, such as the maximum number of encrypted fields. Also checks that the
+    /// fields are encrypted only for recipients of the export.
     fn check(&self, to: &HostSelector) -> Result<(), Content> {
         let bounds = (1..=FIELDS_MAX).contains(&self.fields.len())
             && (1..=HOSTS_MAX).contains(&self.keys.len())
@@ -639,7 +641,7 @@ pub(crate) fn to_wire(to: &HostSelector) -> To {
     }
 }
 
-/// The label conditions of a selector, as JSON. `None` if it selects hosts by name.
+/// The label conditions of a selector, as JSON. `None` if the selector matches hosts by name.
 pub(crate) fn labels_to_json(to: &HostSelector) -> Option<Json> {
     let To::Labels(labels) = to_wire(to) else { return None };
     serde_json::to_value(labels).ok()

@@ -1,4 +1,5 @@
-//! Tests that decoding a record returns what was written, and that all other data is rejected.
+//! Tests the record format. An encoded record must decode to the original values. Data in any other
+//! format must be rejected.
 
 use proptest::prelude::*;
 
