@@ -18,8 +18,8 @@ pub struct Input<'a> {
     /// The name under which a host stores this file or directory: the last component of its path.
     /// For the root directory of the deploy, the name is `site`.
     pub name: &'a str,
-    /// The input's files, each as relative path, content and executable flag. The path is empty if
-    /// the input is itself a file.
+    /// The input's files. Each entry holds a relative path, the content, and whether the file is
+    /// executable. The path is empty if the input is itself a file.
     pub files: Vec<(&'a str, &'a [u8], bool)>,
 }
 

@@ -11,13 +11,13 @@ use crate::ident::{HostName, counted, shown, shown_up_to};
 pub struct KnownHost {
     /// Whether the host's agent runs.
     pub online: bool,
-    /// The host's last report in the store, which says whether it has converged.
+    /// The host's last report in the store. The report says whether the host has converged.
     pub record: Option<ConvergenceRecord>,
 }
 
 impl KnownHost {
-    /// Whether the host runs deploys instead of a local graph file. Also true for a host that has
-    /// not reported yet.
+    /// Whether the host gets its graph file from deploys instead of using a local file. Also true
+    /// for a host that has not reported yet.
     pub fn follows(&self) -> bool {
         let deploy = self.record.as_ref().map(|record| record.deploy.as_ref());
         deploy.is_none_or(|deploy| deploy.is_some_and(|deploy| deploy.follows))
@@ -44,8 +44,8 @@ impl KnownHost {
 pub enum HostState {
     /// The host runs its deploy, and nothing failed.
     Converged(Option<u64>),
-    /// The host has not finished applying its deploy. A finished host also counts as busy until all
-    /// finished hosts see the same exports.
+    /// The host has not finished applying its deploy. The hosts that have finished may still see
+    /// different exports. In that case, they are all reported as busy too.
     Busy,
     /// The host runs its deploy, but resources failed.
     Failed {
@@ -132,8 +132,8 @@ impl HostState {
         }
     }
 
-    /// Describes the state for users. For a converged host, the text omits the deploy number if the
-    /// host runs the deploy `newest`.
+    /// Describes the state for users. The parameter `newest` is the number of the newest deploy. If
+    /// the host has converged on that deploy, the text omits the number.
     pub fn text(&self, newest: Option<u64>) -> String {
         match self {
             HostState::Converged(None) if newest.is_some() => {

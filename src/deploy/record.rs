@@ -15,8 +15,8 @@ const VERSION: u32 = 1;
 /// election or the restart of a voter.
 const RETURN_AFTER_SECONDS: u32 = 120;
 
-/// A deploy's data are stored in pieces of this size, since an etcd transaction holds at most 1.5
-/// MiB.
+/// An etcd transaction holds at most 1.5 MiB, and a deploy can be larger. So the data of a deploy
+/// is stored in pieces of this size.
 pub const PIECE_BYTES: usize = 500 << 10;
 
 /// The record at the key `deploy/ID`. It describes a deploy, whose files are stored separately.
@@ -34,11 +34,11 @@ pub struct DeployRecord {
     /// The target hosts, as names or patterns. `None` means all hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on: Option<Vec<String>>,
-    /// The user and the host where the command ran; for display only.
+    /// The user who ran `quorate deploy`, as `user@host`; for display only.
     pub by: String,
     /// When the deploy was stored, in seconds since 1970; for display only.
     pub at: u64,
-    /// The text with which the user described the deploy when running `quorate deploy`.
+    /// The user's description of the deploy, as passed to `quorate deploy`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
     /// The state of the git checkout, if the directory is in one.

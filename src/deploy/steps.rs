@@ -68,8 +68,9 @@ pub fn stages(
     if online.is_empty() {
         return Err(StepError::NoHost);
     }
-    // Only a partial rollout can be resumed. If `begun` already targets all hosts (its field `on`
-    // is `None`), ignore it and follow `steps` from the beginning.
+    // Only a partial rollout can be resumed. The parameter `begun` is the record of the earlier
+    // rollout. If its field `on` is `None`, that rollout already targets all hosts. In that case,
+    // ignore the record and follow `steps` from the beginning.
     let begun = begun.filter(|record| record.on.is_some());
     let has_it = |host: &HostName| begun.is_some_and(|record| record.is_for(host));
     online.sort_by_cached_key(|host| (!has_it(host), host.clone()));

@@ -23,7 +23,7 @@ pub struct Span {
 /// The severity of a diagnostic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
-    /// The text is rejected.
+    /// The checked text, such as a graph file, is rejected.
     Error,
     /// The text is accepted, but probably contains a mistake.
     Warning,

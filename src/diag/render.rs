@@ -13,11 +13,12 @@ const SHOWN_COLUMNS: usize = 100;
 /// When a long source line is shortened, at most this many columns remain to the left of the error.
 const LEAD_COLUMNS: usize = 30;
 
-/// Limits the search for the start and the end of an error's line. The search covers at most this
-/// many bytes on each side of the error. The limit is needed because a whole file can be one line.
+/// How many bytes to search for a line break on each side of an error. The limit is needed because
+/// a whole file can be one line.
 const NEAR_BYTES: usize = 4_000;
 
-/// The maximum number of diagnostics in the output. Each one repeats a line of the file.
+/// The maximum number of diagnostics in the output. Each diagnostic quotes a line of the file, so
+/// the output could otherwise be very large.
 const RENDERED_MAX: usize = 100;
 
 const TAB: &str = "    ";
@@ -112,8 +113,8 @@ impl Snippet<'_> {
         out.push_str(&format!("\n{pad} {bar} {}{marks}\n", " ".repeat(lead)));
     }
 
-    /// Returns the visible part of the line, the width of the text before the underline, and the
-    /// width of the underline.
+    /// Returns the visible part of the line, followed by the offset and the width of the underline.
+    /// Both numbers are in columns.
     fn window(self, span: Span) -> (String, usize, usize) {
         let text = self.text;
         let start = char_boundary(text, span.start);

@@ -58,12 +58,11 @@ const HARMLESS: [&str; 53] = [
     "within",
 ];
 
-/// The names of some resource kinds, such as `timer`. As YAML keys, these names do not mark the
-/// nested lines as secret.
+/// Resource kinds, such as `timer`. The YAML lines under these keys may appear in logs.
 ///
-/// A log message can quote lines from a graph file. Normally, a nested line is shown only if all
-/// enclosing keys are in [`HARMLESS`]. The keys in `KINDS` are accepted too. Otherwise, logs would
-/// hide all resources of these kinds. Other kinds, such as `file`, are already in [`HARMLESS`].
+/// A log message can quote lines from a graph file. A nested line is shown only if each enclosing
+/// key is in [`HARMLESS`] or in this list. Without this list, logs would hide all resources of
+/// these kinds. Other kinds, such as `file`, are already in [`HARMLESS`].
 const KINDS: [&str; 8] = ["gzip", "msg", "password", "print", "tar", "test", "timer", "value"];
 
 /// How far back, in bytes, to search for the YAML keys under which a line is nested.
@@ -91,9 +90,8 @@ pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<us
 /// through the YAML keys that enclose the line, using their indentation. The line is safe to show
 /// only if each of these keys is in [`HARMLESS`] or is a resource kind from [`KINDS`].
 ///
-/// `is_text` means that the line has no `key:` of its own. The rule is stricter for such a line: it
-/// is safe to show only if the nearest enclosing key is in [`HARMLESS`]. If the nearest enclosing
-/// key is in [`KINDS`], the line is hidden.
+/// The parameter `is_text` means that the line has no `key:` of its own. For such a line, the
+/// nearest enclosing key must be in [`HARMLESS`]. A key from [`KINDS`] is not enough.
 fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
     let own = Indent::of(line);
     let mut limit = own.limit();
@@ -122,7 +120,7 @@ fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
             limit = indent.limit();
         }
     }
-    // No enclosing key marks the line as secret. Still hide the line in two doubtful cases:
+    // The loop found no key that makes the line secret. To be safe, hide the line in two cases:
     // - The loop stopped at the size limit `ABOVE_BYTES` before reaching the outermost key.
     // - The line has no `key:` of its own, and is not nested under any key.
     (limit > 0 && from > 0) || (is_text && !is_covered)
@@ -150,14 +148,14 @@ impl Indent {
     /// Returns a column number that limits the search for this line's parent key. The parent key
     /// must start to the left of that column.
     ///
-    /// Usually, the limit is this line's own indentation. For a list item, the limit is one more,
-    /// because YAML allows the parent key to start in the same column as the dash.
+    /// Usually, the limit is this line's own indentation. For a list item, YAML allows the parent
+    /// key to start in the same column as the dash. So the limit is then the column after the dash.
     fn limit(&self) -> usize {
         self.item.map_or(self.field, |item| item + 1)
     }
 }
 
-/// Returns the fields of a line, each with the position after its colon.
+/// Returns the YAML keys in a line. Each key comes with the byte offset just after its colon.
 fn fields(line: &str) -> Vec<(&str, usize)> {
     let ends = line.match_indices(':').map(|(at, _)| at);
     let ends = ends.filter(|at| line[at + 1..].chars().next().is_none_or(char::is_whitespace));

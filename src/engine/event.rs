@@ -20,8 +20,8 @@ impl Timestamp {
     }
 }
 
-/// Identifies one version of a resource in the running graph. When a resource changes, its ID gets
-/// a higher `generation`. The engine ignores events that carry an old ID.
+/// Identifies one version of a resource in the running graph. When a new graph replaces the
+/// resource, the ID gets a higher `generation`. The engine ignores events that carry an old ID.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VertexId {
     /// The kind and name of the resource.
@@ -120,8 +120,8 @@ pub enum Command {
     /// Send [`Event::Due`] at this time or shortly after it. Replaces the previous `WakeAt`
     /// request.
     WakeAt(Timestamp),
-    /// The engine has converged (`true`), or has work again (`false`). The values alternate and
-    /// start with `true`.
+    /// The engine has converged (`true`), or has work again (`false`). The engine sends `true`
+    /// first, and never sends the same value twice in a row.
     Converged(bool),
     /// All runs have ended after [`Event::Stop`]. Sent once.
     Stopped,

@@ -6,9 +6,9 @@ use super::{Command, Engine, State, Timestamp, VertexId};
 use crate::graph::Graph;
 
 impl Engine {
-    /// Compares the running graph with a new graph, and returns the indexes of the vertices to
-    /// replace in `self.slots`. Returns `None` if replacing single vertices is not enough, for
-    /// example because the edges differ.
+    /// Compares the running graph with a new graph, and finds the vertices to replace. Returns
+    /// their indexes in `self.slots`. Returns `None` if replacing single vertices is not enough,
+    /// for example because the edges differ.
     pub(super) fn changed_slots(&self, new: &Graph) -> Option<Vec<usize>> {
         let old = self.graph.as_ref()?;
         let alike = old.name == new.name && old.vertices.len() == new.vertices.len();

@@ -46,9 +46,10 @@ use crate::ident::ResourceId;
 enum Mode {
     /// The engine starts each vertex as soon as it is ready.
     Going,
-    /// No runs start until the engine is resumed.
+    /// The engine starts no new run until it is resumed.
     Paused,
-    /// No runs start any more. `hurried` means that the remaining runs were cancelled.
+    /// The engine is shutting down and starts no new run. The flag `hurried` means that the
+    /// remaining runs were cancelled.
     Stopping { hurried: bool },
     /// The engine has reported that it stopped.
     Stopped,
@@ -209,8 +210,8 @@ impl Engine {
         Some(at)
     }
 
-    /// Whether a run of this resource has started. A run starts only after all predecessors have
-    /// succeeded. So `true` also means that the predecessors had succeeded when that run started.
+    /// Whether the engine has started a run of this resource. A resource runs only after all its
+    /// predecessors have succeeded. So `true` also means that the predecessors succeeded earlier.
     pub fn was_run(&self, id: &ResourceId) -> bool {
         self.position(id).is_some_and(|at| self.slots[at].was_run())
     }
@@ -221,7 +222,7 @@ impl Engine {
         Some(&self.slots[at].vertex)
     }
 
-    /// Returns the index in `slots` of a resource.
+    /// Searches `slots` for this resource, and returns its index.
     fn position(&self, id: &ResourceId) -> Option<usize> {
         self.slots.binary_search_by(|slot| slot.id.resource.cmp(id)).ok()
     }
@@ -339,8 +340,8 @@ impl Engine {
     }
 
     /// Whether the engine has no work left. That means that no vertex is pending, running or
-    /// waiting for a retry. The check ignores blocked vertices, routine checks such as polls, and
-    /// scheduled retries of vertices that retry forever.
+    /// waiting for a retry. Blocked vertices and routine checks, such as polls, do not count as
+    /// work. A scheduled retry counts as work only if the number of retries is limited.
     pub fn is_quiescent(&self) -> bool {
         let busy = self.tally.of(State::Pending) + self.tally.of(State::Running);
         busy == self.routine_checks && self.removed_runs.is_empty() && self.limited_retries == 0

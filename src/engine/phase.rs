@@ -6,13 +6,12 @@ use super::{RunId, Timestamp};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
     pub(super) id: RunId,
-    /// How many triggers, such as watch events, the vertex had received when this run started. The
-    /// vertex counts them in its field `reasons`. If that count is higher when this run ends, the
+    /// How many triggers, such as watch events, the vertex had received when this run started. This
+    /// is a copy of the vertex's counter `reasons`. If more triggers arrive during this run, the
     /// vertex must run again.
     pub(super) covered_reasons: u64,
-    /// Whether the successors still have to be notified of an earlier change to the resource. The
-    /// vertex has a flag with the same name. Starting a run copies the vertex's flag into this
-    /// field and clears the vertex's flag.
+    /// Whether the successors still have to be notified of an earlier change to the resource. When
+    /// a run starts, this flag is moved here from the vertex's field `pending_change`.
     pub(super) pending_change: bool,
     /// A predecessor changed or recovered since the run started.
     pub(super) predecessor_changed: bool,

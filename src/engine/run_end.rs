@@ -7,7 +7,7 @@ use super::{Engine, RunId, Timestamp, VertexId};
 use crate::kind::Outcome;
 use crate::spec::{Fields, Semaphore};
 
-/// A vertex that left the graph during a run.
+/// A vertex that was removed or replaced while it was running.
 #[derive(Clone, Debug)]
 pub(super) struct RemovedVertex {
     pub(super) vertex: VertexId,
@@ -82,8 +82,8 @@ impl Engine {
         let changed = slot.counts_as_change(ended, &outcome);
         let recovered = std::mem::take(&mut slot.was_troubled);
         // If this run changed something, the watch will report that change as an event, called an
-        // echo. Expect that echo, except in two cases: the resource is polled and has no watch, or
-        // an echo triggered this run.
+        // echo. A polled resource has no watch, and so it has no echo. Also, expect no second echo
+        // if this run was itself triggered by an echo.
         slot.expects_echo =
             matches!(outcome, Outcome::Changed(_)) && slot.poll.is_none() && !ended.from_echo;
         slot.last = Some(Ok(outcome));
@@ -134,8 +134,8 @@ impl Engine {
     /// `false` for other runs.
     ///
     /// The result of the run is discarded. But if the run made a change and the vertex was
-    /// replaced, the successors still need a notification. The new vertex sends it once it has run
-    /// successfully.
+    /// replaced, the successors still need a notification. The new vertex notifies them after its
+    /// next successful run.
     fn removed_run_finished(&mut self, end: &RunEnd) -> bool {
         let resource = &end.vertex.resource;
         match self.removed_runs.get(resource) {
@@ -189,8 +189,8 @@ impl Engine {
     }
 
     /// Notifies the successors of a vertex after a successful run. If the run made a change, each
-    /// successor on a `notify` edge gets a refresh. After a change or a recovery, any failed
-    /// successor is also retried.
+    /// successor on a `notify` edge gets a refresh. Failed successors are retried if the run made a
+    /// change, or if the vertex has recovered (see `was_troubled`).
     fn notify_successors(&mut self, at: usize, changed: bool, recovered: bool) {
         if !changed && !recovered {
             return;

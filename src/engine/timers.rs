@@ -18,8 +18,8 @@ pub(super) struct Timers {
 impl Timers {
     /// Sets the timer of the vertex with index `at` to the time `new`. `None` cancels the timer.
     ///
-    /// The parameter `alarm` is the vertex's own copy of its timer's expiry time. This function
-    /// uses the copy to find the old timer, and then sets the copy to `new`.
+    /// Each vertex also stores the time of its own timer, and `alarm` points to that field. This
+    /// function reads the field to find the old timer, and then sets the field to `new`.
     pub(super) fn set_timer(
         &mut self,
         at: usize,
@@ -69,8 +69,8 @@ impl Timers {
         })
     }
 
-    /// Finds a run that has timed out after its vertex was removed or replaced. Removes the run's
-    /// timer, and returns the run's resource.
+    /// Looks for an expired deadline among the runs of removed or replaced vertices. Removes that
+    /// deadline, and returns the resource that was being run.
     pub(super) fn next_removed_run(&mut self, now: Timestamp) -> Option<ResourceId> {
         let due = self.removed_runs.first().is_some_and(|(due, _)| *due <= now);
         due.then(|| self.removed_runs.pop_first())?.map(|(_, resource)| resource)

@@ -35,7 +35,7 @@ pub(super) enum Watch {
 pub(super) struct Successor {
     /// The slot of the successor.
     pub(super) to: usize,
-    /// Whether a change of the predecessor refreshes the successor.
+    /// Whether the successor gets a refresh when the predecessor makes a change.
     pub(super) notify: bool,
 }
 
@@ -62,21 +62,21 @@ pub(super) struct VertexState {
     /// is less than `reasons`, the number of triggers received.
     pub(super) covered_reasons: u64,
     /// The refreshes that this vertex has received and not yet carried out successfully. The key is
-    /// the resource that sent the refresh. The value tells when the refresh arrived: it is a copy
-    /// of the trigger counter `reasons` at that moment. This is needed because a run handles only
-    /// the refreshes that arrived before it started.
+    /// the resource that sent the refresh. A run handles only the refreshes that arrived before its
+    /// start. So the value records when the refresh arrived, as a copy of the counter `reasons`.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
-    /// The token bucket for the meta parameter `limit`, which limits how often an event can start a
-    /// run.
+    /// The token bucket that enforces the meta parameter `limit`. It restricts how often events can
+    /// start a run.
     pub(super) bucket: Option<Box<TokenBucket>>,
-    /// Set while the run for an event is being delayed by the rate limit. If something else
-    /// triggers a run first, the flag is cleared, because that run handles the event too.
+    /// Set while the rate limit is delaying an event. If something else triggers a run in the
+    /// meantime, that run handles the event too. The flag is then cleared.
     pub(super) awaits_token: bool,
-    /// True if the last run changed the resource. The watch will probably report that change as an
-    /// event. Such an event is called an echo, and is exempt from the rate limit. The flag stays
-    /// false for a polled resource. It also stays false if an echo triggered the last run.
+    /// Whether the engine expects an echo. When a run changes the resource, the watch usually
+    /// reports that change as an event. This event is called an echo, and is exempt from the rate
+    /// limit. The engine expects no echo from a polled resource. It also expects no second echo if
+    /// the last run was itself triggered by an echo.
     pub(super) expects_echo: bool,
     /// Set if the next run was triggered by an echo: a watch event that the previous run probably
     /// caused.
@@ -170,9 +170,9 @@ impl VertexState {
         &self.vertex.meta
     }
 
-    /// Takes over unfinished work from `old`, the vertex that this vertex replaces. This vertex
-    /// gets the unhandled refreshes of `old`. It also has to notify the successors if `old` made a
-    /// change and has not notified them yet.
+    /// Takes over unfinished work from `old`, the previous version of this vertex. That work
+    /// includes any unhandled refreshes. Also, `old` may have made a change without notifying its
+    /// successors yet. This vertex must then notify them.
     pub(super) fn inherit(&mut self, old: &VertexState) {
         self.refreshes = old.refreshes.keys().map(|from| (from.clone(), 1)).collect();
         self.pending_change = old.has_pending_change();
@@ -213,14 +213,14 @@ impl VertexState {
         self.reasons != self.covered_reasons
     }
 
-    /// Whether the vertex needs a run, even if the rate limit is delaying that run.
+    /// Whether the vertex needs a run. Also true while the rate limit is delaying that run.
     fn wants_to_run(&self) -> bool {
         self.is_dirty() || self.awaits_token
     }
 
     /// Records a trigger, such as a watch event or a refresh, so that the vertex runs again. The
-    /// new run replaces any scheduled retry. It also handles any event that the rate limit has
-    /// delayed. If the last run failed, the retry count is reset.
+    /// new run replaces any scheduled retry. If the rate limit has delayed an event, the new run
+    /// handles that event too. If the last run failed, the retry count is reset.
     pub(super) fn add_reason(&mut self) {
         self.reasons += 1;
         (self.awaits_token, self.routine_check) = (false, false);
@@ -257,7 +257,8 @@ impl VertexState {
         self.routine_check = alike;
     }
 
-    /// Whether the vertex has failed in the same way so often that another failure is expected.
+    /// Whether the vertex is expected to fail again, because it has repeatedly failed with the same
+    /// error.
     fn keeps_failing(&self) -> bool {
         self.state == State::Failed && self.equal_failures >= EXPECTED_AFTER && !self.wants_to_run()
     }
@@ -275,8 +276,8 @@ impl VertexState {
         match &self.phase {
             _ if self.bucket.is_none() => self.add_event(),
             // This vertex has a rate limit. Postpone the event until the current run ends. The run
-            // may be changing the resource, and the watch reports such changes too. So if the run
-            // ends with a change, the event may bypass the rate limit.
+            // itself may have caused the event by changing the resource. If the run's result shows
+            // a change, the event may bypass the rate limit.
             Phase::Running(run) => self.awaits_token |= self.reasons == run.covered_reasons,
             Phase::Idle if self.is_dirty() => {}
             Phase::Idle => {
@@ -287,8 +288,8 @@ impl VertexState {
     }
 
     /// Triggers a run if an event is waiting and the rate limit now allows a run. The flag
-    /// `awaits_token` marks a waiting event. When a run changes the resource, the watch reports
-    /// that change too. Such an event bypasses the rate limit (see `expects_echo`).
+    /// `awaits_token` marks a waiting event. The event bypasses the rate limit if the previous run
+    /// probably caused it (see `expects_echo`).
     pub(super) fn trigger_recorded_event(&mut self, now: Timestamp) {
         let (echo, looks) = (std::mem::take(&mut self.expects_echo), self.routine_check);
         if self.awaits_token && (echo || self.bucket.as_mut().is_none_or(|bucket| bucket.take(now)))
@@ -313,7 +314,8 @@ impl VertexState {
         }));
     }
 
-    /// Returns when the next deadline, rate limit token, poll or retry of this vertex is due.
+    /// The earliest time at which this vertex needs attention. That can be the deadline of its run,
+    /// the next token of its rate limit, a poll or a retry.
     pub(super) fn next_timer(&self) -> Option<Timestamp> {
         let run = match &self.phase {
             Phase::Running(run) => run.deadline.filter(|_| !run.cancelled),

@@ -1,9 +1,9 @@
 //! Deploys random directories to simulated hosts, and checks that the preview predicts the graphs
 //! that the hosts end up with.
 //!
-//! The hosts get the new directory at different moments. In a random order, they publish exports,
-//! read exports and compile their graphs, until nothing changes. `QUORATE_CASES=N` tries N
-//! directories, and `QUORATE_CASE=N` repeats a failed case.
+//! The hosts get the new directory at different moments. Each host publishes exports, reads exports
+//! and compiles its graph. The test repeats these steps in a random order until nothing changes.
+//! `QUORATE_CASES=N` tries N directories, and `QUORATE_CASE=N` repeats a failed case.
 
 use std::fmt::Write as _;
 

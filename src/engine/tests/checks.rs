@@ -75,10 +75,9 @@ impl Model {
         Ok(())
     }
 
-    /// Returns a lock that this vertex needs but cannot get now. Each lock has a limited number of
-    /// places. Each holder takes one place, and so does each vertex that waits ahead of this
-    /// vertex. The lock is unavailable if no place is left. The closure `before` says whether a
-    /// waiting vertex is ahead.
+    /// Returns a lock that this vertex needs but cannot get now. Suppose a lock allows two holders.
+    /// One run holds the lock, and another vertex is ahead in the queue. Then no place is left for
+    /// this vertex. The closure `before` says whether a waiting vertex is ahead of this vertex.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {
@@ -259,9 +258,9 @@ impl Model {
     /// Checks that every event was followed by a run.
     pub(super) fn check_events(&self) -> CheckResult {
         for life in self.vertices.values() {
-            // A poll counts as an event too, and the rate limit may still be delaying its run. A
-            // delayed poll is not lost. `is_routine_check` is true for a vertex with a delayed
-            // poll, so such a vertex passes.
+            // A poll counts as an event too. The rate limit can delay a poll, but the poll is not
+            // lost. During that delay, `is_routine_check` returns true, so the check below
+            // succeeds.
             let known = life.touched <= life.started || life.is_routine_check();
             ensure!(known, "an event of {} was lost", life.vertex);
         }

@@ -188,8 +188,9 @@ fn refreshes_and_first_runs_need_no_token() {
     assert_eq!(world.commands(), "run:a refresh:b run:a refresh:b run:a refresh:b");
 }
 
-/// The resource undoes each external edit, as long as the rate limit has tokens left. Undoing an
-/// edit causes another watch event, which must not cost a token.
+/// The test simulates repeated edits by another program. While the rate limit has tokens left, each
+/// edit triggers a run that undoes the edit. That run causes another watch event, which must not
+/// cost a token.
 #[test]
 fn events_caused_by_a_run_itself_need_no_token() {
     let mut world = TestEngine::settled("a@limit/5000/5");

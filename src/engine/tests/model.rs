@@ -220,7 +220,8 @@ impl ModelVertex {
         }
     }
 
-    /// Whether the vertex failed three times in the same way and has no new reason to run.
+    /// Whether the vertex has failed at least three times in a row with the same error. Returns
+    /// `false` if a new trigger, such as a watch event, is pending.
     fn keeps_failing(&self) -> bool {
         self.equal_failures >= 3 && !self.is_dirty() && self.awaits_token.is_none()
     }
@@ -324,7 +325,8 @@ impl Model {
         Ok(count)
     }
 
-    /// Updates the model for this event, and returns the commands that the engine must return.
+    /// Updates the model for this event. Returns the commands that the model expects from the
+    /// engine.
     fn expected_commands(&mut self, event: &Event) -> ExpectedCommands {
         let mut expected = ExpectedCommands::default();
         match event {
@@ -444,8 +446,8 @@ impl Model {
         self.graph = Some(graph.clone());
     }
 
-    /// Creates the state of a new vertex. Its generation is filled in later, from the engine's
-    /// `Watch` command.
+    /// Creates the state of a new vertex. The field `generation` of its ID is 0 at first. The model
+    /// later takes the real value from the engine's `Watch` command.
     fn new_vertex(&self, id: &ResourceId, spec: &Vertex) -> ModelVertex {
         ModelVertex {
             vertex: VertexId { resource: id.clone(), generation: 0 },
@@ -500,8 +502,8 @@ impl Model {
             (open_run.is_some(), open_run.is_some_and(|open_run| open_run.timed_out));
         let (clock, now) = (self.clock, self.now);
         if self.vertex_mut(vertex).is_none() {
-            // The vertex was removed or replaced during its run. If it was replaced, the new vertex
-            // must report any change that the run made.
+            // The vertex was removed or replaced during its run. If the run made a change, any
+            // replacement vertex must notify the successors.
             let successor = self.vertices.get_mut(&vertex.resource).filter(|_| is_this);
             if let (Some(successor), Ok(Outcome::Changed(_))) = (successor, &result) {
                 successor.pending_change = true;
@@ -596,7 +598,8 @@ impl Model {
         }
     }
 
-    /// Records which vertices wait only for locks, and since when.
+    /// Finds the vertices that could run if their locks were free. Records when each of them began
+    /// to wait.
     fn record_waiting(&mut self) {
         let states = self.states();
         let ready: BTreeSet<ResourceId> = self

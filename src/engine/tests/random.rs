@@ -404,8 +404,8 @@ fn play(ops: &[Op]) -> Result<(), String> {
     trial.finish_schedule().map_err(|error| format!("at the end: {error}"))
 }
 
-/// Generates the schedule for a seed. One schedule in four stops the engine halfway, and half of
-/// these stops also cancel the runs.
+/// Generates the steps of a test case from a seed. A quarter of the cases stop the engine at a
+/// random step. Half of those cases also send `Hurry`, which cancels all runs.
 fn schedule(seed: u64) -> Vec<Op> {
     let mut dice = Dice(seed);
     let mut ops = vec![Op::Graph(dice.roll())];

@@ -140,7 +140,7 @@ pub(super) struct TestEngine {
 }
 
 impl TestEngine {
-    /// Creates an environment in which the engine converges after one second.
+    /// Creates a test engine that converges after one second of idle time.
     pub(super) fn new() -> Self {
         TestEngine {
             engine: Engine::new(Options { converged_after: Some(Duration::from_secs(1)) }),
@@ -152,7 +152,8 @@ impl TestEngine {
         }
     }
 
-    /// Creates an environment in which this graph has run, and clears the recorded commands.
+    /// Creates a test engine, loads the graph in `text`, and finishes all runs. Then clears the
+    /// recorded commands.
     pub(super) fn settled(text: &str) -> Self {
         let mut world = TestEngine::new();
         world.graph(text);
@@ -272,8 +273,8 @@ fn is_about_time(word: &str) -> bool {
     word.starts_with("wake:") || word.starts_with("converged:")
 }
 
-/// The short form of a command, such as `run:a`. `refresh:a` is a run with a refresh, and
-/// `run:a(1)` is one that receives a value.
+/// The short form of a command. For example, `run:a` is a run of vertex `a`. The same run with a
+/// refresh is `refresh:a`. If the run receives the value 1, the form is `run:a(1)`.
 fn short(command: &Command) -> String {
     match command {
         Command::Watch(vertex) => format!("watch:{}", vertex.resource.name()),

@@ -31,8 +31,8 @@ pub(super) fn leaves(path: &str, within: &str) -> bool {
     }
 }
 
-/// Rejects an export that sets the mode, owner or group of `within` itself, which is the rule's
-/// target directory. Exports may set these fields only for paths inside that directory.
+/// Rejects an export that sets the mode, owner or group of the rule's target directory (`within`).
+/// Exports may set these fields only for paths inside that directory.
 pub(super) fn rights(path: &str, within: &str, given: &Fields) -> Result<(), (ReasonCode, String)> {
     let own = clean(path) == clean(within);
     match ["mode", "owner", "group"].into_iter().find(|name| own && given.contains_key(name)) {
@@ -153,9 +153,9 @@ pub(super) fn consent_to_kind(
 }
 
 /// Checks that the rule allows the risky actions that a resource would perform. For example, a `kv`
-/// resource without a value deletes its key, which needs `allow: [remove]`. The parameter `whole`
-/// holds all fields of the resource, and `given` holds only the fields that the exporting host
-/// chose.
+/// resource that has no value deletes its key. To collect such a resource, the rule needs
+/// `allow: [remove]`. The parameter `whole` holds all fields of the resource, and `given` holds
+/// only the fields that the exporting host chose.
 pub(super) fn consent_to_fields(
     rule: &FullRule,
     kind: &str,

@@ -122,7 +122,8 @@ fn chosen(group: &[Candidate]) -> Option<&Candidate> {
     }
 }
 
-/// The end of a conflict message. It names the rules that selected these candidates.
+/// Builds the last part of a conflict message: the names of the rules that selected these
+/// candidates.
 fn suffix(group: &[Candidate]) -> String {
     let rules: BTreeSet<&str> =
         group.iter().filter_map(|one| Some(&*one.rule.as_ref()?.declared.id)).collect();

@@ -60,7 +60,7 @@ impl<'a> TemplateValues<'a> {
         opened.unwrap_or(&self.open)
     }
 
-    /// Whether the value of this field may contain sealed data.
+    /// Whether the value of this field may contain decrypted data from the export.
     pub(super) fn hides(&self, kind: &Kind, field: &str) -> bool {
         self.opened.is_some() && kind.sealable().contains(&field)
     }

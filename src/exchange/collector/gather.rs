@@ -47,7 +47,7 @@ pub(super) fn all(
     }
 }
 
-/// Combines all exports that a `gather` rule has selected into one resource.
+/// Makes one resource from all exports that a `gather` rule has selected.
 fn one(
     context: &Context<'_>,
     rule: &Arc<CompiledRule>,
@@ -85,9 +85,8 @@ fn one(
 
 /// Checks the permissions of a rule with `gather`, which makes one resource from many exports. The
 /// check matters only if that resource has a dangerous kind such as `exec`. In that case, the rule
-/// needs `allow: [power]`. If an exporting host is not authenticated, a dangerous kind also
-/// requires `unauthenticated` in the `allow` list. The same requirements apply to rules without
-/// `gather`.
+/// needs `allow: [power]`. If such a resource uses an export from an unauthenticated host, `allow`
+/// must also list `unauthenticated`. The same requirements apply to rules without `gather`.
 fn consents(
     context: &Context<'_>,
     rule: &CompiledRule,
@@ -163,16 +162,16 @@ fn make(
     Ok((fields, built, target))
 }
 
-/// Finds the first export that makes a template fail with `error`. The closure `render` renders the
-/// template for a list of exports, and returns the error, if any. A binary search calls the closure
-/// with the first N exports, where N can be 0.
+/// Finds the first export that makes a template fail with `error`. The closure `render` tries the
+/// template on a list of exports, and returns the error, if any. This function does a binary
+/// search, and passes the first N exports to the closure. N can be 0.
 fn cause<'a>(
     exports: &[&'a Export],
     error: &str,
     render: impl Fn(&[&Export]) -> Option<String>,
 ) -> Option<&'a Export> {
-    // An export can be the cause only if the error is about an undefined variable. Rule out the
-    // `me.` variables, because they describe this host.
+    // Blame an export only for an error about an undefined variable. Variables that start with
+    // `me.` describe this host, so no export is to blame for them.
     let is_about_export = error.contains(" is undefined") && !error.starts_with("me.");
     if !is_about_export || render(&[]).is_some() {
         return None;

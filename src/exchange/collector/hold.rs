@@ -104,8 +104,8 @@ impl Holds {
         }
     }
 
-    /// Whether the rule has detected a sudden drop in the number of exports, and has not accepted
-    /// it yet. During that time, the rule leaves its resources unchanged.
+    /// Whether the rule is leaving its resources unchanged because the number of exports has
+    /// suddenly dropped.
     pub(super) fn keeps(&self, rule: &str) -> bool {
         self.0.get(rule).is_some_and(|hold| hold.drop.until.is_some())
     }
@@ -116,7 +116,7 @@ impl Holds {
         until.filter(|until| *until > now).chain(self.end_of_waits(now)).min()
     }
 
-    /// Whether any collect rule is delaying changed exports because of its `wait` setting.
+    /// Whether any collect rule is delaying a change because of its `wait` setting.
     pub(super) fn is_waiting(&self, now: Duration) -> bool {
         self.end_of_waits(now).next().is_some()
     }
@@ -197,7 +197,7 @@ impl Holds {
 
 impl SuddenDrop {
     /// Checks whether the number of exports has dropped by more than `max_drop` percent. If so,
-    /// returns a text for the error message that says how many exports were expected.
+    /// returns the expected number as text for an error message, such as `at least 50 % of 8`.
     fn violated(&mut self, expect: Expect, count: usize, now: Duration) -> Option<String> {
         let percent = usize::from(expect.max_drop?);
         let hold = expect.hold.map_or(HOLD, Duration::from_secs);
@@ -285,8 +285,8 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
 /// of several hosts. An export must be ignored if its host is decommissioned, or if the export
 /// policy denies the export.
 ///
-/// The policy is not checked if the rule renames or gathers exports. The check needs the export's
-/// original name, and the resource of such a rule may have a different name.
+/// The policy check needs the export's original name. If the rule renames or gathers exports, the
+/// resource may have a different name. So the policy check is skipped for such rules.
 fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> bool {
     let (rule, mut hosts) = (&rule.declared, one.from.iter());
     let named = rule.name.is_some() || rule.gather.is_some();
@@ -323,8 +323,8 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
 
 /// Keeps the resources whose exports have disappeared, for rules with `gone: freeze`.
 ///
-/// An export can also be missing from `candidates` because it was rejected. This host stops
-/// managing the resource if the reason for the rejection is one of these:
+/// A rejected export is missing from `candidates` too, although it has not disappeared. This host
+/// stops managing the resource if the export was rejected for one of these reasons:
 /// - The path is forbidden (XC04).
 /// - The rule lacks an `allow` entry (XC06).
 /// - The export is excluded, for example by the export policy (XC14).

@@ -16,7 +16,7 @@ use crate::spec::rule::Own;
 
 /// The result of the rules for one export, before conflicts with other exports are resolved.
 pub(super) enum Verdict {
-    /// Selected by the rule with this index.
+    /// A rule selected the export. Holds the rule's index and the resulting candidate resource.
     Taken(usize, Candidate),
     /// Selected by a rule with `gather`, which makes one resource from many exports.
     Gathered(usize),
@@ -93,10 +93,11 @@ pub(super) struct Sorted<'a> {
 }
 
 impl<'a> Sorted<'a> {
-    /// Groups the exports by what the rules decided. An export can become a resource of its own, be
-    /// combined with other exports (`gather`), or not be applied. The parameter `waiting` lists the
-    /// rules that are delaying a change because of their `wait` setting. For these rules, the
-    /// function uses the older decisions in `waiting` instead of those in `judged`.
+    /// Groups the exports by what the rules decided. Some exports become resources of their own.
+    /// Others are combined into one resource (`gather`), and the rest are not applied. The
+    /// parameter `waiting` lists the rules that are delaying a change because of their `wait`
+    /// setting. For these rules, the function uses the older decisions in `waiting` instead of
+    /// those in `judged`.
     pub(super) fn of(
         rules: usize,
         me: &ThisHost,
@@ -139,8 +140,9 @@ impl<'a> Sorted<'a> {
                 // - `held` in all other cases.
                 //
                 // An excluded export (XC14), such as one that the policy denies, always goes into
-                // `held`. `hold::freeze` must find the export there. Otherwise, a rule with
-                // `gone: freeze` would keep managing the excluded resource.
+                // `held`. The function `hold::freeze` looks for excluded exports in that list. If
+                // the export were missing, a rule with `gone: freeze` would keep managing its
+                // resource.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

@@ -1,7 +1,7 @@
-//! Legacy rules are `collect` rules in mgmt's format. All rules for one resource kind are merged,
-//! and the last non-empty `pattern` wins. Unlike in mgmt, these rules cannot collect kinds that run
-//! programs or change the system, such as `exec`. The rules also reject paths outside the `pattern`
-//! directory.
+//! Legacy rules are `collect` rules in mgmt's format. All legacy rules for one resource kind are
+//! merged into one rule. The merged rule uses the last non-empty `pattern` as its directory, and
+//! rejects paths outside that directory. Some kinds, such as `exec`, run programs or change the
+//! system. Unlike in mgmt, a legacy rule cannot collect those kinds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

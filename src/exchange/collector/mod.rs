@@ -12,9 +12,9 @@
 //! - adds the ordering and notification edges that the rules declare ([`order`])
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
-//! export. All legacy rules (in mgmt's format) for the same kind act as one rule. The combined rule
-//! takes the position of the first legacy rule for that kind. A bad export affects only its own
-//! resource.
+//! export. If that rule's field `last` is false, later rules can select the export too. All legacy
+//! rules (in mgmt's format) for the same kind act as one rule. The combined rule takes the position
+//! of the first legacy rule for that kind. A bad export affects only its own resource.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -62,12 +62,13 @@ pub struct Input<'a> {
     pub me: &'a ThisHost,
     /// The site settings: host labels, decommissioned hosts and the export policy.
     pub site: &'a Arc<Site>,
-    /// All live exports, sorted by address.
+    /// The exports that are currently published, sorted by their field `address`.
     pub exports: &'a [Arc<Export>],
     /// Whether `exports` is complete for all channels and kinds that the rules use.
     pub known: KnownExports,
-    /// The collected resources that this host applies now. If two hosts export conflicting versions
-    /// of a resource and the rule chooses neither, the version in this list wins.
+    /// The collected resources that this host applies now. The list also helps to resolve
+    /// conflicts. Suppose two hosts export different versions of a resource. If the collect rule
+    /// picks no winner, the version in this list wins.
     pub applied: &'a [Collected],
     /// Resources that the agent has removed since the previous step, after their exports were
     /// withdrawn.
@@ -78,8 +79,8 @@ pub struct Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// Creates the input of [`Collector::step`] for a host that can read all exports and has not
-    /// applied any yet.
+    /// Creates the input of [`Collector::step`] for a host that has no collected resources yet. The
+    /// field `known` gets its default value.
     pub fn new(
         program: &'a Arc<Program>,
         me: &'a ThisHost,
@@ -126,16 +127,16 @@ pub struct Collector {
     /// Everything that the local graph file manages, such as paths and store keys. Computed on
     /// first use.
     occupied: Arc<OnceLock<Occupied>>,
-    /// The removals that the agent saved before it restarted. Each one undoes a collected resource,
-    /// and is applied when no host exports that resource any more.
+    /// A list that the agent saved before it restarted. Each entry says how to remove a collected
+    /// resource. The entry is applied when no host exports that resource any more.
     pending_removals: Vec<Collected>,
 }
 
 impl Collector {
-    /// Creates a collector. The parameter `pending_removals` is the list that the agent saved
-    /// before it restarted. Each entry undoes a collected resource. For a file, the entry is the
-    /// same file with `state: absent`. The collector applies an entry once the matching export is
-    /// withdrawn.
+    /// Creates a collector. The parameter `pending_removals` is a list that the agent saved before
+    /// it restarted. Each entry says how to remove one collected resource. For example, the entry
+    /// for a file is that file with `state: absent`. The collector applies the entry once the
+    /// resource's export is withdrawn.
     pub fn new(pending_removals: Vec<Collected>) -> Self {
         Collector { pending_removals, ..Collector::default() }
     }
@@ -186,8 +187,8 @@ impl Collector {
         self.program = Arc::downgrade(program);
     }
 
-    /// Compiles new rules. Discards any result that depends on the previous graph file or the
-    /// previous site settings.
+    /// Compiles the rules that have changed. If the graph file or the site settings have changed,
+    /// also discards the cached results that depend on them.
     fn compile(&mut self, input: &Input<'_>) {
         let Input { program, me, site, .. } = *input;
         let same_program = std::ptr::eq(self.program.as_ptr(), Arc::as_ptr(program));
@@ -384,9 +385,10 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // The call above removes the resources of withdrawn exports. An entry in `held` can prevent
-        // such a removal. The exports in `sealed_for_others` are encrypted for other hosts, and
-        // must not prevent a removal. So add these exports to `held` only now.
+        // `removal::remove` has just marked the resources of withdrawn exports for removal. An
+        // entry in `held` can prevent such a removal. The exports in `sealed_for_others` are
+        // encrypted for other hosts, and must not prevent a removal. So add these exports to `held`
+        // only now.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();
