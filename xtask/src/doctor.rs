@@ -93,9 +93,9 @@ const TRIALS: [(&str, &str, &str); 5] = [
 /// test could not be attempted.
 type Trial = Option<Result<(), String>>;
 
-/// Checks whether containers can run with an init process, such as `docker-init`. `named` is the
-/// init program that the engine reports. Podman leaves this name empty. In that case, the check
-/// uses `trial`, which says whether a test container ran.
+/// Checks whether containers can run with an init process, such as `docker-init`. The parameter
+/// `named` holds the name of the init program, as reported by the engine. Podman leaves this name
+/// empty. In that case, the check uses `trial`, which says whether a test container ran.
 fn init(named: &str, trial: &Trial) -> Finding {
     let (fine, needed, text) = match (named, trial) {
         ("", Some(Ok(()))) => (true, true, "works; the engine does not report its name".to_owned()),
@@ -114,8 +114,8 @@ fn init(named: &str, trial: &Trial) -> Finding {
     Finding { what: "init", fine, needed, text }
 }
 
-/// Starts a container to test which network faults the kernel supports. Also returns whether that
-/// container ran.
+/// Starts a container to test which network faults the kernel supports. Returns the findings, and
+/// whether the container ran.
 async fn faults(engine: &Engine) -> (Vec<Finding>, Trial) {
     let all = |text: &str| -> Vec<Finding> {
         let one = |(what, _, _): &(&'static str, _, _)| Finding {
@@ -126,7 +126,8 @@ async fn faults(engine: &Engine) -> (Vec<Finding>, Trial) {
         };
         TRIALS.iter().filter(|(what, _, _)| *what != QUEUE).map(one).collect()
     };
-    // Only the delay test needs `netshim`. If it cannot be built, use an image without it.
+    // Only the delay test needs `netshim`. If the image cannot be built with `netshim`, leave that
+    // program out.
     let image = match crate::image::tools(engine, true).await {
         Ok(image) => Ok(image),
         Err(_) => crate::image::tools(engine, false).await,
@@ -173,7 +174,7 @@ fn one_delay(mut findings: Vec<Finding>) -> Vec<Finding> {
     findings
 }
 
-/// Reads the result of one network fault test from the container's output.
+/// Finds the test result for one network fault in the container's output.
 fn tried((what, _, way): &(&'static str, &str, &str), lines: &[String]) -> Finding {
     let said = lines.iter().find_map(|line| line.strip_prefix(&format!("{what} ")));
     let (fine, text) = match said {

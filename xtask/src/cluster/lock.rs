@@ -15,7 +15,7 @@ pub(crate) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-/// Returns the identity of this process, in the form that is used to record a cluster's owner.
+/// Returns the identity of this process, so that the process can be recorded as a cluster's owner.
 pub(crate) fn me() -> Owner {
     let pid = std::process::id();
     Owner { place: place(), pid, started: started(pid).unwrap_or_default() }
@@ -58,8 +58,8 @@ fn started(pid: u32) -> Option<u64> {
     text.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
 }
 
-/// The lock that a command holds while it changes a cluster. It is released when it is dropped or
-/// when the process ends.
+/// The lock that a command holds while it changes a cluster. The lock is released when this value
+/// is dropped, or when the process ends.
 #[derive(Debug)]
 pub(crate) struct Lock {
     _file: File,

@@ -33,7 +33,8 @@ pub(crate) struct Terminal {
 
 impl Engine {
     /// Runs a command in a node. The node must be a plain process. The command uses the toolkit's
-    /// own terminal. Returns `None` if the node is a container; use [`Engine::terminal`] then.
+    /// own terminal. If the node is a container, this function returns `None`. Use
+    /// [`Engine::terminal`] for containers.
     pub(crate) async fn interact(&self, id: &str, request: &ExecRequest) -> Option<Answer<i64>> {
         match &self.backend {
             Backend::Docker(_) => None,

@@ -100,8 +100,8 @@ fn body(spec: &HelperSpec, passing: bool) -> models::ContainerCreateBody {
         labels: Some(spec.labels.clone().into_iter().collect()),
         host_config: Some(models::HostConfig {
             memory: Some(MEMORY),
-            // The init process forwards signals, so that a sleeping helper stops as soon as it is
-            // asked to.
+            // The init process forwards signals, so that a stop signal ends a sleeping helper
+            // immediately.
             init: Some(true),
             auto_remove: Some(passing),
             network_mode: Some(match &spec.beside {

@@ -5,8 +5,8 @@
 //! status code, never by text.
 //!
 //! Version 0.21 of bollard sends no API version with its requests, so each container engine uses
-//! its own newest API version. To work with older engines too, requests use only fields that exist
-//! in API version 1.41.
+//! the newest version that it supports. To work with older engines too, requests use only fields
+//! that exist in API version 1.41.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -80,7 +80,8 @@ pub(crate) struct Machine {
     pub(crate) storage: String,
     /// The init program in containers. Empty if there is none.
     pub(crate) init: String,
-    /// Whether memory, cpu and process limits work, in that order.
+    /// Whether the engine can enforce each limit: on memory, on CPU, and on the number of
+    /// processes.
     pub(crate) limits: [bool; 3],
 }
 
@@ -252,8 +253,8 @@ pub(crate) struct ContainerSpec {
 }
 
 impl Engine {
-    /// Connects to the engine that the docker command uses, and asks for the engine's version. This
-    /// first request detects a missing or outdated engine before any work begins.
+    /// Connects to the engine that the docker command uses, and asks for the engine's version. A
+    /// missing or outdated engine is therefore detected before any work begins.
     pub(crate) async fn connect() -> anyhow::Result<Engine> {
         let endpoint = Endpoint::current().map_err(|why| Exit::error(Exit::MISSING, why))?;
         let unreachable = |why: &str| Exit::error(Exit::MISSING, silent(&endpoint, why));
@@ -328,7 +329,7 @@ impl Engine {
     }
 }
 
-/// The error if no engine answers.
+/// The error message to show if no engine answers.
 fn silent(endpoint: &Endpoint, why: &str) -> String {
     let context = endpoint.context.as_ref();
     let context = context.map_or_else(String::new, |name| format!(" of docker context {name}"));

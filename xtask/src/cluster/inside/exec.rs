@@ -18,7 +18,8 @@ use crate::paths::Exit;
 /// Runs the command. An interrupt also ends the processes that the command started.
 ///
 /// # Errors
-/// Some nodes cannot run the command, or time out. The output of the others is printed first.
+/// The command cannot run on some nodes, or it times out there. The output of the other nodes is
+/// printed before the error.
 pub(crate) async fn exec(
     engine: &Engine,
     global: &Global,

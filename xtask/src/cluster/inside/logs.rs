@@ -27,13 +27,13 @@ const COLOURS: [u8; 6] = [36, 33, 35, 32, 34, 31];
 
 /// The lines to print, and their format.
 pub(crate) struct What<'a> {
-    /// Only lines of these nodes. Empty for all nodes.
+    /// Print only the logs of these nodes. An empty list means all nodes.
     pub(crate) nodes: &'a [String],
     /// Continue to print new lines.
     pub(crate) follow: bool,
-    /// Only lines that are not older than this.
+    /// The maximum age of the lines to print.
     pub(crate) since: Option<Duration>,
-    /// Only lines that match this expression.
+    /// Print only the lines that match this regular expression.
     pub(crate) only: Option<&'a regex::Regex>,
     /// Print the container engine's time stamp before each line.
     pub(crate) utc: bool,
@@ -75,7 +75,7 @@ pub(crate) async fn logs(
     })
     .await;
     match printed {
-        // The reader has closed the pipe, as `head` does. Exit successfully, as after Ctrl-C.
+        // A program such as `head` has closed the output pipe. Exit successfully, as after Ctrl-C.
         Err(why) if why.kind() == std::io::ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
         other => other?,
     }
@@ -138,9 +138,9 @@ pub(crate) async fn all(engine: &Engine, id: &str) -> Answer<Vec<LogLine>> {
     Ok(all)
 }
 
-/// Prints lines in the order of their time stamps. Lines are buffered for `window`, so that older
-/// lines from other nodes can still be sorted before them. When the input ends, all buffered lines
-/// are printed.
+/// Prints lines in the order of their time stamps. An older line from another node may arrive late,
+/// so lines wait in a buffer for the duration `window`. When the input ends, all buffered lines are
+/// printed.
 async fn merge(
     mut lines: mpsc::Receiver<(LogLine, String)>,
     window: Duration,

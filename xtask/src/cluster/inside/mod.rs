@@ -1,4 +1,4 @@
-//! Subcommands that access the inside of nodes: `exec`, `shell`, `cp`, `deploy` and `logs`.
+//! Subcommands that work inside nodes: `exec`, `shell`, `cp`, `deploy` and `logs`.
 
 pub(crate) mod command;
 pub(crate) mod copy;

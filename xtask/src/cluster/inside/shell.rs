@@ -65,7 +65,7 @@ pub(crate) async fn shell(
     }
     let shell = || match engine.is_local() {
         true => vec!["/bin/sh".to_owned()],
-        // Start in the home folder, as the book's commands do.
+        // Start in the home folder. The commands in the project's book also run there.
         false => ["/bin/sh", "-c", "cd; exec /bin/sh"].map(str::to_owned).to_vec(),
     };
     let request = ExecRequest {

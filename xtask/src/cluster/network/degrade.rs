@@ -27,9 +27,8 @@ const TRIED: usize = 3;
 /// with the nodes in `to`.
 ///
 /// # Errors
-/// Fails if the cluster or a node does not exist. Also fails if the kernel does not support the
-/// fault, or if the measured effect differs from the request. In these two cases, the fault is
-/// undone first.
+/// Fails if the cluster or a node does not exist. If the kernel does not support the fault or the
+/// measured effect differs from the request, the function undoes the fault and fails.
 pub(crate) async fn worsen(
     engine: &Engine,
     cluster: &str,
@@ -136,7 +135,7 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Removes the helper containers that an interrupted run left behind. The caller holds the
+    /// Removes the helper containers that an interrupted command left behind. The caller holds the
     /// cluster's lock, so no other command is using helpers.
     pub(crate) async fn end_helpers(&self) -> anyhow::Result<()> {
         let there = find::all(self.engine).await?.of(self.cluster).containers;
@@ -200,8 +199,8 @@ impl Scene<'_> {
         Ok(())
     }
 
-    /// Pings other nodes to check that the fault `new` causes the requested loss, delay or rate.
-    /// Returns the measurement, or `None` if no other node is running and reachable.
+    /// Pings other nodes to check that the new fault has the requested effect. Returns the
+    /// measurement, or `None` if no other node is running and reachable.
     async fn measure(&self, new: &Wear, tools: &str) -> anyhow::Result<Option<Shown>> {
         let (cuts, _) = self.cuts();
         let cut = |peer: u8| {

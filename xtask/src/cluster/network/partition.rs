@@ -1,9 +1,9 @@
 //! `cluster partition`, `isolate`, `heal` and `faults`: block and restore traffic between nodes.
 //!
 //! A "cut" means that one node cannot send to another. To create a cut, the toolkit adds a route on
-//! the sending node that discards the packets. A restart clears a node's routes, so the toolkit
-//! also records each cut and restores it after a restart. The command reports a cut only after a
-//! probe has confirmed it.
+//! the sending node. This route discards the packets. A restart clears a node's routes, so the
+//! toolkit also records each cut and restores it after a restart. The command reports a cut only
+//! after a probe has confirmed it.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -197,8 +197,9 @@ impl<'a> Scene<'a> {
         labels
     }
 
-    /// Checks that the connections in `cuts` are really blocked, if both of their nodes are
-    /// running. Returns the number of probes, and the connections that still worked.
+    /// Checks that the connections in `cuts` are really blocked. A connection is probed only if the
+    /// nodes at both ends are running. Returns the number of probes, and the connections that still
+    /// worked.
     pub(crate) async fn probe(&self, cuts: &BTreeSet<Cut>) -> anyhow::Result<(usize, Vec<String>)> {
         let nodes: BTreeSet<u8> = cuts.iter().map(|cut| cut.node).collect();
         let (mut tried, mut through) = (0, Vec::new());
@@ -237,9 +238,9 @@ impl<'a> Scene<'a> {
 /// `cluster partition`: cuts one group of nodes off from another group, or from all other nodes.
 ///
 /// # Errors
-/// Fails if the cluster or a node does not exist, a side is empty, or a node is on both sides. Also
-/// fails if this machine cannot block the traffic, or if a probe still gets through. In these two
-/// cases, the cut is undone.
+/// Fails if the cluster or a node does not exist, a side is empty, or a node is on both sides. If
+/// this machine cannot block the traffic or a probe still gets through, the function undoes the cut
+/// and fails.
 pub(crate) async fn partition(
     engine: &Engine,
     cluster: &str,
@@ -365,8 +366,8 @@ pub(crate) async fn heal(
     let (healed, kept): (BTreeSet<Cut>, BTreeSet<Cut>) = held.into_iter().partition(meant);
     let plugged = scene.plug_in(&healed).await?;
     let touched = healed.iter().chain(&over).map(|cut| cut.node);
-    // If no node is named, reset the routes of every node. This also removes a blocking route that
-    // the toolkit has no record of.
+    // If no node is named, reset the routes of every node. This removes all blocking routes, even
+    // those that the toolkit has not recorded.
     let nodes =
         if named.is_empty() { scene.numbers().into_iter().collect() } else { touched.collect() };
     scene.apply(&nodes, &kept).await?;
@@ -453,7 +454,7 @@ pub(crate) async fn lines(engine: &Engine, cluster: &str) -> anyhow::Result<Vec<
     Ok(table(&rows))
 }
 
-/// `cluster faults`: lists all cuts, degraded networks and stopped nodes.
+/// `cluster faults`: lists all blocked connections, degraded networks and stopped nodes.
 ///
 /// # Errors
 /// The cluster does not exist, or the engine fails.

@@ -66,8 +66,8 @@ pub(crate) async fn down_all(
     whole(&left)
 }
 
-/// Removes a cluster, and returns whether it existed. Objects that cannot be removed are reported
-/// in the vector `left`.
+/// Removes a cluster, and returns whether it existed. If an object cannot be removed, it is added
+/// to the list `left`.
 async fn one(
     engine: &Engine,
     name: &str,
@@ -165,7 +165,7 @@ pub(crate) async fn collect(
 }
 
 /// Removes leftover clusters and old images from one engine. Returns whether there was anything to
-/// remove. Objects that cannot be removed are reported in the vector `left`, and the removal
+/// remove. If an object cannot be removed, it is added to the list `left`, and the removal
 /// continues.
 async fn collect_from(
     engine: &Engine,
@@ -178,7 +178,7 @@ async fn collect_from(
     let verb = if dry_run { "removable" } else { "removed" };
     let mut nothing = true;
     for name in leftovers::leftovers(&listed, lock::now(), older_than, &lock::owned) {
-        // A command is working on this cluster, so it is not a leftover.
+        // If another command holds the lock, the cluster is in use and is not a leftover.
         let Ok(_lock) = lock::lock(&name) else {
             continue;
         };

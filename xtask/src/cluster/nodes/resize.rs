@@ -74,8 +74,8 @@ fn wanted(cluster: &str, ours: &Listed) -> Wanted {
     wanted
 }
 
-/// Returns the numbers of the nodes in `named` that do not exist yet. If `named` is empty, returns
-/// the lowest `count` free numbers.
+/// Returns the numbers of the nodes in `named` that do not exist yet. If `named` is empty, picks
+/// `count` unused numbers, starting with the lowest.
 ///
 /// # Errors
 /// A name is not valid for a node, or all numbers are used.
@@ -152,12 +152,12 @@ pub(crate) async fn add(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Computes the desired cluster size that makes all new nodes voters. `added` is the number of new
-/// nodes. Returns `None` if the current desired size is already large enough.
+/// Computes a new desired size for the cluster, so that all new nodes become voters. `added` is the
+/// number of new nodes. Returns `None` if the current desired size is already large enough.
 ///
 /// # Errors
-/// No agent reports the desired size, or the new size would be even. Agents do not grow a cluster
-/// to an even number of voters.
+/// No agent reports the desired size, or the new size would be even or above [`MOST_VOTERS`].
+/// Agents do not grow a cluster to an even number of voters.
 fn size(view: &View, added: usize) -> anyhow::Result<Option<usize>> {
     let Some(now) = view.desired() else {
         let text = "cannot raise the desired number of voters: no agent reports its current \

@@ -14,10 +14,10 @@ use crate::project::{AGENT_PATH, STATE};
 
 /// How long to wait until the first member can create tokens. The member usually needs one second.
 const FOUNDING: Duration = Duration::from_secs(30);
-/// The time between two attempts to get a join token. Polling is necessary, because no event
-/// signals that a node is ready.
+/// The time between two attempts to get a join token. Polling is necessary, because the toolkit is
+/// not notified when a node is ready.
 const ASK_EVERY: Duration = Duration::from_millis(50);
-/// Lifetime of the token. It is longer than any run of `cluster up`.
+/// How long the token is valid. `cluster up` never takes this long.
 const GOOD: &str = "1h";
 
 /// Asks the nodes at these addresses until one of them creates a token for all new nodes.

@@ -58,7 +58,7 @@ pub(crate) struct Made {
     pub(crate) view: Option<View>,
 }
 
-/// An object that this run created.
+/// An object that this command has created.
 enum Object {
     Container(String),
     Network(String),
@@ -79,8 +79,8 @@ struct Run<'a> {
 ///
 /// # Errors
 /// Existing objects conflict with the request, the engine fails, the agents are not ready in time,
-/// or the user interrupts the command. The objects that this run created are then removed, unless
-/// `keep_on_failure` is set.
+/// or the user interrupts the command. After an error, the newly created objects are removed,
+/// unless `keep_on_failure` is set.
 pub(crate) async fn up(
     engine: &Engine,
     wanted: &Wanted,
@@ -455,8 +455,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Removes the objects that this run created, in reverse order. Returns those that could not be
-    /// removed.
+    /// Removes the objects that this command has created. Containers are removed first, and then
+    /// the other objects in reverse order. Returns the objects that could not be removed.
     async fn undo(&self) -> Vec<String> {
         let made: Vec<Object> = {
             let mut made = self.made.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -494,7 +494,8 @@ impl<'a> Run<'a> {
 }
 
 /// The seeds of a new node: the addresses of all existing nodes. If no node exists yet, the first
-/// new node gets no seeds and creates the cluster. The other new nodes use it as their seed.
+/// new node gets no seeds and creates the cluster. The other new nodes then use that first node as
+/// their seed.
 fn seeds(number: u8, place: &Place, steps: &[Step], ours: &Listed) -> Vec<String> {
     let there = ours.nodes();
     let old = there.iter().filter_map(|(node, _)| names::number(node));

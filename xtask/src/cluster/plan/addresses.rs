@@ -21,7 +21,7 @@ const PLACES: u16 = 256;
 pub(crate) struct Place {
     /// The first three octets of the /24 subnet.
     pub(crate) subnet: [u8; 3],
-    /// The base port. The client port of node n is published on this port plus n.
+    /// The base port. The client port of node n is published on port `ports + n`.
     pub(crate) ports: u16,
 }
 

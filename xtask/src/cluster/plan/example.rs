@@ -1,11 +1,11 @@
-//! Describes the cluster and the initial files that an example in `examples/` needs.
+//! Each example in `examples/` needs a cluster and initial files. This module describes both.
 
 use super::objects::Agent;
 
 /// Finds the description of an example by name, or fails if there is none.
 pub(crate) type Examples = fn(&str) -> anyhow::Result<Example>;
 
-/// The parts of an example that concern its cluster.
+/// The cluster setup that an example needs, such as the number of nodes and their initial files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Example {
     /// The path of the example's README, from the repository's root.
@@ -25,7 +25,7 @@ pub(crate) struct Example {
 pub(crate) struct Placed {
     /// The source path, relative to the repository's root.
     pub(crate) path: String,
-    /// The nodes that get the file. Empty for all nodes.
+    /// The nodes that get the file. An empty list means all nodes.
     pub(crate) nodes: Vec<String>,
     /// The target path in the node.
     pub(crate) to: String,

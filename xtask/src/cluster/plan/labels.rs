@@ -24,8 +24,8 @@ pub(crate) const SPEC: &str = "dev.quorate.spec";
 /// The label that holds the digest of an image's content. It is on the image, and on each node that
 /// runs the image.
 pub(crate) use crate::image::IMAGE_KEY;
-/// The label that names the process that created a container, network or volume.
-/// [`Owner::to_label`] defines the format.
+/// Identifies the process that created a container, network or volume. [`Owner::to_label`] defines
+/// the format.
 pub(crate) const OWNER: &str = "dev.quorate.owner";
 /// How long the cluster lives (see [`Lease`]). The value is `keep` for a user's cluster, and `book`
 /// for a temporary cluster.
@@ -52,8 +52,9 @@ pub(crate) const VOTERS: &str = "dev.quorate.voters";
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
 /// A label on the cluster's network. It holds each node's CPU limit, in billionths of a processor.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
-/// The label that names the unreachable node of a network cut. The toolkit records each cut as an
-/// empty volume with this label. On the same volume, the label [`NODE`] names the sending node.
+/// The node that cannot be reached because of a network cut. The toolkit records each cut as an
+/// empty volume with this label. On the same volume, the label [`NODE`] identifies the sending
+/// node.
 pub(crate) const PEER: &str = "dev.quorate.peer";
 /// How a network cut blocks the traffic: `drop`, `reject` or `unplug`. The toolkit creates an empty
 /// volume to record each cut, and puts this label on the volume.
@@ -89,8 +90,8 @@ pub(crate) const SCHEMA_NOW: &str = "1";
 pub(crate) enum Lease {
     /// A user's cluster. Only `cluster down` removes it.
     Keep,
-    /// The cluster is temporary: it belongs to a chapter, an example or a test. `gc` removes the
-    /// cluster after the process that created it has ended.
+    /// The cluster is temporary: it belongs to a test, an example or a chapter of the project's
+    /// book. `gc` removes the cluster after the process that created it has ended.
     Book,
 }
 

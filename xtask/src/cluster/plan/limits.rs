@@ -1,4 +1,4 @@
-//! Reads how much memory and processor time a node may use.
+//! Parses the memory limit and the CPU limit of a node.
 
 /// Default memory limit of a node. etcd preallocates its write-ahead log, and that space counts
 /// towards the limit.

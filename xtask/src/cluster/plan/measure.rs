@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use crate::paths::Exit;
 
-/// The quantity that a fault changes.
+/// The quantity that a network fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Measure {
     /// Percentage of lost packets.
@@ -35,7 +35,8 @@ impl Measure {
         }
     }
 
-    /// Reads a number with its unit, if it is in the permitted range.
+    /// Parses a number with its unit, such as `50ms`. Returns `None` if the text is invalid or the
+    /// value is out of range.
     fn read(self, word: &str) -> Option<u32> {
         let digits = word.trim_start_matches(|c: char| c.is_ascii_digit());
         let (number, unit) = word.split_at(word.len() - digits.len());
@@ -44,9 +45,9 @@ impl Measure {
         self.form().1.contains(&value).then_some(value)
     }
 
-    /// Splits the arguments into node names and the fault's strength, such as `50ms`. If the user
-    /// gave the strength with an option such as `--ms`, the parameter `flag` holds it. The split is
-    /// unambiguous, because node names never start with a digit.
+    /// Splits the arguments into node names and the fault's strength, such as `50ms`. The split is
+    /// unambiguous, because node names never start with a digit. The user may also give the
+    /// strength with an option such as `--ms`. The value of that option is passed in `flag`.
     ///
     /// # Errors
     /// No node is named, or the strength is missing, repeated or outside the permitted range.

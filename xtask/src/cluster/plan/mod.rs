@@ -166,8 +166,8 @@ impl Conflict {
 /// networks and volumes that already exist.
 ///
 /// # Errors
-/// An unrelated container, network or volume has a name that the cluster needs. Or the cluster
-/// exists, and its settings differ from the request. In both cases, `up` changes nothing.
+/// Fails if an unrelated container, network or volume has a name that the cluster needs. Also fails
+/// if the cluster already exists with different settings. In both cases, `up` changes nothing.
 pub(crate) fn plan(wanted: &Wanted, listed: &Listed) -> Result<Vec<Step>, Conflict> {
     if let Some(text) = foreign(wanted, listed) {
         return Err(Conflict::Foreign(text));

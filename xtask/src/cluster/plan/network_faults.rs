@@ -30,8 +30,8 @@ pub(crate) const BY_SHIM: &str = "by netshim";
 pub(crate) const READY: &str = "ready";
 /// The burst size of a rate-limited queue: how many bytes it may send without delay.
 const BURST: u32 = 16 * 1024;
-/// Maximum length of a rate-limited queue in bytes, enough for several seconds of traffic. A full
-/// queue drops packets.
+/// How many bytes a rate-limited queue can hold. This is enough for several seconds of traffic. A
+/// full queue drops packets.
 const HELD: u32 = 1_000_000;
 /// Number of probe packets that measure packet loss. With 10 % loss, about 20 of them are lost.
 const LOSS_PROBES: u32 = 200;
@@ -113,14 +113,14 @@ impl Wear {
         self.volume("") == other.volume("")
     }
 
-    /// The toolkit records this fault as an empty Docker volume. Returns the name of that volume. A
-    /// node has one volume for each kind of fault.
+    /// Returns the name of the empty Docker volume that records this fault. A node has one volume
+    /// for each kind of fault.
     pub(crate) fn volume(&self, cluster: &str) -> String {
         format!("quorate-{cluster}-{}-{}", self.kind.word(), names::node(self.node))
     }
 
-    /// The toolkit records this fault as an empty Docker volume. Returns the labels of that volume.
-    /// The volume gets the same owner as the cluster's network.
+    /// Returns the labels of the empty Docker volume that records this fault. The volume gets the
+    /// same owner as the cluster's network.
     pub(crate) fn labels(&self, network: &Labels) -> Labels {
         let mut labels = inherited(network);
         let amount = match self.kind {
@@ -240,7 +240,7 @@ fn rate(kbit: u32, peers: &[u8], place: &Place) -> String {
     )
 }
 
-/// The addresses of these nodes, or of all other nodes if the list is empty.
+/// The addresses of `peers`. If `peers` is empty, returns the addresses of all nodes except `node`.
 fn addresses(peers: &[u8], node: u8, place: &Place) -> String {
     let all: Vec<u8> = (1..=names::MOST_NODES).filter(|peer| *peer != node).collect();
     let peers = if peers.is_empty() { &all } else { peers };
@@ -269,7 +269,7 @@ pub(crate) fn hold(wear: &Wear, place: &Place, now: u64) -> Option<String> {
     ))
 }
 
-/// The command that creates an nftables table to drop `percent` percent of the packets from other
+/// The command that creates an nftables table to drop the given percentage of packets from other
 /// nodes. Packets from outside the cluster are not affected.
 fn loss(percent: u32, peers: &[u8], node: u8, place: &Place) -> String {
     // nftables rejects a probability of 100 %, so omit the random condition in that case.
@@ -316,8 +316,8 @@ pub(crate) fn probe(kind: Kind, address: &str) -> String {
 }
 
 /// Size in bytes of the ping that measures a rate limit. The first [`BURST`] bytes pass without
-/// delay, and the rest takes [`RATE_PROBE_MS`] milliseconds at `kbit` kbit/s. The size is capped,
-/// because a packet cannot exceed 65507 bytes.
+/// delay. Sending the remaining bytes takes [`RATE_PROBE_MS`] milliseconds at the rate `kbit`. The
+/// size is capped, because a packet cannot exceed 65507 bytes.
 fn size(kbit: u32) -> u32 {
     (BURST + kbit * RATE_PROBE_MS / 8).min(60_000)
 }
@@ -374,8 +374,8 @@ impl Shown {
             Kind::Loss(percent) => {
                 let (sent, share) = (f64::from(self.sent), f64::from(percent) / 100.0);
                 let lost = f64::from(self.sent - self.back);
-                // Tolerate four standard deviations plus two packets. The fixed margin of two
-                // matters at low percentages, because the standard deviation is small there.
+                // Tolerate four standard deviations plus two packets. The two extra packets are
+                // important at low loss rates, where the standard deviation is small.
                 let spread = 4.0 * (sent * share * (1.0 - share)).sqrt() + 2.0;
                 (lost - sent * share).abs() <= spread && (lost > 0.0 || percent == 0)
             }
@@ -397,7 +397,8 @@ pub(crate) fn words(node: u8, all: &[Wear]) -> Option<String> {
     (!own.is_empty()).then(|| own.join("; "))
 }
 
-/// The Unix time at which a fault ends if it starts `now`. `None` if the fault has no time limit.
+/// Returns the end time of a fault that starts at `now`, in seconds of Unix time. `None` if the
+/// fault has no time limit.
 pub(crate) fn until(now: u64, lasting: Option<Duration>) -> Option<u64> {
     lasting.map(|lasting| now + lasting.as_secs().max(1))
 }
@@ -468,8 +469,8 @@ mod tests {
         }
         let text = hold(&wear(1, Kind::Delay(5, 0), None), &PLACE, 10).unwrap();
         assert!(text.contains("late 5 0 0 ||") && !text.contains("10.91.12.11,"), "{text}");
-        // The fault has already expired. `netshim` still gets a duration of 1 second, because it
-        // reads 0 as "run for ever".
+        // The fault has already expired. `netshim` still gets a duration of 1 second, because a
+        // duration of 0 would mean "run for ever".
         assert!(hold(&delay, &PLACE, 40).unwrap().contains("late 50 10 1 ||"));
         let rate = with(Kind::Rate(64));
         assert_eq!(hold(&rate, &PLACE, 10), None);

@@ -11,7 +11,7 @@ use crate::project::{AGENT_PATH, GRAPH, STATE, TOKEN};
 
 /// Port on which each node's etcd serves clients.
 pub(crate) const CLIENT_PORT: u16 = 2379;
-/// Port on which each node's etcd talks to the others.
+/// Port on which each node's etcd talks to the other etcd members.
 pub(crate) const PEER_PORT: u16 = 2380;
 
 /// Whether and how the nodes run an agent.
@@ -54,7 +54,7 @@ pub(crate) struct Wanted {
     pub(crate) site: Site,
     /// Tag of the image.
     pub(crate) image: String,
-    /// The digest of the image's inputs.
+    /// The digest of the image's content.
     pub(crate) image_key: String,
 }
 

@@ -46,7 +46,8 @@ pub(crate) async fn status(
             return Ok(ExitCode::from(code));
         }
         match writeln!(std::io::stdout(), "{text}") {
-            // The reader has closed the pipe, as `head` does. Exit successfully, as after Ctrl-C.
+            // A program such as `head` has closed the output pipe. Exit successfully, as after
+            // Ctrl-C.
             Err(why) if why.kind() == std::io::ErrorKind::BrokenPipe => {
                 return Ok(ExitCode::SUCCESS);
             }

@@ -50,8 +50,8 @@ async fn fill(engine: &Engine, node: &mut Node) {
 }
 
 /// The status of the agent in a running node, or null if no agent answers. Also returns whether the
-/// OOM killer has killed any process in the node. This is read from the node's cgroup, because the
-/// container engine reports OOM kills only for the main process.
+/// OOM killer has killed any process in the node. The number of OOM kills is read from the node's
+/// cgroup, because the container engine reports OOM kills only for the main process.
 async fn ask(engine: &Engine, id: &str) -> (Value, bool) {
     let killed = match engine.is_local() {
         // Skip the OOM check: nodes that are plain processes have no memory limit, and the cgroup

@@ -1,4 +1,4 @@
-//! The state of a cluster, combined from the state of its containers and the agents' answers.
+//! Builds the status of a cluster from the containers' states and the agents' answers.
 
 pub(crate) mod list;
 pub(crate) mod look;
@@ -47,7 +47,7 @@ pub(crate) enum Goal {
     All,
     /// These nodes are healthy.
     There(Vec<String>),
-    /// This node is no longer a member, and the others have a quorum.
+    /// The named node is no longer a member, and the remaining nodes have a quorum.
     Gone(String),
 }
 
@@ -166,8 +166,8 @@ impl View {
         usize::try_from(said).ok()
     }
 
-    /// Selects the node whose status report stands for the whole cluster. Prefers the leader, and
-    /// falls back to the first node that knows of a leader.
+    /// Selects one node as the source of information about the whole cluster. Prefers the leader,
+    /// and falls back to the first node that knows of a leader.
     fn asked(&self) -> Option<&Node> {
         let leads = self.nodes.iter().find(|node| node.leader() == Some(node.node.as_str()));
         leads.or_else(|| self.nodes.iter().find(|node| node.leader().is_some()))
@@ -178,8 +178,8 @@ impl View {
         self.nodes.iter().find_map(Node::leader)
     }
 
-    /// The number of voters that are up, according to the leader's agent. Without an answer from
-    /// the leader, uses the first agent that knows of a leader.
+    /// The number of voters that are up, according to the leader's agent. If that agent has not
+    /// answered, the number comes from the first agent that reports a leader.
     pub(crate) fn voting(&self) -> usize {
         self.voters_seen().len()
     }
@@ -217,7 +217,7 @@ impl View {
         Some(what.join(", "))
     }
 
-    /// Describes why the goal has not been reached yet.
+    /// Describes why the cluster has not reached `goal` yet. `None` if the goal is reached.
     pub(crate) fn lacks(&self, goal: &Goal) -> Option<String> {
         match goal {
             Goal::All => self.missing(),
@@ -305,8 +305,8 @@ impl View {
 }
 
 impl Node {
-    /// Whether the node is running and its agent has reported a role, a leader and a quorum. A node
-    /// that is not meant to have an agent only needs to run.
+    /// Whether the node is running and its agent has reported a role, a leader and a quorum. If no
+    /// agent is expected on the node, it is enough that the node is running.
     pub(crate) fn healthy(&self) -> bool {
         let settled = ["voter", "learner", "volunteer", "client"].contains(&self.role().as_str());
         let runs = self.state == State::Running;

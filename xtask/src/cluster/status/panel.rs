@@ -146,7 +146,8 @@ fn settled(node: &Node) -> String {
     .to_owned()
 }
 
-/// A line for each resource that is not in its desired state, and for each message of an agent.
+/// Lists the graph errors, the resources and the agents' messages, one per line. Skips resources in
+/// the states `ok` and `would-change`.
 fn unsettled(view: &View) -> Vec<String> {
     let mut lines = Vec::new();
     for node in &view.nodes {

@@ -1,5 +1,5 @@
 //! `cluster status --watch`: shows the status on the whole terminal until the user presses `q` or
-//! Ctrl-C. It also restores the terminal after errors, signals and panics.
+//! Ctrl-C. The terminal is restored even after an error, a signal or a panic.
 
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};

@@ -102,7 +102,8 @@ impl Local {
         Ok(Local { root })
     }
 
-    /// Reports this machine's architecture and kernel. The version is always "plain processes".
+    /// Reports this machine's architecture and kernel. The field `version` always holds the text
+    /// "plain processes".
     pub(crate) fn about(&self) -> About {
         let kernel = nix::sys::utsname::uname();
         let kernel = kernel.map(|u| u.release().to_string_lossy().into_owned());
@@ -175,8 +176,8 @@ impl Local {
         let id = spec.subnet.replace('/', "-");
         let refused = |text: String| EngineError { trouble: Trouble::Refused, message: text };
         if let Some(base) = spec.subnet.strip_suffix("0/24") {
-            // Check that the first node's etcd port is free. This function reserves a subnet only
-            // by creating a file. Another program can still listen on an address in the subnet.
+            // The reservation of a subnet is just a file, so another program may still be listening
+            // in the subnet. Check that the etcd port of the first node is free.
             let address = format!("{base}11:{ETCD_PORT}");
             if TcpListener::bind(&address).is_err() {
                 return Err(refused(format!("{address} is in use")));

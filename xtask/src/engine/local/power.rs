@@ -13,7 +13,7 @@ use crate::engine::objects::{Ended, Power};
 use crate::engine::{Answer, EngineError, State, Trouble};
 use crate::paths;
 
-/// Time limit for a clean stop, as with a container engine.
+/// Time limit for a clean stop. Container engines use the same limit.
 const SOFT: Duration = Duration::from_secs(10);
 /// How often to check whether processes have ended. The system reports the end of a process only to
 /// its parent, so polling is necessary.
@@ -73,7 +73,7 @@ impl Local {
 }
 
 impl Node {
-    /// The supervisor of the node's main process, if it is alive.
+    /// The supervisor of the node's main process. `None` if no supervisor is alive.
     pub(super) fn supervisor(&self) -> Option<(u32, process::Seen)> {
         let (pid, started) = read::<(u32, u64)>(&self.folder.join("pid")).ok().flatten()?;
         let seen = process::look(pid)?;
@@ -163,7 +163,7 @@ impl Node {
         all.iter().for_each(|pid| process::signal(*pid, signal));
     }
 
-    /// Whether the node's supervisor ends within this time.
+    /// Waits up to `limit` for the node's supervisor to exit. Returns `false` on timeout.
     async fn ended_within(&self, limit: Duration) -> bool {
         let start = Instant::now();
         while self.supervisor().is_some() {

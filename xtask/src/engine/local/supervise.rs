@@ -22,8 +22,8 @@ pub(crate) const VERB: &str = "run-node";
 /// Maximum number of log lines that wait to be written. When the queue is full, the node's writes
 /// to stdout and stderr block.
 const IN_FLIGHT: usize = 256;
-/// If a log grows beyond this size, it is rotated. One old log is kept, which matches the settings
-/// for containers.
+/// If a log grows beyond this size, it is rotated. One old log is kept. Containers use the same
+/// settings.
 const LOG_LIMIT: u64 = 5 << 20;
 /// How long to wait for more output after the main process has ended. A limit is needed because a
 /// remaining child process can keep the pipe open for ever.

@@ -2,10 +2,11 @@
 //! empty volume, and applies the cut as a route. This module builds and parses these labels and
 //! routes.
 //!
-//! The route is on the sending node, and diverts packets for the peer to the loopback device. The
-//! sender gets no answer, as with a broken link. A blackhole route would be less realistic, because
-//! the sender would get an error at once. The toolkit does not use packet filter rules for cuts.
-//! This keeps the cuts separate from the container engine's own filter rules.
+//! The route is on the sending node. Packets that are addressed to the peer go to the loopback
+//! device instead. The sender gets no answer, as with a broken link. A blackhole route would be
+//! less realistic, because the sender would get an error at once. The toolkit does not use packet
+//! filter rules for cuts. This keeps the cuts separate from the container engine's own filter
+//! rules.
 
 use std::collections::BTreeSet;
 
@@ -275,7 +276,8 @@ pub(crate) fn timer(node: u8, cuts: &BTreeSet<Cut>, place: &Place, now: u64) -> 
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-/// The command that removes the cuts to these peers. It ignores missing routes.
+/// Returns the command that unblocks the traffic to `peers` by deleting the blocking routes. The
+/// command ignores missing routes.
 fn removal(peers: impl Iterator<Item = u8>, place: &Place) -> String {
     let addresses: Vec<String> = peers.map(|peer| place.address(peer)).collect();
     format!(
@@ -300,8 +302,8 @@ pub(crate) fn routed(lines: &[String], place: &Place) -> BTreeSet<(u8, Mode)> {
     lines.iter().filter_map(cut).collect()
 }
 
-/// The script that checks a node's network cuts. It tries to connect to all `peers` at the same
-/// time.
+/// Returns a script that checks whether a node is cut off from `peers`. The script tries to connect
+/// to all of them at the same time.
 pub(crate) fn probe(peers: &[u8], port: u16, place: &Place) -> String {
     let one = |peer: &u8| {
         let (node, address) = (names::node(*peer), place.address(*peer));
