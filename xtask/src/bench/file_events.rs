@@ -44,8 +44,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Waits until `holds` returns true. Calls `holds` after each change. Returns false if the
-    /// deadline `until` passes first.
+    /// Waits until the closure `holds` returns true. Calls the closure after each change in the
+    /// folder. Returns false if the deadline `until` passes first.
     pub(super) fn wait(&self, until: Instant, holds: impl Fn() -> bool) -> anyhow::Result<bool> {
         while !holds() {
             if Instant::now() >= until {

@@ -1,5 +1,5 @@
-//! Prints measured figures beside their goals, as a table or as lines of JSON. A missed goal is
-//! reported and does not change the exit code.
+//! Prints the results beside their goals, as a table or as lines of JSON. A missed goal appears in
+//! the output, but does not change the exit code.
 
 use std::fmt;
 use std::fs::File;

@@ -14,7 +14,7 @@ use super::table::Spread;
 /// The usual sleep time of a command in the benchmark's graphs. The graphs come from mgmt's
 /// examples, where these commands sleep for ten seconds.
 const SLEEP: Duration = Duration::from_millis(500);
-/// The goal for the overhead, which is the run time of a graph minus its critical path.
+/// The goal for the overhead: a graph should take at most this much longer than its critical path.
 const EXCESS_MAX: Duration = Duration::from_millis(300);
 /// The maximum number of rounds. It is low, because each run of a graph takes seconds.
 const ROUNDS_MAX: u32 = 5;

@@ -58,8 +58,8 @@ pub(crate) fn run(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     }
     let out = args.folder(library)?;
     // The build deletes the contents of `out`, so reject a folder that may hold the user's files.
-    // Skip this check for the default folder, to which only the toolkit writes. Otherwise, the
-    // check could mistake the remains of an interrupted build for the user's files.
+    // Skip this check for the default folder, because only the toolkit writes there. An interrupted
+    // build can leave files in that folder, and the check could mistake them for the user's files.
     if out != library.work().join("html") && !replaceable(&out) {
         let text = format!(
             "{} contains files other than built pages, and the build would delete them. Choose a \
@@ -270,7 +270,7 @@ mod with_mdbook {
     use mdbook_preprocessor::{Preprocessor, PreprocessorContext};
 
     /// An mdBook preprocessor that adds the recorded output to the pages. It replaces each page
-    /// with its finished text from `texts`, where the key is the page's source path.
+    /// with its finished text. The field `texts` maps the source path of each page to that text.
     pub(super) struct Recorded {
         pub(super) texts: BTreeMap<String, String>,
     }

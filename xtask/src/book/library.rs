@@ -1,4 +1,4 @@
-//! Reads and writes the files of a book: chapters, examples, redaction rules and records.
+//! Reads and writes the files of a book: chapters, examples, redaction rules and recorded output.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -139,7 +139,7 @@ impl Library {
         head(self.root.ancestors().find(|folder| folder.join(".git").exists())?)
     }
 
-    /// Reads a text file by its path from the root.
+    /// Reads a text file. `path` is relative to [`Self::root`].
     pub(crate) fn read(&self, path: &str) -> io::Result<String> {
         fs::read_to_string(self.root.join(path))
     }
@@ -309,7 +309,7 @@ fn name_of(path: &str, first: &str) -> String {
     example.map_or_else(|| own.strip_suffix(".md").unwrap_or(own).replace('/', "-"), str::to_owned)
 }
 
-/// The pages that a summary links to, in order.
+/// Returns the paths of the pages listed in `SUMMARY.md`, in order.
 fn linked(summary: &str) -> Vec<String> {
     let mut pages = Vec::new();
     for event in Parser::new(summary) {

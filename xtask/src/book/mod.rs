@@ -1,9 +1,9 @@
 //! `cargo xtask book`: verifies, records and builds the book.
 //!
-//! A chapter is Markdown with code blocks that say where their commands run. The module `chapter`
-//! reads the blocks, and the module `runner` runs them on a new cluster. The module `records`
-//! compares and saves their output, and the module `pages` renders the saved output. Building a
-//! book never runs a command.
+//! A chapter is Markdown with code blocks. Each block says where its commands run. The `chapter`
+//! module reads the blocks, and the `runner` module runs them on a new cluster. The `records`
+//! module compares and saves their output, and the `pages` module renders the saved output.
+//! Building a book never runs a command.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

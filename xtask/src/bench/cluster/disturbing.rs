@@ -1,6 +1,6 @@
-//! Measures three events that must not disturb a cluster. In the first, another agent starts on a
-//! state directory that is in use. In the second, a joining host hangs. In the third, an agent is
-//! killed.
+//! Measures three events that must not disturb a cluster. In the first, an agent starts with the
+//! state directory of another running agent. In the second, a joining host hangs. In the third, an
+//! agent is killed.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -1,4 +1,5 @@
-//! Measures how long a cluster takes to form, with agents that start at once or in any order.
+//! Measures how long a cluster takes to form. The agents start either at the same time or in random
+//! order.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,8 @@ const CROWD: (usize, usize) = (20, 5);
 /// The upper limit for the random pause before the next host starts, in milliseconds.
 const APART: u64 = 1_500;
 
-/// Measures the time from the first start until all hosts are voters and serve clients.
+/// Starts all agents at the same time. Measures the time until all hosts are voters and serve
+/// clients.
 pub(super) fn at_once(bench: &Bench) -> anyhow::Result<()> {
     let bars = ["all within 2 s", "p50 2.0 s, p95 3.0 s", "p95 3.5 s", "p95 4.5 s"];
     for (size, bar) in SIZES.into_iter().zip(bars) {

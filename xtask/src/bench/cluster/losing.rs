@@ -72,8 +72,8 @@ fn lost(
     until("a write", start, FAILED, || others.iter().any(|other| other.accepts_writes(TRY)))
 }
 
-/// Kills all hosts and restarts them in random order. Once enough hosts for a quorum have started,
-/// measures the time until the first write.
+/// Kills all hosts. Then restarts hosts in random order, until there are enough for a quorum.
+/// Measures the time from the last restart until the cluster accepts a write.
 pub(super) fn cold_restart(bench: &Bench) -> anyhow::Result<()> {
     let (mut ours, mut theirs) = (Dice::new(bench.options.seed), Dice::new(bench.options.seed));
     let programs = &bench.programs;
@@ -134,8 +134,9 @@ fn back(
     until("a write", majority, FAILED, || members.iter().any(|member| member.accepts_writes(TRY)))
 }
 
-/// Measures how long it takes to form a cluster, to grow it, and to replace a killed leader. Only
-/// this benchmark runs etcd with a short heartbeat interval and a short election timeout.
+/// Measures how long it takes to form a cluster, to grow it, and to replace a killed leader. Unlike
+/// the other benchmarks, this one runs etcd with a short heartbeat interval and a short election
+/// timeout.
 pub(super) fn short_timers(bench: &Bench) -> anyhow::Result<()> {
     forming::compare(bench, "G16", (SIZE, SIZE), "0.5 s")?;
     resizing::grow(bench)?;

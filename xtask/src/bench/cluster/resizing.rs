@@ -23,7 +23,8 @@ const SPARES: &str = "/quorate/1/volunteer/";
 const SIGNALS_APART: Duration = Duration::from_millis(100);
 
 /// Measures how long a follower, the leader and the last remaining host need to stop after SIGINT.
-/// Records the longest gap between two writes during these stops.
+/// While the follower and the leader stop, a client writes to the store. The benchmark reports the
+/// longest gap between two writes.
 ///
 /// Also measures a forced stop: the leader receives two or three SIGINTs while the other hosts are
 /// frozen.
@@ -54,7 +55,8 @@ pub(super) fn stopping(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Interrupts an agent, and returns how long it needed to leave the cluster and exit successfully.
+/// Sends SIGINT to an agent. Returns how long the agent took to leave the cluster and exit
+/// successfully.
 pub(super) fn interrupt(host: &mut Host) -> anyhow::Result<Duration> {
     host.process()?.signal(Signal::SIGINT)?;
     let (status, took) = host.wait(FAILED)?;
@@ -62,8 +64,8 @@ pub(super) fn interrupt(host: &mut Host) -> anyhow::Result<Duration> {
     Ok(took)
 }
 
-/// Interrupts an agent several times while the other hosts are frozen. Returns the time from the
-/// last signal until the agent exits.
+/// Sends SIGINT to the leader's agent several times while the other hosts are frozen. Returns the
+/// time from the last signal until the agent exits.
 fn hurried(bench: &Bench, signals: usize) -> anyhow::Result<Duration> {
     let mut hosts = bench.formed(3)?;
     let leader = leader(&hosts)?;
@@ -83,7 +85,8 @@ fn hurried(bench: &Bench, signals: usize) -> anyhow::Result<Duration> {
     Ok(took)
 }
 
-/// Measures the time from each change of the desired size until that many voters serve clients.
+/// Changes the desired cluster size several times. After each change, measures the time until the
+/// desired number of voters serve clients.
 pub(super) fn sizes(bench: &Bench) -> anyhow::Result<()> {
     let (mut steps, mut gaps) = (vec![Vec::new(); STEPS.len()], Vec::new());
     for _ in 0..bench.rounds {

@@ -1,5 +1,5 @@
-//! Runs a cluster for a long time with a fault every few seconds, to find leaks. The agents'
-//! memory, the number of their open files, and the history in the store must not grow.
+//! Looks for leaks: runs a cluster for a long time, and injects a fault every few seconds. The
+//! agents' memory, the number of their open files, and the history in the store must not grow.
 
 use std::time::{Duration, Instant};
 
@@ -22,8 +22,8 @@ const HISTORY: &str = "/quorate/1/history/";
 const KEPT: usize = 200;
 /// Permitted growth of memory, in percent.
 const FLAT: u64 = 10;
-/// Permitted increase in the number of open files. A small increase need not be a leak: some files
-/// are open only briefly, such as connections to a restarted host.
+/// Permitted increase in the number of open files. A small increase is not always a leak: some
+/// files are open only briefly, such as connections to a restarted host.
 const PASSING: usize = 4;
 
 /// A fault of a host. Each fault is repaired before the next fault starts.

@@ -14,7 +14,7 @@ const EVERY: Duration = Duration::from_millis(5);
 /// The measurement fails if no write succeeds for this long.
 const LOST: Duration = Duration::from_secs(30);
 
-/// Runs `work` while a client writes. The client uses the same host as long as that host answers.
+/// Runs `work` while a client writes. After a failed write, the client switches to the next host.
 /// Returns the result of `work` and the longest gap between two writes.
 pub(super) fn beside<T>(
     members: &[Gateway],

@@ -1,5 +1,6 @@
 //! Edits an exported file in one container, and measures how soon the change appears in another
-//! container. The baseline uses two clients of the nodes' etcd: one writes, and the other watches.
+//! container. For the baseline, two plain clients connect to the same etcd cluster. One client
+//! writes a key, and the other watches that key.
 //!
 //! The benchmark writes and reads the nodes' files through `/proc/PID/root`, because starting a
 //! command in a node takes longer than the operation being measured. Access through `/proc` needs a

@@ -86,8 +86,8 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         agent.graph(&graph(count, "first"))?;
         let mut publish = after(began)?;
         agent.until("all exports", |status| status["exports"] == count)?;
-        // The agent may publish in several steps. The channel `closed` reports the time of each
-        // step. Use the last time, because only then are all exports published.
+        // The agent may publish in several steps. The time of each step arrives on the channel
+        // named `closed`. Use the last time, because only then are all exports published.
         while let Ok(published) = closed.try_recv() {
             publish = published.saturating_duration_since(began);
         }

@@ -2,9 +2,9 @@
 //! measures the cost of many exports and the cost of a single change. The baseline is a plain watch
 //! on the same etcd.
 //!
-//! The benchmark runs three etcd members and real agents. They run either as plain processes on
-//! loopback or on nodes in containers. The command fails if a file does not arrive, or if a host
-//! makes unnecessary reads from etcd.
+//! The benchmark runs three etcd members and real agents. The members and agents run either as
+//! plain processes on loopback, or in containers. The command fails if a file does not arrive, or
+//! if a host makes unnecessary reads from etcd.
 
 mod containers;
 mod many_exports;
@@ -149,8 +149,8 @@ impl Bench {
     }
 
     /// Adds latency rows to the table. The first two rows are p50 and p99 over all hosts and
-    /// rounds. If there are several hosts (`n` > 1), a third row shows how long the slowest host
-    /// took, as the median over all rounds.
+    /// rounds. If there are several hosts (`n` > 1), there is a third row. It shows the median of
+    /// the slowest times, one from each round.
     ///
     /// The parameter `limit` holds the times of the baseline measurement. That measurement replaces
     /// each agent with an etcd client. The client only watches a key and writes each change to a

@@ -27,8 +27,8 @@ const QUIET: Duration = Duration::from_secs(25);
 /// Pause between two changes. Agents write their progress to the store up to a second after a
 /// change. The pause is slightly longer, so that these writes do not slow down the next change.
 const GAP: Duration = Duration::from_millis(1100);
-/// The gRPC methods that even an idle agent uses: to renew its lease, and to check that its watches
-/// still work.
+/// The gRPC methods that an agent calls even when it is idle. They renew the agent's lease and
+/// check that its watches still work.
 const KEEP_ALIVE: [&str; 2] = ["LeaseKeepAlive", "Watch"];
 /// The gRPC method that reads keys.
 const READ: &str = "Range";

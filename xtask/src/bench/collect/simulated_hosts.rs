@@ -39,7 +39,7 @@ fn sum(files: &[(String, String)]) -> String {
 }
 
 impl Simulated {
-    /// The key of the host's publisher record.
+    /// The key of the record that [`Self::publisher`] returns.
     pub(super) fn publisher_key(&self) -> String {
         format!("/quorate/1/xo/{}", self.host)
     }
@@ -57,7 +57,8 @@ impl Simulated {
         (key, value.into_bytes())
     }
 
-    /// The host's publisher record, which marks its set of exports as complete.
+    /// The key and value of the host's publisher record. This record shows that the host has
+    /// published all its exports.
     pub(super) fn publisher(&self, generation: u64) -> (String, Vec<u8>) {
         let value = json!({
             "v": 1, "instance": "simulated", "run": "r", "session": "s", "gen": generation,

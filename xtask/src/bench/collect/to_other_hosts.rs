@@ -1,6 +1,6 @@
 //! Measures how long an edit on the exporting host takes to reach the files on the collecting
-//! hosts. For comparison, a baseline replaces each agent with a plain etcd watch that saves every
-//! new value in a file.
+//! hosts. The baseline uses plain etcd clients instead of agents. These clients watch a key and
+//! save every new value in a file.
 
 use std::fs;
 use std::path::Path;
@@ -53,7 +53,7 @@ pub(super) fn exports(content: &str) -> String {
     format!("graph: g\nresources:\n  file:\n  - name: \"@@v\"\n    content: '{content}'\n")
 }
 
-/// A graph that collects all exported files into this folder.
+/// Returns a graph that collects all exported files into `folder`.
 pub(super) fn collects(folder: &Path) -> String {
     let folder = folder.display();
     format!("graph: g\nresources: {{}}\ncollect:\n- kind: file\n  pattern: {folder}/\n")

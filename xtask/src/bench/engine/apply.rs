@@ -96,8 +96,8 @@ fn both(plan: &Plan, tool: &Tool, shape: Shape, n: usize) -> anyhow::Result<[Fig
 /// The results of the first run and of the run without changes, for each tool and for the baseline.
 /// Each result is the median of several rounds.
 struct Rounds {
-    /// Two measurements per tool. The first run applies the resources. The second run finds nothing
-    /// to change. Quorate is the first tool in the list.
+    /// The results of two runs for each tool. The first run applies the resources. The second run
+    /// finds nothing to change. Quorate is the first tool in the list.
     tools: Vec<[Figure; 2]>,
     limit: [Duration; 2],
 }

@@ -63,8 +63,8 @@ impl Kept {
         Usage::of(self.agent.process()?.id())
     }
 
-    /// The size of the graph file in KiB. It adds to the agent's memory use, because the agent
-    /// keeps the file's text to compare it with the next version.
+    /// The size of the graph file in KiB. The agent keeps the file's text in memory, to compare it
+    /// with the next version. A larger file therefore increases the agent's memory use.
     fn graph_kib(&self) -> anyhow::Result<f64> {
         Ok(fs::metadata(self.agent.path("graph.yaml"))?.len() as f64 / 1024.0)
     }
@@ -149,8 +149,8 @@ pub(super) fn react(
     for round in 0..rounds.min(20) {
         let at = (round as usize * 7919 + 1) % n;
         let edited = workload::content(at).replace('x', "y");
-        // Change the content of one file in the graph. `text` keeps the edits of earlier rounds, so
-        // that the agent has to rewrite only this one file.
+        // Change the content of one file in the graph. Keep the edits from earlier rounds, so that
+        // the agent has only one file to rewrite.
         text = text.replace(workload::line(at).as_str(), edited.trim_end());
         let beside = kept.agent.path("graph.new");
         fs::write(&beside, &text)?;

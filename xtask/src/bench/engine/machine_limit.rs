@@ -45,7 +45,7 @@ pub(super) fn put(folder: &Path, name: &str, content: &[u8]) -> anyhow::Result<(
     fs::rename(&beside, folder.join(name)).context("cannot rename")
 }
 
-/// Opens, reads and compares the `n` files of a folder.
+/// Measures how long it takes to check the content and mode of the `n` files in a folder.
 pub(super) fn check(folder: &Path, n: usize) -> anyhow::Result<Duration> {
     let files = files(n);
     let started = Instant::now();

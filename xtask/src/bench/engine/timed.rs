@@ -1,5 +1,5 @@
-//! One timed run of a command: its duration, processor time and peak memory, and the load from
-//! other programs.
+//! Runs a command and measures its duration, processor time and peak memory. Also measures the load
+//! from other programs.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

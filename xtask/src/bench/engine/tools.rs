@@ -27,8 +27,8 @@ pub(super) struct Tool {
     pub(super) name: &'static str,
     pub(super) language: Language,
     pub(super) program: PathBuf,
-    /// The benchmark skips this tool if the workload has more files than this, because the tool
-    /// would take minutes. The flag `--all-peers` lifts this limit for all tools.
+    /// The maximum number of files for this tool. On larger workloads, the tool would take minutes,
+    /// so the benchmark skips it. The flag `--all-peers` lifts this limit for all tools.
     pub(super) most: usize,
 }
 

@@ -40,7 +40,8 @@ impl Shape {
 }
 
 /// Returns four pseudo-random numbers below `bound`. The same `bound` always gives the same
-/// numbers. They come from a Weyl sequence, followed by a multiplicative mix.
+/// numbers. Each number starts as a value from a Weyl sequence, and is then scrambled by a rotation
+/// and a multiplication.
 fn draw(bound: usize) -> [usize; 4] {
     std::array::from_fn(|k| {
         let seed = (bound * 4 + k + 1) as u64;

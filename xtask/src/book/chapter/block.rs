@@ -12,8 +12,8 @@ use crate::book::problem::At;
 #[derive(Clone, Debug)]
 pub(crate) struct Chapter {
     /// The chapter's name, such as `a-intro` for the page `a/intro.md`. A page that starts with an
-    /// `{{#include}}` of `examples/NAME/README.md` is named `NAME`. The file with the chapter's
-    /// recorded output has the same name.
+    /// `{{#include}}` of `examples/NAME/README.md` is named `NAME`. The file with the recorded
+    /// output is named after the chapter.
     pub(crate) name: String,
     /// The settings from the chapter's header, such as its nodes and its time limit.
     pub(crate) header: Header,
@@ -63,7 +63,7 @@ pub(crate) enum Place {
     Host,
     /// The block runs in the nodes with these names.
     Nodes(Vec<String>),
-    /// In every node.
+    /// The block runs in every node.
     All,
     /// The block is only displayed and never runs.
     Nowhere,
@@ -108,7 +108,8 @@ pub(crate) struct Console {
     /// Whether the block runs its commands to completion, starts a background command, or stops
     /// one.
     pub(crate) mode: Mode,
-    /// If set, the command is retried until its output matches or this time has passed.
+    /// If set, the command is retried until its output matches. The value is the time limit for
+    /// these retries.
     pub(crate) eventually: Option<Duration>,
     /// Time between two attempts, if `eventually` is set.
     pub(crate) every: Duration,
@@ -118,7 +119,7 @@ pub(crate) struct Console {
     pub(crate) how: Match,
     /// How standard error is shown.
     pub(crate) stderr: Stderr,
-    /// Width and height of the terminal, if the commands run on one.
+    /// Width and height of the terminal. `None` if the commands run without a terminal.
     pub(crate) terminal: Option<(u16, u16)>,
     /// Extracts a value from the output for use in later commands.
     pub(crate) capture: Option<Capture>,

@@ -1,8 +1,8 @@
 //! Opens the built pages in a real browser: in phone and desktop size, with light and dark colours.
 //!
 //! A page fails if it is wider than the screen, prints a message to the console, or requests
-//! anything outside its folder. Both colour schemes must have the same layout, and each recorded
-//! block must show its recorded output.
+//! anything outside the book's folder. Both colour schemes must have the same layout, and each
+//! recorded block must show its recorded output.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -109,7 +109,8 @@ pub(crate) fn check(
 }
 
 /// Checks that the book's search also covers the output of commands. Searches for a word that
-/// occurs only in such output. Returns a description of the test for the summary line.
+/// occurs only in such output. Returns a short description of this search, which the caller prints
+/// in its summary.
 fn search(
     tab: &mut Tab,
     library: &Library,
@@ -150,8 +151,8 @@ fn search(
 /// Picks a search term that occurs only in recorded output. Searching for it shows whether the
 /// book's search index includes that output. Returns the term and the page that contains it.
 ///
-/// The term must appear in the recorded output of exactly one page, and in no Markdown source. For
-/// example, the term can come from output that the Markdown abbreviates as `...`.
+/// The term must appear in the recorded output of exactly one page, and in no Markdown source. Such
+/// terms can exist because a chapter may write `...` in place of some output lines.
 fn only_recorded<'a>(texts: &str, shown: &[(&'a Page, BlockRecord)]) -> Option<(String, &'a Page)> {
     static WORD: LazyLock<Regex> =
         LazyLock::new(|| Regex::new("^[a-z]{6,20}$").expect("a valid pattern"));

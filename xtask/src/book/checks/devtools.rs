@@ -141,7 +141,7 @@ impl Tab {
         Ok(answer["result"]["value"].take())
     }
 
-    /// A picture of the page from the top to this height, as PNG.
+    /// Takes a PNG screenshot of the top `height` pixels of the page.
     pub(crate) fn picture(&mut self, view: View, height: u64) -> anyhow::Result<Vec<u8>> {
         let clip = json!({"x": 0, "y": 0, "width": view.size.0, "height": height, "scale": 1});
         let what = json!({"format": "png", "captureBeyondViewport": true, "clip": clip});

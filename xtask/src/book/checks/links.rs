@@ -42,7 +42,8 @@ fn outside(url: &str) -> bool {
     ["http://", "https://", "//", "mailto:"].iter().any(|start| url.starts_with(start))
 }
 
-/// External addresses that a browser loads automatically: scripts, styles, pictures, fonts.
+/// Returns the external URLs that a browser would load automatically, for scripts, styles, pictures
+/// or fonts.
 fn loaded(html: &str) -> BTreeSet<&str> {
     let found = loads().captures_iter(html).filter_map(|one| one.get(1));
     found.map(|url| url.as_str()).filter(|url| outside(url)).collect()

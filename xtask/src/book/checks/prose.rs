@@ -73,8 +73,8 @@ impl Programs {
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
             // The flag exists, but none of the commands on this page has it. Report it anyway,
-            // because the page may be outdated. For example, the page's command may have renamed
-            // the flag, while an unrelated command still uses the old name.
+            // because the page may be outdated. For example, the flag may have been renamed in the
+            // command that the page describes. An unrelated command may still use the old name.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"
@@ -102,9 +102,9 @@ impl Programs {
     }
 }
 
-/// Detects a subcommand without its parent commands. For example, `code` is only `size`, and the
-/// same page mentions `quorate cluster size`. The function then returns `quorate cluster size` for
-/// the error message.
+/// Detects a subcommand without its parent commands. For example, suppose that a page mentions
+/// `size` alone, and also mentions `quorate cluster size`. The function then returns
+/// `quorate cluster size` for the error message.
 fn alone(code: &str, named: &[Named<'_>]) -> Option<String> {
     let verb = |one: &&Named<'_>| {
         let above = one.command.strip_suffix(code).unwrap_or_default();
@@ -267,8 +267,8 @@ mod tests {
         }
     }
 
-    /// Copies a tree of subcommands and flags, and appends `-x` to the subcommand or flag `word`.
-    /// The parameter `above` lists the subcommands that lead to `word`.
+    /// Returns a copy of `program` with one subcommand or flag renamed: `word` gets the suffix
+    /// `-x`. The parameter `above` lists the subcommands that lead to `word`.
     fn renamed(program: &Verbs, above: &[&str], word: &str) -> Verbs {
         let mut program = program.clone();
         let mut here = &mut program;
@@ -282,8 +282,8 @@ mod tests {
         program
     }
 
-    /// Renames each subcommand and flag mentioned in the book, one at a time. Checks that each
-    /// rename is reported. Returns the number of renames.
+    /// Renames each subcommand and flag mentioned in the book, one at a time. Asserts that the
+    /// prose check then reports the old name. Returns the number of renames.
     fn each_renamed(name: &str, program: &Verbs, with: &dyn Fn(Verbs) -> Programs) -> usize {
         let pages = Library::own().pages().expect("the book is read");
         let codes = pages.iter().flat_map(|page| codes(&page.chapter));

@@ -19,10 +19,10 @@ const WILDCARD: &str = "[..]";
 /// that it finds on the page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Text {
-    /// The anchor. `None` for files and hidden blocks.
+    /// The block's HTML `id`. `None` for files and hidden blocks.
     id: Option<String>,
-    /// The heading above the block. The check compares this field in two `Text` values. The heading
-    /// from the page must contain the expected heading.
+    /// The heading above the block. The heading on the page may be longer than the expected
+    /// heading, but must contain it.
     place: String,
     /// The text that the block displays.
     text: String,
@@ -153,8 +153,8 @@ fn part(shown: &Shown, file: &FileRecord) -> (String, String) {
     (place, lines.collect::<Vec<_>>().join("\n"))
 }
 
-/// Whether the HTML of a block shows all of the block's recorded output. Checks only pictures and
-/// tables, and returns true for any other kind of block.
+/// Whether the page shows all recorded output of a picture or a table. Always true for other kinds
+/// of block.
 fn drawn(block: &Block, steps: &[StepRecord], html: &str) -> bool {
     let lines = steps.first().map(|step| step.lines.as_slice()).unwrap_or_default();
     let inside = |end: &str| {
@@ -226,7 +226,7 @@ mod tests {
     type Built = (Chapter, ChapterRecord, BTreeMap<String, FileRecord>, String);
 
     /// Renders every page of the book, but does not run mdBook on the result. The tests look only
-    /// at the code blocks. These are already HTML, which mdBook would leave unchanged.
+    /// at the code blocks. The blocks are already HTML, so mdBook would not change them.
     fn built() -> Vec<Built> {
         let library = Library::own();
         let rules = library.rules().expect("rules");
@@ -241,7 +241,8 @@ mod tests {
         library.pages().expect("the book is read").into_iter().map(one).collect()
     }
 
-    /// Runs the check on this HTML in place of the real page, and returns the differences.
+    /// Calls [`differing`] with `html` instead of the chapter's real page, and returns the
+    /// differences.
     fn reported((chapter, record, files, _): &Built, html: &str) -> Vec<String> {
         differing(chapter, record, files, html)
     }

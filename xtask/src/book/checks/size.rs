@@ -1,5 +1,5 @@
-//! Checks that a book has enough runnable content. Without this check, a run could verify nothing
-//! and still succeed.
+//! Checks that a book has enough runnable content. Without this check, verification could succeed
+//! without testing anything.
 
 use crate::book::chapter::block::{Action, Chapter};
 use crate::book::records::compare::recorded;
@@ -31,8 +31,8 @@ pub(crate) const OURS: Bounds = Bounds {
     not_run_percent: 2,
     hidden_percent: 10,
 };
-/// The size requirements when the toolkit checks a book other than quorate's own. Such a book only
-/// needs one code block that runs a command.
+/// The limits for any book other than quorate's own. Such a book needs just one code block that
+/// runs a command.
 pub(crate) const ANY: Bounds = Bounds {
     chapters: 1,
     run: 1,

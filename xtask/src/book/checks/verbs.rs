@@ -63,7 +63,7 @@ impl Verbs {
     }
 
     /// Builds the tree from the output of `quorate completions bash`. That script has a `case`
-    /// branch for each subcommand, which lists the subcommand's flags.
+    /// branch for each subcommand. The branch lists the subcommand's flags.
     pub(crate) fn of_completions(text: &str) -> Verbs {
         let mut steps: Vec<(&str, &str, &str)> = Vec::new();
         let mut options = Options::default();
@@ -121,8 +121,8 @@ impl Verbs {
         self.flags.contains_key(flag) || self.below.values().any(|verbs| verbs.anywhere(flag))
     }
 
-    /// Follows the subcommands in `words`, and returns each command on the way. For `cluster size`,
-    /// the result is `quorate`, `quorate cluster` and `quorate cluster size`.
+    /// Returns the subcommand that `words` names, preceded by all its parent commands. For
+    /// `cluster size`, the result is `quorate`, `quorate cluster` and `quorate cluster size`.
     pub(crate) fn named(&self, program: &str, words: &str) -> Vec<Named<'_>> {
         let mut path = vec![Named { command: program.to_owned(), verbs: self }];
         for word in words.split_whitespace() {
@@ -142,9 +142,9 @@ impl Verbs {
     }
 
     /// Searches at any depth for a subcommand named `verb`, and returns its parent commands. The
-    /// parameter `next` must name a flag or a child command of that subcommand. For example, if
-    /// `verb` is `snapshot` and `next` is `restore`, the search finds `cluster snapshot restore`
-    /// and returns `["cluster"]`.
+    /// subcommand counts as a match only if it has a flag or a child command named `next`. For
+    /// example, if `verb` is `snapshot` and `next` is `restore`, the search finds
+    /// `cluster snapshot restore` and returns `["cluster"]`.
     pub(crate) fn above(&self, verb: &str, next: &str) -> Option<Vec<&str>> {
         let takes = |one: &Verbs| one.below.contains_key(next) || one.flags.contains_key(next);
         if self.below.get(verb).is_some_and(takes) {

@@ -79,7 +79,8 @@ pub(crate) fn plain(line: &str) -> String {
     text.collect()
 }
 
-/// A line as HTML. `words` converts each piece of text.
+/// Converts a line to HTML. Calls the function `words` to convert the text between the colour
+/// codes.
 pub(crate) fn html(line: &str, words: &dyn Fn(&str) -> String) -> String {
     let mut html = String::new();
     let mut classes: Vec<&str> = Vec::new();

@@ -1,4 +1,5 @@
-//! Converts the output of blocks to recorded lines and to HTML: coloured text, pictures and tables.
+//! Converts the output of code blocks to recorded lines and to HTML. The output can be coloured
+//! text, a picture or a table.
 
 pub(crate) mod colour;
 pub(crate) mod generated;

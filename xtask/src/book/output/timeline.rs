@@ -1,7 +1,6 @@
 //! Draws a timeline that shows when each resource reached its current state. Each node has its own
-//! row, called a lane. The timeline also shows events. An event marks the start of a code block
-//! that runs on the reader's machine instead of on a node. Blocks that are hidden from readers get
-//! no event.
+//! row, called a lane. The timeline also shows events. Each event is the start of a `host` block.
+//! Such a code block runs on the reader's machine, not on a node. Hidden blocks get no event.
 //!
 //! The picture shows the times of the recorded run. When a new run is compared with the recording,
 //! the times may differ. Only the nodes, resources, states and events must match.
@@ -66,9 +65,9 @@ fn timeless(line: &str) -> String {
     words.map(|(_, word)| word).collect::<Vec<_>>().join(" ")
 }
 
-/// One point on the timeline. Each node has a lane in the timeline. If `lane` is set, the point
-/// shows that a resource on the lane's node reached a state. Otherwise, the point is an event: the
-/// chapter ran a `host` block.
+/// One point on the timeline. The field `lane` identifies a node. A point with a lane shows when a
+/// resource on that node reached a state. A point without a lane is an event: the chapter ran a
+/// `host` block.
 struct Drawn<'a> {
     lane: Option<usize>,
     at: f64,

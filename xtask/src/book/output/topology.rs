@@ -21,7 +21,7 @@ struct Node {
 enum State {
     /// The node's agent answers.
     Up,
-    /// The node runs, but no agent answers in it.
+    /// The node is running, but no agent answers there.
     NoAgent,
     /// The node is not running.
     Down,
@@ -87,8 +87,8 @@ pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
 }
 
 /// Finds network partitions: pairs of running nodes that report each other as unreachable. Skips a
-/// node that reaches no etcd member at all, not even its own. The cause is then a stopped etcd, not
-/// the network.
+/// node that reports all etcd members as unreachable, including its own. That report indicates a
+/// stopped etcd, not a network problem.
 fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &str)> {
     let misses = |status: &Value, other: &str| {
         let members = || status["cluster"]["members"].as_array().into_iter().flatten();

@@ -11,8 +11,8 @@ use crate::book::records::{BlockRecord, ChapterRecord, FileRecord, StepRecord, c
 use crate::book::runner::redact::Rules;
 use crate::project::CHAPTER_HEADER;
 
-/// The notice for readers if `book verify` has not checked the current version of the book. It
-/// appears in the `provenance` block.
+/// The `provenance` block shows this notice if `book verify` has not checked the current version of
+/// the book.
 const NOT_AGAIN: &str = "The outputs come from earlier runs. They were not checked against the \
      commit from which this book was built.\n\n";
 
@@ -24,8 +24,8 @@ pub(crate) struct Sources<'a> {
     pub(crate) files: &'a BTreeMap<String, FileRecord>,
     /// The redaction rules, used to highlight placeholders.
     pub(crate) rules: &'a Rules,
-    /// When and how the whole book was last verified. `None` if it never was, or if the commit or
-    /// the recorded output has changed since then.
+    /// When and how the whole book was last verified. `None` if the book was never verified. Also
+    /// `None` if the commit or the recorded output changed after the verification.
     pub(crate) stamp: Option<&'a Stamp>,
 }
 
@@ -49,7 +49,7 @@ pub(crate) fn page(
                 text.push_str(&html(chapter, block, sources));
                 continue;
             }
-            // Put consecutive hidden blocks into one collapsed section, unless text separates them.
+            // Hidden blocks share one collapsed section if only blank lines separate them.
             let mut steps = vec![block];
             while let Some(next) = blocks.next_if(|next| {
                 let between = &chapter.source.lines[line..next.span.0];
@@ -244,7 +244,7 @@ fn step_html(step: &StepRecord, rules: &Rules) -> String {
     html
 }
 
-/// A line as HTML, with explanations for its placeholders.
+/// Converts a line to HTML. Each placeholder, such as `[ID1]`, gets a tooltip that explains it.
 fn marked(line: &str, rules: &Rules) -> String {
     let mut html = String::new();
     let mut done = 0;

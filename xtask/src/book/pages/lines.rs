@@ -1,18 +1,19 @@
 //! Lays out the lines of an output, so that they can be read on screens of any width.
 //!
-//! The characters stay as recorded. Only the tags around them decide where a line may wrap.
+//! This module does not change the recorded text. It only adds HTML tags that control where a line
+//! may wrap.
 
 /// The width of the terminals on which help texts are recorded.
 const TERMINAL: usize = 80;
 /// The maximum width of a table row that fits on a desktop screen, in characters.
 const ROW: usize = 90;
-/// The maximum indentation of wrapped lines, in characters. A line that would need more indentation
-/// wraps to the left margin instead.
+/// The maximum hanging indent of a wrapped line, in characters. If the indent would be larger, the
+/// line continues at the left margin instead.
 const DEEPEST: usize = 60;
 /// The maximum hanging indent that fits on a phone's screen, in characters.
 const NEAR: usize = 18;
 
-/// Renders the lines as HTML. `inline` converts each piece of a line to HTML.
+/// Renders the lines as HTML. Calls the function `inline` to convert each piece of a line to HTML.
 pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String) -> String {
     let mut html = String::new();
     let mut rest = lines;

@@ -2,8 +2,8 @@
 //!
 //! A line that contains only `...` matches any number of lines. `[..]` matches any text within a
 //! line. `[NAME]` matches the redaction placeholders `[NAME]`, `[NAME1]`, `[NAME2]` and so on.
-//! `{{re: REGEX}}` matches a regular expression. A gap of two or more spaces matches any other such
-//! gap, because column widths in tables vary. All other text matches literally.
+//! `{{re: REGEX}}` matches a regular expression. Column widths in tables vary, so all sequences of
+//! two or more spaces count as equal. All other text matches literally.
 
 #[cfg(test)]
 mod tests;
@@ -15,7 +15,7 @@ use regex::Regex;
 /// How expected and actual lines are compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Match {
-    /// Line by line.
+    /// The expected and actual lines are compared one by one, in order.
     #[default]
     Exact,
     /// The expected lines occur in this order. Other lines may lie between them.
@@ -239,8 +239,8 @@ pub(crate) fn json(lines: &[String]) -> Option<Vec<String>> {
     Some(text.lines().map(str::to_owned).collect())
 }
 
-/// Sorts the keys of all JSON objects. `serde_json` would keep them in insertion order if any crate
-/// enabled its feature `preserve_order`.
+/// Sorts the keys of all JSON objects. `serde_json` sorts keys by default, but any crate can turn
+/// that off with the feature `preserve_order`.
 fn sorted(value: serde_json::Value) -> serde_json::Value {
     match value {
         serde_json::Value::Object(map) => {
