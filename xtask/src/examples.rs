@@ -1,5 +1,5 @@
-//! `cargo xtask examples`: runs each folder of `examples/` on its own cluster. It also provides the
-//! descriptions of examples for `cluster up --example`.
+//! `cargo xtask examples`: runs each example in `examples/` on its own cluster. For
+//! `cluster up --example`, this module also works out which cluster an example needs.
 
 use std::process::ExitCode;
 
@@ -54,7 +54,7 @@ fn absent(name: &str, known: &[String]) -> anyhow::Error {
     Exit::error(Exit::ABSENT, format!("no example {name}; choose one of {}", known.join(", ")))
 }
 
-/// Describes the cluster for an example.
+/// Returns a description of the cluster that the example `name` needs.
 ///
 /// # Errors
 /// There is no such example, or its README is invalid.

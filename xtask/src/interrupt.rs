@@ -50,8 +50,8 @@ impl Stop {
         Exit::error(code, "interrupted")
     }
 
-    /// Runs a future until it ends or a stop is requested. A stop drops the future, so the future
-    /// must not create anything that needs a clean-up afterwards.
+    /// Runs the future `work`. If a stop is requested before `work` ends, `work` is dropped. So
+    /// `work` must not create anything that needs a clean-up afterwards.
     pub(crate) async fn race<T>(
         &self,
         work: impl Future<Output = anyhow::Result<T>>,
@@ -65,8 +65,8 @@ impl Stop {
     }
 }
 
-/// Waits for SIGHUP, which arrives when the terminal closes. If this process was started with
-/// SIGHUP ignored, as under `nohup`, it keeps ignoring the signal.
+/// Waits for SIGHUP, which arrives when the terminal closes. A program such as `nohup` can start
+/// this process with SIGHUP ignored. In that case, the signal stays ignored.
 pub(crate) struct Hangup(Option<Signal>);
 
 impl Hangup {

@@ -1,8 +1,8 @@
 //! A lab is a temporary cluster for a test, an example or a chapter. Dropping the [`Lab`] removes
 //! the cluster.
 //!
-//! The interface is blocking, because its callers work step by step. Several threads can use it at
-//! the same time.
+//! This module has blocking functions, because their callers work step by step. Several threads can
+//! call these functions at the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -48,7 +48,7 @@ pub(crate) struct NodeFile {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// The settings of a lab.
+/// The settings for the cluster of a [`Lab`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LabSpec {
     /// Name of the cluster: `[a-z][a-z0-9-]{0,19}`.
@@ -192,8 +192,8 @@ impl Lab {
         })
     }
 
-    /// Writes a file in a node and creates missing parent folders. Programs that watch the file see
-    /// either the old or the new content.
+    /// Writes a file in a node and creates missing parent folders. A program that watches the file
+    /// never sees it half-written.
     pub(crate) fn upload(
         &self,
         node: &str,
@@ -207,8 +207,8 @@ impl Lab {
         })
     }
 
-    /// The output of the node's main process as lines. Standard output and standard error are mixed
-    /// in the order in which the engine received them.
+    /// Returns the lines that the node's main process has printed. Standard output and standard
+    /// error are mixed in the order in which the engine received them.
     pub(crate) fn logs(&self, node: &str) -> anyhow::Result<Vec<String>> {
         runtime()?.block_on(async {
             let lines = logs::all(&self.engine, &self.container(node)?).await?;
@@ -318,8 +318,8 @@ pub(crate) fn image_key() -> anyhow::Result<String> {
     })
 }
 
-/// Runs the agent directly on this machine and returns its output. This is the same binary that the
-/// nodes run. Builds the agent if needed.
+/// Runs the nodes' agent binary directly on this machine and returns its output. Builds the binary
+/// first if needed.
 ///
 /// # Errors
 /// Fails if the agent cannot be built, or if it ends with an error.
@@ -377,7 +377,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 pub(crate) struct Acting(u32);
 
 impl Acting {
-    /// Registers the child that has this pid. The child must have its own process group.
+    /// Adds the pid of a child process to [`ACTING`]. The child must have its own process group.
     pub(crate) fn new(pid: u32) -> Acting {
         ACTING.lock().unwrap_or_else(PoisonError::into_inner).insert(pid);
         Acting(pid)
@@ -419,8 +419,8 @@ async fn interrupt_acting() {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     };
-    // A timeout is not an error here. The caller removes the whole clusters next, so it does not
-    // matter if a command has not finished its clean-up.
+    // A timeout is not an error here. A command may not have finished its clean-up, but the caller
+    // is about to remove the clusters anyway.
     drop(tokio::time::timeout(UNDO, ended).await);
 }
 

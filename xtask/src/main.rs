@@ -1,5 +1,5 @@
-//! `cargo xtask`: clusters in containers, examples, the verified book, checks, tests and
-//! benchmarks.
+//! `cargo xtask` is the development toolkit. It starts clusters in containers and verifies the
+//! examples and the book. It also runs checks, tests and benchmarks.
 //!
 //! The toolkit runs the built agent and never links its library. The examples and the book
 //! therefore test the same program that users run. `ARCHITECTURE.md` lists the modules.

@@ -29,7 +29,7 @@ impl Exit {
     pub(crate) const TIMED_OUT: u8 = 6;
     /// The machine cannot inject the requested fault, or the injected fault had no effect.
     pub(crate) const NO_EFFECT: u8 = 7;
-    /// The operation failed for some objects, but not for all.
+    /// The operation failed only in part, for example on one of three nodes.
     pub(crate) const PARTIAL: u8 = 8;
     /// Stopped by the user.
     pub(crate) const INTERRUPTED: u8 = 130;

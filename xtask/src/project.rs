@@ -26,8 +26,8 @@ pub(crate) const STATE: &str = "/var/lib/quorate";
 /// The agent's socket in a node.
 pub(crate) const SOCKET: &str = "/var/lib/quorate/agent.sock";
 
-/// The name of the container image for nodes. It is fully qualified, because Podman looks up short
-/// names in registries.
+/// The name of the container image for nodes. Without the prefix `localhost/`, Podman would look up
+/// the name in registries.
 pub(crate) const NODE_IMAGE: &str = "localhost/quorate-node";
 /// The name of the image with the network tools. Helper containers use these tools to inject faults
 /// such as packet loss.
@@ -41,7 +41,7 @@ pub(crate) const CHAPTER_HEADER: &str = "<!-- quorate:";
 /// The default redaction rules, used if a book defines none.
 pub(crate) const REDACTIONS: &str = include_str!("../../book/redactions.toml");
 
-/// Removes the leading `/` from an absolute path in a node.
+/// Removes the leading `/` from an absolute path: `/etc/quorate` becomes `etc/quorate`.
 pub(crate) const fn from_root(path: &'static str) -> &'static str {
     path.split_at(1).1
 }

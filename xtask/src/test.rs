@@ -1,9 +1,9 @@
 //! `cargo xtask test` builds and runs all kinds of tests, and counts the results.
 //!
-//! Without a container engine, tests that need one are skipped with a note. On CI, a missing engine
-//! is a failure. If at most three tests of the same kind fail, they are rerun one after another.
-//! The table of results names the tests that passed only on the second attempt. A test that hangs
-//! is killed and counts as failed.
+//! If there is no container engine, the tests that need an engine are skipped with a note. On CI, a
+//! missing engine is a failure. If at most three tests of the same kind fail, they are rerun one
+//! after another. The table of results names the tests that passed only on the second attempt. A
+//! test that hangs is killed and counts as failed.
 
 mod kinds;
 mod outcome;
@@ -239,14 +239,15 @@ fn without_engine(kind: &Kind, ci: bool) -> Row {
     Row { kind: kind.name.clone(), counts, took: Duration::ZERO, note: note.into() }
 }
 
-/// Returns the etcd of a Debian release, or why it is not available.
+/// Returns the path of the etcd binary from a Debian release. If that binary is not available, the
+/// inner `Err` gives the reason.
 fn etcd_of_release(suite: &str) -> anyhow::Result<Result<PathBuf, String>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(runtime.block_on(image::etcd_of_release(suite)))
 }
 
-/// The row for tests that were skipped because an old etcd could not be downloaded. This does not
-/// count as a failure.
+/// Returns the table row for tests that were skipped because their etcd version could not be
+/// downloaded. These tests do not count as failed.
 fn without_etcd(kind: &Kind, why: &str) -> Row {
     let note = format!("not run, no etcd: {why}");
     println!("{note}");
@@ -284,8 +285,8 @@ impl<'a> FirstRun<'a> {
     }
 
     /// Repeats the failed tests, if there are only a few. Call this only when no other tests are
-    /// running. Returns this kind's row for the table of results. Property tests may get a second
-    /// row.
+    /// running. Returns the row for this [`Kind`] in the table of results. Property tests may get a
+    /// second row.
     fn finish(self) -> anyhow::Result<Vec<Row>> {
         let FirstRun { kind, means, mut tally, mut status, took } = self;
         let (started, again) = (Instant::now(), tally.tests_to_repeat());
@@ -310,8 +311,8 @@ impl<'a> FirstRun<'a> {
     }
 }
 
-/// Runs the tests, forwards their output and counts the results. If any test program fails, returns
-/// the exit status of the first that failed.
+/// Runs the tests, forwards their output and counts the results. If any test program fails, the
+/// function returns the exit status of the first failed program.
 fn watch(
     kind: &Kind,
     runner: &Runner,
@@ -481,7 +482,8 @@ impl Tally {
         if named && self.failed.len() <= MAX_REPEATED { self.failed.clone() } else { Vec::new() }
     }
 
-    /// Adds the results of a second attempt. Returns whether all tests passed.
+    /// Returns whether all failed tests passed on their second attempt. If so, the tally is updated
+    /// to count them as passed.
     fn apply_second_attempt(&mut self, second: &Tally) -> bool {
         let all = second.all == Counts { passed: self.failed.len(), failed: 0 };
         if all {

@@ -1,5 +1,5 @@
 //! `cargo xtask tidy`: checks tracked files and packages for problems that the compiler does not
-//! find. Each check is a function from text to findings.
+//! find. Each check takes text and returns a list of problems.
 
 mod documents;
 mod finding;

@@ -190,7 +190,7 @@ impl Engine {
         Ok(u32::try_from(pid).unwrap_or_default())
     }
 
-    /// Removes a container by force, with its anonymous volumes. Succeeds if it does not exist.
+    /// Force-removes a container and its anonymous volumes. A missing container is not an error.
     pub(crate) async fn remove_container(&self, id: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
@@ -198,7 +198,7 @@ impl Engine {
         };
         let options = query::RemoveContainerOptionsBuilder::new().force(true).v(true).build();
         match gone(docker.remove_container(id, Some(options.clone())).await) {
-            // Another program is removing the container. Wait until it has finished.
+            // Another program is removing the container. Wait until the container is gone.
             Err(failure) if failure.trouble == Trouble::Conflict => {
                 removed(docker, id).await;
                 gone(docker.remove_container(id, Some(options)).await)
@@ -207,9 +207,9 @@ impl Engine {
         }
     }
 
-    /// Removes a network. Succeeds if it does not exist. If the network still lists containers that
-    /// no longer exist, this function disconnects them. It fails if an existing container uses the
-    /// network, and names that container in the error.
+    /// Removes a network. A missing network is not an error. The network may still list containers
+    /// that have been removed. This function disconnects such containers. If an existing container
+    /// uses the network, the function returns an error that names the container.
     pub(crate) async fn remove_network(&self, id: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

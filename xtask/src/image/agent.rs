@@ -1,7 +1,7 @@
 //! Builds the programs of this workspace that go into images: the agent and `netshim`.
 //!
 //! By default, nodes run the debug version of the agent. This saves minutes of build time, because
-//! the toolkit's build has already compiled the dependencies in debug mode. If an up-to-date
+//! cargo has already compiled the dependencies in debug mode for the toolkit. If an up-to-date
 //! optimised agent exists, nodes run that one instead. The commands `test`, `package` and `bench`
 //! build the optimised agent.
 //!

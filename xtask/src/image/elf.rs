@@ -9,7 +9,8 @@ use object::{Endianness, LittleEndian, elf};
 /// The loader and libraries that a Linux program or library needs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Needs {
-    /// The path of the dynamic loader. `None` for a static program or a library.
+    /// The path of the dynamic loader. `None` if the file is a library or a statically linked
+    /// program.
     pub(crate) loader: Option<PathBuf>,
     /// Names of the libraries that the file is linked with.
     pub(crate) libraries: Vec<String>,

@@ -1,5 +1,5 @@
-//! Downloads the Linux distribution's etcd and busybox packages into the target folder. It needs no
-//! root privileges and installs nothing.
+//! Downloads the Linux distribution's etcd and busybox packages into the target folder. This module
+//! needs no root privileges and installs nothing.
 //!
 //! The module downloads its own copy of apt's package lists, because the machine's lists may be
 //! missing or old.
@@ -63,7 +63,8 @@ async fn unpack(home: &Path, packages: &[&str], lists: Option<&str>) -> Result<(
     let cannot = |why: std::io::Error| why.to_string();
     let parent = home.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(parent).map_err(cannot)?;
-    // The folder is removed when it is dropped, so an interrupted download leaves nothing behind.
+    // Dropping `work` removes this temporary folder, so an interrupted download leaves nothing
+    // behind.
     let work = tempfile::Builder::new().prefix("node.").tempdir_in(parent).map_err(cannot)?;
     for folder in ["lists/partial", "cache/archives/partial", "debs", "root", "sources"] {
         std::fs::create_dir_all(work.path().join(folder)).map_err(cannot)?;

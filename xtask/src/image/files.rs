@@ -15,7 +15,8 @@ pub(crate) struct Contents {
     pub(crate) base: Entries,
     /// The upper layer: the agent's binary, and the libraries that only the agent needs.
     pub(crate) agent: Entries,
-    /// All files that were read. Later runs check them for changes.
+    /// All files that were read. The toolkit later checks these files to see whether the image is
+    /// out of date.
     pub(crate) inputs: Vec<PathBuf>,
 }
 
@@ -31,8 +32,8 @@ const TEXTS: [(&str, &str); 6] = [
     ("etc/os-release", "ID=quorate-node\nNAME=\"quorate node\"\nPRETTY_NAME=\"quorate node\"\n"),
 ];
 
-/// Before version 2.34, glibc loads these libraries at run time to resolve names. The libraries are
-/// included if they exist.
+/// Before version 2.34, glibc loads these libraries at run time to resolve names. They are copied
+/// into the image if this machine has them.
 const LOOKUPS: [&str; 3] = ["libnss_files.so.2", "libnss_dns.so.2", "libresolv.so.2"];
 /// The symbol version that identifies glibc 2.34 or later. Such a glibc can look up host names
 /// without other libraries.
@@ -161,7 +162,7 @@ impl Libraries {
         folders.into_iter().map(PathBuf::from).collect()
     }
 
-    /// Reads a program and includes the libraries that it needs.
+    /// Returns the bytes of a program, and adds the program's libraries to the image.
     fn program(&mut self, path: &Path) -> anyhow::Result<Vec<u8>> {
         let bytes = std::fs::read(path)
             .map_err(|e| Exit::error(Exit::MISSING, format!("{}: {e}", path.display())))?;

@@ -154,9 +154,9 @@ pub(crate) async fn planned(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::
     }
 }
 
-/// Finds the programs for the nodes' image, and computes the digest that identifies the image.
-/// Builds the agent and fetches missing programs. This is quick if nothing has changed since the
-/// last time.
+/// Finds the programs for the nodes' image, and computes the digest that identifies the image. If
+/// necessary, this function builds the agent and fetches missing programs. The call is quick if
+/// nothing has changed since the last build.
 pub(crate) async fn prepare(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<Prepared> {
     if engine.is_local() {
         return plain::prepare(given, ui).await;

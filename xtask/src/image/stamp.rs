@@ -52,13 +52,14 @@ pub(crate) fn unchanged(seen: &[Seen]) -> bool {
     !seen.is_empty() && seen.iter().all(|before| look(&before.path).as_ref() == Some(before))
 }
 
-/// Reads a record from the target folder.
+/// Reads the JSON cache file `name` from the target folder.
 pub(crate) fn read<T: for<'a> Deserialize<'a>>(name: &str) -> Option<T> {
     let bytes = std::fs::read(folder().join(name)).ok()?;
     serde_json::from_slice(&bytes).ok()
 }
 
-/// Writes a record to the target folder. Ignores errors, because the record is only a cache.
+/// Writes the JSON file `name` to the target folder. Ignores errors, because the file is only a
+/// cache.
 pub(crate) fn write(name: &str, memory: &impl Serialize) {
     let written = std::fs::create_dir_all(folder()).and_then(|()| {
         let file = tempfile::NamedTempFile::new_in(folder())?;
@@ -104,8 +105,8 @@ mod tests {
         let before = vec![look(&program).expect("seen")];
         assert!(unchanged(&before));
         let time = std::fs::metadata(&program).and_then(|data| data.modified()).expect("a time");
-        // File times advance only every few milliseconds, so rewrite the file until its ctime
-        // differs.
+        // The clock for file timestamps advances only every few milliseconds. So rewrite the file
+        // until its ctime differs.
         let until = SystemTime::now() + Duration::from_secs(2);
         while unchanged(&before) && SystemTime::now() < until {
             std::fs::write(&program, "two").expect("a file");

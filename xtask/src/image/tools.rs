@@ -1,6 +1,6 @@
 //! Builds the image of the helper containers that change a node's network. The image contains
-//! busybox, `netshim` for delays, and this machine's `nft` and `tc`. Nodes do not need these
-//! programs.
+//! busybox, `netshim` for delays, and this machine's `nft` and `tc`. The nodes themselves do not
+//! need the network tools.
 
 use std::path::PathBuf;
 

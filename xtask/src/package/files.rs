@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use super::finish;
 use crate::{image, paths};
 
-/// Files of the repository and their paths in the package.
+/// The files to copy into the package, as (path in the repository, path in the package).
 const COPIED: [(&str, &str); 7] = [
     ("packaging/quorate.service", "usr/lib/systemd/system/quorate.service"),
     ("packaging/site.yaml", "etc/quorate/site.yaml"),

@@ -30,7 +30,7 @@ impl Certificates {
         Certificates { authority, cert, key }
     }
 
-    /// Creates a CA and a single certificate for localhost, which all hosts share.
+    /// Creates a CA and a single certificate for localhost. All hosts share this certificate.
     pub(crate) fn create(folder: &Path) -> anyhow::Result<Certificates> {
         let mut own = CertificateParams::new(Vec::<String>::new())?;
         own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -63,7 +63,8 @@ impl Gateway {
         self.text("GET /metrics", "", within)
     }
 
-    /// Opens a watch on all keys with a prefix. Each change is a line that contains `"events"`.
+    /// Watches all keys that start with `prefix`. The returned reader delivers each change as a
+    /// line that contains `"events"`.
     pub(crate) fn watch(&self, prefix: &str) -> anyhow::Result<impl BufRead + Send + use<>> {
         let body = json!({"create_request": range(prefix)}).to_string();
         let mut reader = self.send("POST /v3/watch", &body, None)?;
@@ -232,7 +233,8 @@ pub(crate) fn encode(bytes: impl AsRef<[u8]>) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Decodes a base64 field of a response. `None` if the field is absent or not text.
+/// Decodes a base64 field of a response. Returns `None` if the field is absent or does not decode
+/// to UTF-8 text.
 pub(crate) fn decode(value: &Value) -> Option<String> {
     String::from_utf8(STANDARD.decode(value.as_str()?).ok()?).ok()
 }
@@ -257,7 +259,7 @@ mod tests {
 
     use super::*;
 
-    /// A server that sends these parts to one client, with a pause before each.
+    /// Starts a server that sends `parts` to one client. The server pauses before each part.
     fn server(parts: &'static [&'static str], pause: Duration) -> Gateway {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let gateway = Gateway::tcp(listener.local_addr().unwrap());

@@ -18,9 +18,9 @@ use super::{Process, free_port, is_free, until};
 const FORMED: Duration = Duration::from_secs(60);
 /// How long a member may take to answer a probe.
 const SOON: Duration = Duration::from_millis(500);
-/// How often to check whether the agents have formed their cluster. Each check adds load to etcd,
-/// and the baseline [`script`] does not have this load. A shorter interval would therefore bias the
-/// benchmarks against the agents.
+/// How often to check whether the agents have formed their cluster. Benchmarks compare the agents
+/// with [`script`], which forms a cluster without these checks. Each check adds load to etcd, so a
+/// shorter interval would be unfair to the agents.
 const PROBE_EVERY: Duration = Duration::from_millis(17);
 /// The exit code of `quorate deploy` if hosts are not ready in time.
 const NOT_READY: i32 = 6;
@@ -30,7 +30,7 @@ const NOT_READY: i32 = 6;
 pub(crate) struct Programs {
     /// The agent.
     pub(crate) agent: PathBuf,
-    /// The etcd binary. Both the agents and the baseline script use it.
+    /// The etcd binary. The agents run this binary, and so does the function [`script`].
     pub(crate) etcd: PathBuf,
     /// The certificate files that all hosts share, or `None` without TLS.
     pub(crate) certificates: Option<Certificates>,
@@ -75,8 +75,8 @@ impl Host {
         (1..=count).map(host).collect()
     }
 
-    /// The agent's state directory. It is a subfolder, because the agent rejects a state directory
-    /// that contains unrelated files.
+    /// The agent's state directory. The agent rejects a state directory that contains unrelated
+    /// files, so the host's folder itself cannot be used.
     fn state(&self) -> PathBuf {
         self.folder.join("state")
     }
@@ -292,8 +292,8 @@ impl Host {
         Ok(ended)
     }
 
-    /// Kills the host's process and waits until its ports are free. The etcd of an agent dies with
-    /// the agent.
+    /// Kills the host's process and waits until its ports are free. If the process is an agent, its
+    /// etcd exits too.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         self.process = None;
         let is_gone = || is_free(self.client) && is_free(self.peer);

@@ -17,7 +17,8 @@ use anyhow::{Context, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// The polling interval. It is short compared with the measured times.
+/// How often [`until`] checks its condition. This interval is much shorter than the times that the
+/// benchmarks measure.
 const CHECK_EVERY: Duration = Duration::from_millis(3);
 
 /// A running program. Dropping it kills the program.
@@ -90,8 +91,8 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if matches!(self.child.try_wait(), Ok(None)) {
-            // Resume the process and its children first. Otherwise, a frozen etcd would outlive its
-            // agent.
+            // Resume the process and its children first. When an agent dies, its etcd gets SIGTERM.
+            // A frozen etcd could not handle that signal and would outlive the agent.
             drop(self.signal_all(Signal::SIGCONT));
             drop(self.child.kill());
             drop(self.child.wait());

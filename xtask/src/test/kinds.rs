@@ -16,8 +16,8 @@ pub(super) struct Kind {
     pub(super) engine: bool,
     /// Whether the tests get the path of an etcd program in `QUORATE_ETCD`.
     pub(super) etcd: bool,
-    /// Whether the tests mostly wait for clusters. If so, they may run on more threads than the
-    /// machine has processors.
+    /// Whether the tests spend most of their time waiting for a cluster. If so, they may run on
+    /// more threads than the machine has processors.
     pub(super) waits: bool,
     /// The group in which these tests run. Tests in different groups can run at the same time.
     pub(super) lane: Lane,
@@ -62,20 +62,20 @@ const NEEDS_ENGINE: &str = "engine_";
 
 /// Runs one test at a time. Used for tests that measure times, and for second attempts.
 const ALONE: &str = "--test-threads=1";
-/// Runs three tests at a time. This suits two processors, because tests with containers spend a
-/// third of their time waiting.
+/// Runs three tests at a time. Tests with containers spend a third of their time waiting, so three
+/// tests keep two processors busy.
 const IN_PARALLEL: &str = "--test-threads=3";
 /// The name filter for the container tests that measure times and disk usage.
 const MEASURE: &str = "figures::";
 
-/// The test programs that mostly wait for clusters.
+/// The test programs that spend most of their time waiting for a cluster.
 const WAIT: [&str; 6] = ["cluster_commands", "deploy", "etcd", "etcd_tls", "exchange", "life"];
 
 /// The integration test programs that are CPU-bound.
 const COMPUTE: [&str; 5] = ["membership", "schema", "simulation", "templates", "yaml"];
 
-/// Returns all kinds of tests in running order, starting with the fastest. The first entry of
-/// `programs` must belong to the agent's package.
+/// Returns all kinds of tests in the order in which they run. Fast kinds come first. The first
+/// entry of `programs` must belong to the agent's package.
 pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
     let agent = programs.first().map(|one| &one.folder);
     let (agents, others): (Vec<_>, Vec<_>) =
@@ -144,8 +144,8 @@ impl Runner {
         }
     }
 
-    /// Returns a runner that runs only the named tests, one after another. Returns `None` if single
-    /// tests cannot be selected.
+    /// Returns a runner that runs only the named tests, one after another. Returns `None` for
+    /// [`Runner::Xtask`], which cannot select tests by name.
     pub(super) fn repeat(&self, names: &[String]) -> Option<Runner> {
         let Runner::Programs { programs, .. } = self else { return None };
         let words = [ALONE, "--exact"].into_iter().map(Into::into);

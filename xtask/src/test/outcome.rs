@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Numbers of tests by result.
+/// How many tests passed and how many failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
     /// Tests that passed.
@@ -78,8 +78,8 @@ impl Progress {
     /// Reads the next line of the program's output.
     pub(super) fn line(&mut self, line: &str) {
         if let Some((count, _)) = line.strip_prefix("running ").and_then(|it| it.split_once(' ')) {
-            // Keep the first count, because a test can start another test program, which prints its
-            // own count.
+            // Use only the first `running N tests` line. A test can start another test program,
+            // which prints such a line too.
             self.announced = self.announced.or(count.parse().ok());
         } else if line.starts_with("test result: ") {
             *self = Progress::default();

@@ -7,7 +7,7 @@ use serde::Serialize;
 /// One problem in a file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(super) struct Finding {
-    /// The file's path from the repository's root.
+    /// The file's path, relative to the repository's root.
     pub(super) path: String,
     /// The line, counted from 1. It is 0 if the finding concerns the whole file.
     pub(super) line: usize,

@@ -1,13 +1,13 @@
-//! Checks the source against the dependency rules in `ARCHITECTURE.md`. That page has a table row
-//! for each module, with the other modules that it may use. Another table says where each library
-//! may be used.
+//! Checks the source against the dependency rules in `ARCHITECTURE.md`. That page has a table with
+//! one row per module. Each row lists the permitted dependencies of its module. Another table says
+//! where each library may be used.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::Finding;
 use super::source::Source;
 
-/// The document whose tables define which modules may use each other.
+/// The document that contains the tables of permitted dependencies.
 pub(super) const PAGE: &str = "ARCHITECTURE.md";
 
 /// The tables of `ARCHITECTURE.md`.
@@ -36,9 +36,9 @@ pub(super) struct Row {
 }
 
 impl Tables {
-    /// Finds the crate that contains `path`. Returns two values: the crate's dependency rules and a
-    /// prefix. In [`Tables::owners`], the crate's module names start with this prefix. The prefix
-    /// is `"xtask "` for the toolkit and empty for the agent.
+    /// Returns the dependency rules of the crate that contains `path`. Also returns the prefix that
+    /// this crate's module names have in [`Tables::owners`]. The prefix is `"xtask "` for the
+    /// toolkit and empty for the agent.
     pub(super) fn rows_of(&self, path: &str) -> (&Rows, &'static str) {
         if path.starts_with("xtask/") { (&self.xtask, "xtask ") } else { (&self.agent, "") }
     }
@@ -87,8 +87,8 @@ fn quoted(cell: &str) -> Vec<String> {
     cell.split('`').skip(1).step_by(2).map(Into::into).collect()
 }
 
-/// Parses a table cell with module names. These modules may use a library. The function splits the
-/// cell at commas and removes the backticks. Example results are `graph` and `xtask tidy`.
+/// Parses the table cell that says which modules may use a library. The function splits the cell at
+/// commas and removes the backticks. The results are module names such as `graph` or `xtask tidy`.
 fn owners_in(cell: &str) -> BTreeSet<String> {
     cell.split(',').map(|part| part.replace('`', "").trim().to_owned()).collect()
 }

@@ -1,5 +1,5 @@
-//! Parses a Rust file for the checks. Finds the file's test code. In the remaining code, it finds
-//! all Rust paths, such as `crate::a::B`.
+//! Parses a Rust file for `cargo xtask tidy`. This module finds out which parts of the file are
+//! test code. From the other parts, it collects all Rust paths, such as `crate::a::B`.
 
 use std::ops::RangeInclusive;
 
@@ -9,7 +9,7 @@ use syn::visit::{self, Visit};
 
 /// A parsed file.
 pub(super) struct Source {
-    /// The file's path from the repository's root.
+    /// The file's path, relative to the repository's root.
     pub(super) path: String,
     /// The file's source code.
     pub(super) text: String,
@@ -27,8 +27,8 @@ pub(super) struct Source {
 /// A Rust path that occurs in non-test code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Named {
-    /// The segments of the path. A path to an item of the same crate is rewritten to start with
-    /// `crate`. Other paths are unchanged.
+    /// The segments of the path. A path that starts with `self` or `super` is rewritten to start
+    /// with `crate`. Other paths are unchanged.
     pub(super) parts: Vec<String>,
     /// The number of the source line that contains this Rust path.
     pub(super) line: usize,

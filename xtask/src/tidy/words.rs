@@ -1,5 +1,5 @@
-//! Rules for each Rust file (module documentation, line length, `unwrap`, `allow`), and a check for
-//! paths that exist only on one machine.
+//! Checks the style of each Rust file: module documentation, line length, and the use of `unwrap`
+//! and `allow`. This module also finds paths that exist only on one machine.
 
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};

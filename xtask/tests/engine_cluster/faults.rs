@@ -1,5 +1,5 @@
-//! Tests creating and listing network partitions. A partition must stay active when a node
-//! restarts. The command `heal` must restore the original routes of the nodes.
+//! Tests the commands that create and list network partitions. A partition must stay active when a
+//! node restarts. The command `heal` must restore the original routes of the nodes.
 
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -82,14 +82,16 @@ fn engine_unplugged_node_returns_at_its_old_address() {
     }
     let demo = Named::new("cable");
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
-    // The name of a node's interface can change when the node is reconnected, so ignore digits.
+    // When a node is reconnected, the number in its interface name can change. So compare the
+    // routes without their digits.
     let plain = |routes: String| routes.replace(|c: char| c.is_ascii_digit(), "");
     let before = plain(routes(&demo));
     let status =
         || -> Value { serde_json::from_slice(&demo.run(&["status", "--json"]).stdout).unwrap() };
     let client = status()["nodes"][2]["client"].as_str().unwrap().to_owned();
-    // Partition h3 before unplugging it. The partition adds a blocking route, which prevents the
-    // container engine from reconnecting h3. The toolkit must be able to reconnect h3 anyway.
+    // Partition h3 before unplugging it. The partition adds a blocking route. While that route
+    // exists, the container engine cannot reconnect h3. So the toolkit must remove the route before
+    // it reconnects h3.
     demo.expect(0, &["partition", "h3", "--from", "h1"]);
     let text = demo.expect(0, &["isolate", "h3", "--mode", "unplug"]);
     assert!(text.contains("cut       h3 from h1, h2, unplugged\nchecked   4 of 4 "), "{text}");
@@ -169,8 +171,8 @@ fn engine_timed_cut_ends_by_itself() {
     assert!(text.contains("has no node h7. It has h1, h2, h3"), "{text}");
 }
 
-/// Runs a script in a node's network, with the network tools and the capability to change routes.
-/// Returns its output.
+/// Runs a script in a helper container that shares a node's network namespace. The script can use
+/// the network tools and may change routes. Returns the script's output.
 pub(super) fn meddle(demo: &Named, node: &str, script: &str) -> String {
     let name = format!("/quorate-{}-{node}", demo.0);
     let (_, seen) = ask("GET", "/containers/json", &Value::Null).unwrap();

@@ -62,7 +62,7 @@ fn engine_snapshot_is_saved_in_time() {
     assert!(file.metadata().unwrap().len() < 5_000_000);
 }
 
-/// Builds the image with this agent and returns its tag.
+/// Builds a node image that contains the binary `agent`. Returns the image's tag.
 fn build(agent: &std::path::Path) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
     let output = command.args(["image", "build", "--agent"]).arg(agent).output().unwrap();

@@ -1,5 +1,5 @@
-//! Tests that `down` keeps the nodes' state volumes unless the user asks to remove them, and that
-//! the next `up` reuses them.
+//! Tests that `down` keeps the nodes' state volumes by default, and removes them only on request.
+//! The next `up` must reuse the volumes that were kept.
 
 use super::{Named, engine_there};
 

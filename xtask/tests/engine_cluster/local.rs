@@ -1,5 +1,5 @@
-//! Clusters of plain processes support the same commands as clusters of containers, except commands
-//! that need a separate network stack for each node.
+//! Clusters of plain processes support most of the commands that clusters of containers support.
+//! The exceptions are commands that need a separate network stack for each node.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// A cluster in its own folder. It is removed at the end.
+/// A cluster in its own folder. Dropping this value removes the cluster and the folder.
 struct Local {
     folder: TempDir,
     name: &'static str,

@@ -78,7 +78,7 @@ fn engine_logs_are_sorted_by_time() {
     started_again(&demo);
 }
 
-/// `logs --follow` also shows restarted nodes, and shows no line twice.
+/// Checks that `logs --follow` continues after a node restarts, and prints no line twice.
 fn started_again(demo: &Named) {
     let mut follow = demo.command(&["logs", "-f", "h2", "--grep", "^stamped (last|again)$"]);
     let mut follow = follow.stdout(Stdio::piped()).spawn().unwrap();

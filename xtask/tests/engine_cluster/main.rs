@@ -66,8 +66,9 @@ fn ask_text(method: &str, path: &str, body: &Value) -> std::io::Result<(u16, Str
     Ok((status, body.to_owned()))
 }
 
-/// Whether a container engine is available. Without one, prints that the test is skipped. Panics
-/// instead in CI or with `QUORATE_REQUIRE_ENGINE=1`.
+/// Whether a container engine is available. If there is no engine, the function normally prints
+/// that the test is skipped. But if `CI` or `QUORATE_REQUIRE_ENGINE=1` is set, a missing engine
+/// causes a panic.
 fn engine_there(test: &str) -> bool {
     static SKIPPED: AtomicUsize = AtomicUsize::new(0);
     if matches!(ask("GET", "/version", &Value::Null), Ok((200, _))) {
@@ -87,8 +88,8 @@ fn rounds(usual: u64) -> u64 {
     said.map_or(usual, |said: u64| said.max(usual))
 }
 
-/// A cluster with a name that no other test uses. Its leftovers are removed when the test ends.
-/// Commands for this cluster reach the engine through a proxy.
+/// A cluster with a name that no other test uses. Dropping this value removes the cluster. Commands
+/// for this cluster reach the engine through a proxy.
 struct Named(String, wire::Proxy);
 
 impl Named {
@@ -190,8 +191,8 @@ fn engine_cluster_is_created_repaired_and_removed() {
     assert!(demo.expect(4, &["status"]).contains("there is no cluster t-up-"));
 }
 
-/// Checks that `cluster shell` passes on the terminal size, the input and the exit code. Without a
-/// terminal, the command fails.
+/// Checks that `cluster shell` forwards the terminal size and the input to the node, and returns
+/// the shell's exit code. Without a terminal, the command fails.
 fn shells(demo: &Named) {
     let shell = format!(
         "stty rows 33 cols 101; {} cluster --name {} shell h2",
@@ -210,7 +211,8 @@ fn shells(demo: &Named) {
     assert!(text.contains("a shell needs a terminal. Without one: cargo xtask"), "{text}");
 }
 
-/// Files are copied to nodes and back, into any folder. A failed copy is reported as an error.
+/// Checks that `cluster cp` copies files to and from nodes, with various destination folders. A
+/// failed copy must be reported as an error.
 fn copies(demo: &Named) {
     let folder = tempfile::tempdir().unwrap();
     let here = folder.path().join("a file");
@@ -410,7 +412,8 @@ fn engine_only_one_command_creates_a_cluster() {
     }
     let demo = Named::new("twice");
     let mut first = demo.spawn(&["up", "--wait", "60s"]);
-    // Wait until the first command has created an object, which shows that it holds the lock.
+    // Wait until the first command has created a container, network or volume. By then, that
+    // command holds the lock.
     let begun = Instant::now();
     while demo.left().is_empty() {
         assert!(begun.elapsed() < Duration::from_secs(30), "the first command creates nothing");

@@ -1,4 +1,4 @@
-//! Rejected commands print a full message and exit with the right code.
+//! Tests the error message and the exit code when the toolkit rejects a command.
 
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -41,7 +41,7 @@ fn an_engine_that_is_too_old_is_refused() {
     let socket = folder.path().join("s");
     let listener = UnixListener::bind(&socket).unwrap();
     let body = r#"{"Version":"18.06.0","ApiVersion":"1.38","Os":"linux","Arch":"amd64"}"#;
-    // Nothing stops this thread. It runs until the test process exits.
+    // This thread runs until the test process exits.
     std::thread::spawn(move || {
         for mut client in listener.incoming().flatten() {
             let mut piece = [0; 4096];

@@ -1,5 +1,5 @@
-//! Networks that the container engine cannot remove. The tests use a fake engine, because a real
-//! engine rarely fails this way.
+//! Tests what happens when the container engine cannot remove a network. The tests use a fake
+//! engine, because a real engine rarely fails this way.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -24,7 +24,7 @@ impl Played {
         let listener = UnixListener::bind(folder.path().join("s")).unwrap();
         let asked = Asked::default();
         let kept = asked.clone();
-        // Nothing stops this thread. It runs until the test process exits.
+        // This thread runs until the test process exits.
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let kept = kept.clone();

@@ -74,7 +74,8 @@ fn trips(demo: &Named, to: &str) -> (f64, String) {
     let text = meddle(demo, "h1", &ping);
     let times = text.lines().filter_map(|line| line.split_once("time=")?.1.split(' ').next());
     let mut times: Vec<f64> = times.map(|time| time.parse().unwrap()).collect();
-    // Allow a few missing replies: when a delay ends, the packets still in its queue may be lost.
+    // Allow a few missing replies: when a delay fault ends, packets that are still queued may be
+    // lost.
     assert!(times.len() >= 18, "{text}");
     times.sort_by(f64::total_cmp);
     (times[10], text)
@@ -129,7 +130,7 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
     eprintln!("{restored} ms, {:?} after the kill and with the measurement", start.elapsed());
     assert!(restored < 2.0, "{restored}");
 
-    // A helper container delays the packets. It stops and starts together with its node.
+    // A helper container delays the packets. The helper must stop and start together with node h1.
     demo.expect(0, &["kill", "h1"]);
     assert_eq!(holder(&demo), None);
     demo.expect(0, &["start", "h1"]);
