@@ -1,4 +1,5 @@
-//! A mistake in the book's own files, with its place and a suggestion.
+//! Describes mistakes in the book's source files. Each mistake has a location, and may have a
+//! suggested fix.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ impl fmt::Display for At {
 pub(crate) struct Problem {
     /// The file and line of the mistake.
     pub(crate) at: At,
-    /// The problem, in lower case.
+    /// A description of the problem, written in lower case.
     pub(crate) message: String,
     /// A suggestion.
     pub(crate) hint: Option<String>,
@@ -59,7 +60,7 @@ pub(crate) fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
         .map(|(_, name)| name)
 }
 
-/// Combines all mistakes into one error.
+/// Combines `problems` into one error. Returns `Ok` if the list is empty.
 pub(crate) fn refuse(problems: &[Problem]) -> anyhow::Result<()> {
     if problems.is_empty() {
         return Ok(());

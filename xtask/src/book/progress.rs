@@ -87,7 +87,7 @@ impl Drop for Progress {
 mod tests {
     use super::*;
 
-    /// Sends the written text to the test.
+    /// A writer that passes its text to the test through a channel.
     struct Heard(Sender<String>);
 
     impl Write for Heard {

@@ -1,4 +1,4 @@
-//! The time, machine and commit of the book's last full verification. They are stored in
+//! The time, machine and commit of the book's last full verification. These facts are stored in
 //! `target/book/provenance.json` and never checked in.
 
 use std::collections::BTreeMap;
@@ -89,7 +89,7 @@ impl Stamp {
         }
     }
 
-    /// How long the blocks of a chapter took, including waits.
+    /// The total run time of a chapter's blocks, including the time spent waiting.
     pub(crate) fn seconds(&self, chapter: &Chapter) -> f64 {
         let ids = chapter.blocks.iter().filter_map(|block| block.id.as_ref());
         ids.filter_map(|id| self.elapsed.get(id)).sum()

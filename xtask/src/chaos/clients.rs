@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use super::history::{Act, Op};
 use crate::processes::gateway::{Gateway, decode, encode, number, range};
 
-/// Time limit for a response. It is shorter than a leader election, so that a client tries other
-/// nodes while an election is running.
+/// Time limit for a response. A leader election takes longer than this limit. So during an
+/// election, a client stops waiting and tries other nodes.
 const ANSWER: Duration = Duration::from_secs(1);
 /// Time limit for each request that reads back the store's data at the end of the test.
 const LAST: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ const LAST: Duration = Duration::from_secs(10);
 const PACE: Duration = Duration::from_millis(100);
 /// The key of the counter that clients increment.
 const COUNTER: &str = "chaos/counter";
-/// The prefix of the writers' keys. The writer's id and a sequence number follow it.
+/// The prefix of the writers' keys. The rest of each key is the writer's ID and a sequence number.
 const WRITTEN: &str = "chaos/written/";
 /// The clients: some write keys, some increment the counter by compare-and-swap, and some read.
 const CLIENTS: [Kind; 6] =

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use super::exported_notes;
 
-/// Prints the files that deploys have left on a node, with their content.
+/// A shell command that prints the name and content of each file in a node's `/tmp/deploys`.
 pub(super) const READ: &str = "grep -r '' /tmp/deploys 2>/dev/null || true";
 
 /// A deploy that was attempted.
@@ -20,7 +20,8 @@ pub(super) struct Attempt {
     pub(super) on: Option<u8>,
 }
 
-/// Creates a directory to deploy. It contains a graph and two files that each hold `number`.
+/// Creates a directory to deploy. It contains a graph and two files. Both files contain the
+/// deploy's `number`.
 ///
 /// A host that applies the graph exports a small file with the content `text`. The host also
 /// concatenates the two deployed files into `/tmp/deploys/<number>`. That file shows whether both

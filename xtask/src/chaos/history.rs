@@ -5,8 +5,8 @@
 //! later request may return an older value or revision. No two members may report different leaders
 //! for one term.
 //!
-//! The check also fails if no answer or no election was recorded, because such a run proves
-//! nothing.
+//! A test run must also record at least one write, one read and one election. Otherwise, the run
+//! proves nothing and the check fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 /// A client's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Act {
-    /// Create a key from the writer's ID and the writer's next sequence number.
+    /// Write a new key. The key contains the writer's ID and the writer's next sequence number.
     Put { writer: u8, number: u64 },
     /// Increment the counter to this number, unless another client has changed the counter.
     Swap { to: u64 },
@@ -37,7 +37,7 @@ pub(super) struct Op {
     pub(super) act: Act,
     /// The store revision that the node reported in its response.
     pub(super) revision: u64,
-    /// The cluster's id in the answer.
+    /// The cluster ID that the node reported in its response.
     pub(super) cluster: u64,
 }
 
@@ -71,13 +71,14 @@ pub(super) struct Verdict {
     pub(super) twice: Vec<u64>,
     /// Stale responses, which returned older data than an earlier response.
     pub(super) stale: Vec<String>,
-    /// The number of extra clusters that answered. It is 0 if all responses had the same cluster
-    /// ID.
+    /// The number of different cluster IDs in the responses, minus one. It is 0 if all responses
+    /// came from the same cluster.
     pub(super) clusters: usize,
     /// The Raft terms in which more than one leader was elected.
     pub(super) split: Vec<u64>,
     /// The kinds of event that the test never recorded. The possible entries are "writes", "reads"
-    /// and "elections". Any entry is a failure, because some checks then had nothing to examine.
+    /// and "elections". If a kind of event is missing, some checks have nothing to examine. The
+    /// test therefore passes only if this list is empty.
     pub(super) unseen: Vec<&'static str>,
 }
 
@@ -98,7 +99,7 @@ impl Verdict {
     }
 }
 
-/// The elected leaders by term.
+/// Maps each Raft term to the leaders that were elected in that term.
 pub(super) type Elections = BTreeMap<u64, BTreeSet<String>>;
 
 /// Checks the recorded requests against each other and against the final state of the store.

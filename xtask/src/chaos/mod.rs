@@ -1,6 +1,6 @@
-//! `cargo xtask chaos`: injects scheduled faults into real nodes while clients write and read. It
-//! then repairs the nodes, and compares the data in the store with the responses that clients
-//! received.
+//! `cargo xtask chaos`: injects scheduled faults into real nodes while clients write and read. The
+//! command then repairs the nodes, and compares the data in the store with the responses that
+//! clients received.
 //!
 //! The faults are injected with `cargo xtask cluster`. A schedule is a timed list of faults,
 //! generated from a random seed. Each schedule runs on its own cluster and adds a line to a history
@@ -42,8 +42,9 @@ use crate::processes::gateway::Gateway;
 use crate::project::STATE;
 use crate::ui::counted;
 
-/// Time limit for the cluster to become healthy and collect all exports. The time starts only after
-/// the last fault has been repaired, because repairs take longer on slow machines.
+/// Time limit for the cluster to become healthy and collect all exports. The clock starts after the
+/// last fault has been repaired. The repairs themselves are not timed, because they take longer on
+/// slow machines.
 const CONVERGED: Duration = Duration::from_secs(15);
 /// Time after which the test stops waiting for a cluster to recover.
 const GIVEN_UP: Duration = Duration::from_secs(60);
@@ -207,7 +208,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     Err(Exit::error(Exit::FAILED, text))
 }
 
-/// Runs the remaining schedules, several at once.
+/// Runs the schedules in `left`, several at once.
 fn side_by_side(
     args: &Args,
     left: &Mutex<std::vec::IntoIter<Row>>,
@@ -320,8 +321,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let after = directory(&text, last, args)?;
     let site = after.as_ref().map(|(_, site)| site.as_str());
     attempts.push(Attempt { number: last, on: None });
-    // Restore the cluster with `cluster up`. With TLS, that command also deploys a directory. It
-    // then needs `--wait`, because a deploy works only on a healthy cluster.
+    // Restore the cluster with `cluster up`. With TLS, that command also deploys a directory. The
+    // deploy needs a healthy cluster, so `up` must wait for one (`--wait`).
     let wait: &[&str] = if args.tls { &["--wait", REPAIR] } else { &["--no-wait"] };
     let deploy = site.iter().flat_map(|site| ["--deploy", site]);
     let repair = up.iter().chain(wait).copied().chain(deploy);
@@ -366,8 +367,8 @@ fn directory(
     }))
 }
 
-/// Reports each node that applied a deploy only in part, or applied a deploy that was not meant for
-/// that node.
+/// Checks the deploys on each node. Reports a node if it applied only part of a deploy, or a deploy
+/// meant for another node.
 async fn misled(cluster: &str, args: &Args, attempts: &[Attempt]) -> anyhow::Result<Vec<String>> {
     let mut wrong = Vec::new();
     for node in (1..=args.nodes).filter(|_| args.tls) {

@@ -1,4 +1,4 @@
-//! Uses the checked-out commit and the nodes' image to identify the build under test.
+//! Identifies which build is being tested, based on the current commit and the nodes' image.
 
 use std::process::Command;
 

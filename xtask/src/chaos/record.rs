@@ -64,7 +64,7 @@ pub(super) struct Row {
     pub(super) faults: BTreeMap<Kind, usize>,
     /// Faults that the machine does not support, with the reasons.
     pub(super) refused: Vec<(Kind, String)>,
-    /// Number of acknowledged writes, including those that the field `swaps` counts.
+    /// Number of acknowledged writes, including the compare-and-swap writes in `swaps`.
     pub(super) writes: usize,
     /// Number of acknowledged compare-and-swap writes. Each increments the same counter.
     pub(super) swaps: usize,
@@ -118,7 +118,7 @@ impl Row {
         same && self.build.same(&asked.build)
     }
 
-    /// Adds the result.
+    /// Fills in the row with the results of running the schedule.
     pub(super) fn played(mut self, events: &[Event], outcome: &Outcome) -> Row {
         for kind in events.iter().filter_map(|event| event.action.kind()) {
             *self.faults.entry(kind).or_default() += 1;
@@ -151,7 +151,7 @@ impl Row {
         }
     }
 
-    /// Records that the schedule stopped early, with the reason.
+    /// Marks the row as failed, for a schedule that stopped early. `why` is the reason.
     pub(super) fn broken_off(self, why: &str) -> Row {
         let wrong = vec![format!("stopped early: {why}")];
         Row { fine: false, wrong, ..self }
@@ -167,7 +167,7 @@ pub(super) fn read(text: &str) -> Vec<Row> {
 /// oldest first, and `asked` has one row per requested schedule. Returns two lists:
 ///
 /// - The newest results, one per schedule, ordered by the schedule's random seed.
-/// - The older results in which one of these schedules failed.
+/// - The older results of the same schedules, but only the failures.
 pub(super) fn last(rows: &[Row], asked: &[Row]) -> (Vec<Row>, Vec<Row>) {
     let (mut last, mut before) = (BTreeMap::new(), Vec::new());
     for row in rows.iter().filter(|row| asked.iter().any(|one| row.answers(one))) {

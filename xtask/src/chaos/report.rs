@@ -121,8 +121,8 @@ fn claims(rows: &[Row]) -> String {
     text
 }
 
-/// Returns a phrase such as "the longest took …" for the highest duration in the rows. `pick` reads
-/// a duration in milliseconds from a row.
+/// Finds the longest duration in `rows`, and returns a phrase such as "the longest took 2.5 s".
+/// `pick` reads one row's duration, in milliseconds.
 fn longest(rows: &[Row], pick: fn(&Row) -> Option<u64>) -> String {
     let most = rows.iter().filter_map(pick).max().map(Duration::from_millis);
     format!("the longest took {}", took(most))
@@ -214,8 +214,8 @@ fn cell(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace(['|', '`', '*', '[', ']'], " ")
 }
 
-/// Formats a list of the failed test runs that were later repeated with the same seed. Returns an
-/// empty string if there are none.
+/// Lists the schedules that failed earlier and were then run again. Returns an empty string if
+/// there are none.
 fn again(before: &[Row]) -> String {
     let one = |row: &Row| format!("- seed {}, on {}: {}\n", row.seed, row.day, wrong(row));
     let all: String = before.iter().map(one).collect();
@@ -225,7 +225,7 @@ fn again(before: &[Row]) -> String {
     }
 }
 
-/// Lists the builds, program versions and processor counts that the schedules ran with.
+/// Describes the test environment: the builds, the program versions and the number of processors.
 fn versions(rows: &[Row]) -> String {
     let mut all: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for row in rows.iter().filter(|row| !row.versions.is_empty()) {

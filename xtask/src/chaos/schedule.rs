@@ -1,8 +1,8 @@
 //! Generates a schedule of faults from a random seed.
 //!
 //! A fault is chosen only if it is possible after the earlier events. For example, a stopped node
-//! is never paused. At most one partition is active at a time. Likewise, at most one packet loss,
-//! delay or rate limit is active. The caller repairs the remaining faults at the end.
+//! is never paused. At most one partition is active at a time. Packet loss, delays and rate limits
+//! also occur only one at a time. The caller repairs the remaining faults at the end.
 
 use std::fmt;
 use std::time::Duration;
@@ -198,7 +198,7 @@ pub(super) struct Frame {
     pub(super) nodes: u8,
     /// Duration of the schedule.
     pub(super) over: Duration,
-    /// Whether new nodes need a join token, which only a cluster with a quorum can create.
+    /// Whether new nodes need a join token. The cluster needs a quorum to create a token.
     pub(super) tokens: bool,
     /// The kinds of faults that the schedule can contain.
     pub(super) kinds: Vec<Kind>,
@@ -212,15 +212,15 @@ struct World {
     /// at a time. The toolkit measures the effect of each new fault, and a second fault would
     /// distort that measurement.
     bad: bool,
-    /// Whether the cluster might have a single voter. This becomes true when the schedule resizes
-    /// the cluster to one voter. It never becomes false again: the schedule is planned in advance,
-    /// so it cannot know whether a later resize will succeed.
+    /// Whether the cluster might have a single voter. This field becomes true when the schedule
+    /// resizes the cluster to one voter. The schedule is planned in advance, and a later resize
+    /// might fail. So the field stays true from then on.
     alone: bool,
     /// Whether the cluster uses TLS and join tokens (`--tls`). If so, the schedule can contain
-    /// deploys and rollbacks. Also, nodes then join only while no fault is active, because creating
-    /// a token needs a quorum.
+    /// deploys and rollbacks. Creating a join token needs a quorum. With TLS, a node therefore
+    /// joins only while no fault is active.
     tokens: bool,
-    /// Number of deployed directories.
+    /// How many deploys have been planned so far.
     deploys: u32,
 }
 
@@ -247,8 +247,9 @@ impl World {
     }
 
     /// Lists the actions that can come next. Too many faults at once would stop the cluster, and
-    /// leave no responses to check. So if at least two faults are active, new single-node faults
-    /// and network faults are listed only with a chance of 1 in 4.
+    /// leave no responses to check. So new faults become less likely once two faults are active.
+    /// The list then includes single-node faults and network faults in only 1 of 4 calls, on
+    /// average.
     ///
     /// A power failure of all nodes is meant to stop the cluster. It is chosen separately, and the
     /// 1-in-4 rule does not apply to it.
@@ -272,8 +273,8 @@ impl World {
             one(&up, Action::Stop);
             one(&up, Action::Pause);
             // A node must reach the other nodes to leave, so it leaves only while no fault is
-            // active. If the cluster might have only one voter (`alone`), no node leaves, because
-            // that could remove the only copy of the data.
+            // active. No node leaves if the cluster might have a single voter (`alone`). Removing
+            // that voter would remove the only copy of the data.
             if broken == 0 && up.len() >= LEAST && !self.alone {
                 one(&up, Action::Leave);
             }

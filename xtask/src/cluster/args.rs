@@ -310,7 +310,7 @@ pub(crate) struct Logs {
     /// Show only the logs of this node; may be repeated
     #[arg(long, value_name = "H")]
     pub(crate) node: Vec<String>,
-    /// Show only lines newer than this age, such as 30s or 2m
+    /// Show only recent lines, for example from the last 30s or 2m
     #[arg(long, value_parser = humantime::parse_duration)]
     pub(crate) since: Option<Duration>,
     /// Show only lines that match this regular expression
@@ -426,7 +426,7 @@ pub(crate) enum CutVerb {
         /// Limit in kbit/s
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(8..=20_000))]
         kbit: Option<u32>,
-        /// Limit only packets to these nodes
+        /// Apply the limit only to packets that are sent to these nodes
         #[arg(long, value_name = "H")]
         to: Vec<String>,
         #[command(flatten)]

@@ -1,6 +1,6 @@
-//! Chooses the engine that runs the nodes: a container engine, or plain processes. `--engine`
-//! forces the choice. By default, an existing cluster keeps its engine, and a new cluster uses
-//! containers if possible.
+//! Chooses how the nodes run: in containers or as plain processes. Each way is called an engine.
+//! `--engine` forces the choice. By default, an existing cluster keeps its engine, and a new
+//! cluster uses containers if possible.
 
 use clap::ValueEnum;
 
@@ -88,9 +88,8 @@ pub(super) fn warn() {
 /// this function.
 ///
 /// # Errors
-/// Fails if the chosen engine is unavailable. With [`Choice::Auto`], the function ignores an
-/// unreachable container engine in one case: a cluster or an image exists for nodes that run as
-/// plain processes.
+/// Fails if the chosen engine is unavailable. With [`Choice::Auto`], the container engine is
+/// optional if the local engine (plain processes) already has a cluster or an image.
 pub(super) async fn all(choice: Choice) -> anyhow::Result<Vec<Engine>> {
     match choice {
         Choice::Docker => return Ok(vec![Engine::connect().await?]),

@@ -1,4 +1,4 @@
-//! Renders the pages of the whole book from the records, without running anything.
+//! Renders the pages of the whole book from the recorded output, without running any commands.
 
 pub(crate) mod chapter;
 mod lines;

@@ -33,7 +33,7 @@ pub(crate) fn edits(chapter: &Chapter, seen: &BTreeMap<usize, Seen>) -> Vec<Edit
             continue;
         };
         for (step, got) in console.steps.iter().zip(&seen.steps) {
-            // Output that came with an unexpected exit code is not accepted.
+            // If the exit code was unexpected, do not write the output into the chapter.
             if step.exit.is_some_and(|exit| exit != got.exit) {
                 break;
             }
@@ -133,7 +133,7 @@ pub(crate) fn record(
 
 /// Returns the digests of the chapter's code blocks, to be saved with the recorded output.
 ///
-/// Leaves out a new or edited block that still has to run. Without a saved digest, that block is
+/// A new or edited block is left out if it still has to run. Without a saved digest, that block is
 /// reported as changed until it has run.
 fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
@@ -150,7 +150,7 @@ fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Ve
     good.map(|fence| fence.digest.clone()).collect()
 }
 
-/// Whether a block changes or queries the nodes.
+/// Whether a block acts on the nodes, either to modify them or to query them.
 fn runs(block: &Block) -> bool {
     match &block.action {
         Action::NotRun(_) | Action::Provenance => false,

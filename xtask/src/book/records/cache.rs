@@ -12,7 +12,8 @@ use super::FileRecord;
 use crate::book::chapter::block::{Chapter, Place};
 use crate::book::chapter::digest;
 
-/// Increase this after a change to how the runner runs or compares chapters.
+/// The runner's version, which is part of every cache key. Increase it when you change how chapters
+/// are run or compared.
 const RUNNER: &str = "1";
 /// The name of the cache file, in the folder for the book's generated files.
 const FILE: &str = "cache.json";
@@ -38,7 +39,7 @@ pub(crate) struct Cache {
 pub(crate) struct Known {
     /// The digest of everything that the chapter's result depends on.
     key: String,
-    /// The redaction rules that fired.
+    /// The names of the redaction rules that matched the chapter's output.
     pub(crate) fired: Vec<String>,
 }
 
@@ -103,7 +104,7 @@ impl Cache {
         self.chapters.remove(chapter);
     }
 
-    /// Writes the cache. If this fails, later runs only take longer.
+    /// Writes the cache. Ignores errors, because a missing cache only makes later runs slower.
     pub(crate) fn save(&self, folder: &Path) {
         let text = serde_json::to_string_pretty(self).unwrap_or_default();
         let written = fs::create_dir_all(folder).and_then(|()| fs::write(folder.join(FILE), text));

@@ -16,7 +16,7 @@ use crate::book::problem::At;
 pub(crate) struct Seen {
     /// The results of the block's commands, up to the first command that failed.
     pub(crate) steps: Vec<StepRecord>,
-    /// Redaction rules that fired.
+    /// The names of the redaction rules that matched the block's output.
     pub(crate) rules: BTreeSet<String>,
     /// How long the block took.
     pub(crate) elapsed: Duration,
@@ -193,7 +193,7 @@ fn accept_chapter(chapter: &Chapter) -> String {
     format!("accept with: cargo xtask book bless --chapter {}", chapter.name)
 }
 
-/// Reports code blocks that were added, edited or removed since the recording. Skips added or
+/// Finds the code blocks that were added, edited or removed since the recording. Skips added or
 /// edited blocks that are already in `reported`.
 ///
 /// No other check notices edits to:
@@ -236,7 +236,7 @@ fn fences(chapter: &Chapter, record: &ChapterRecord, reported: &[Drift]) -> Vec<
     drifts
 }
 
-/// Whether the output of a block is recorded.
+/// Whether this block needs recorded output.
 pub(crate) fn recorded(block: &Block) -> bool {
     let runs = !matches!(block.action, Action::File(_) | Action::NotRun(_) | Action::Provenance);
     runs && block.id.is_some()

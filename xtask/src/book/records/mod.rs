@@ -1,5 +1,5 @@
-//! The recorded output of each code block in the book. The records are checked in as
-//! `book/verified/CHAPTER.json`.
+//! The recorded output of each code block in the book. The output of one chapter is called a
+//! record, and is checked in as `book/verified/CHAPTER.json`.
 //!
 //! A record holds no dates, hosts, durations or program digests, because those change with each
 //! run. Keep the struct fields in this file in alphabetical order, because the JSON keys are
@@ -53,7 +53,7 @@ pub(crate) struct BlockRecord {
     /// A digest of the field `steps`. A mismatch shows that someone has edited the recording by
     /// hand.
     pub(crate) output: String,
-    /// The redaction rules that fired.
+    /// The names of the redaction rules that matched the block's output.
     pub(crate) rules: Vec<String>,
     /// The commands in order.
     pub(crate) steps: Vec<StepRecord>,
@@ -104,7 +104,7 @@ impl BlockRecord {
     }
 }
 
-/// Reads a record file. The error describes what is wrong with it.
+/// Parses a record file. If the file is invalid, the error says why.
 pub(crate) fn parse(text: &str) -> Result<ChapterRecord, String> {
     let record: ChapterRecord = serde_json::from_str(text).map_err(|error| error.to_string())?;
     if record.schema == SCHEMA {

@@ -295,7 +295,7 @@ mod afterwards {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }
 
-    /// Finds the long command outputs that have no duplicate lines. The parameter `least` is the
+    /// Finds each command output that is long enough and has no duplicate lines. `least` is the
     /// minimum number of lines. Returns the first line of each such output.
     fn long<'a>(literal: &'a [Spot<'a>], least: usize) -> Vec<&'a Spot<'a>> {
         let many = |spot: &&Spot<'_>| {
@@ -335,7 +335,7 @@ mod afterwards {
         format!("two lines swapped {}", drift.at)
     }
 
-    /// Simulates a command whose output has one letter changed from lower case to upper case.
+    /// Simulates a command that prints one letter in upper case instead of lower case.
     pub(crate) fn capital(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let small = |spot: &&Spot<'_>| spot.got()[spot.line].contains(char::is_lowercase);
         let spots: Vec<&Spot<'_>> = literal.iter().filter(small).collect();
@@ -350,8 +350,9 @@ mod afterwards {
         format!("a capital {}", drift.at)
     }
 
-    /// Renumbers a placeholder, for example from `[ID1]` to `[ID2]`. Equal values share a number.
-    /// So this simulates a command that prints a different ID than the chapter expects.
+    /// Renumbers a placeholder, for example from `[ID1]` to `[ID2]`. Redaction always gives the
+    /// same number to the same ID. A new number therefore simulates a command that prints an
+    /// unexpected ID.
     pub(crate) fn relation(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let numbered = regex::Regex::new(r"\[[A-Z]+1\]").expect("an expression");
         let has = |spot: &&Spot<'_>| numbered.is_match(&spot.got()[spot.line]);

@@ -24,7 +24,7 @@ pub(crate) fn printed(line: &str) -> String {
         } else if rest.starts_with("{{re:") || rest.starts_with("{{#") {
             ("{", "{{re: [{]}}".to_owned())
         } else if first.is_control() && first != '\t' {
-            // Escape control characters, because they can end a line. They also make tools treat
+            // Escape control characters. Such a character can end a line, or cause tools to treat
             // the text as binary.
             (&rest[..first.len_utf8()], format!("{{{{re: \\x{:02x}}}}}", u32::from(first)))
         } else {
@@ -76,9 +76,9 @@ mod tests {
     use crate::book::records::compare::Seen;
     use crate::book::records::{StepRecord, compare};
 
-    /// Rewrites a chapter as `book bless` would if the chapter's first command had printed `lines`.
-    /// Returns two values: the new chapter and the simulated output. The new chapter expects
-    /// `lines`.
+    /// Pretends that the chapter's first command printed `lines`, and rewrites the chapter as
+    /// `book bless` does. Returns two values: the new chapter and the simulated output. The new
+    /// chapter expects `lines`.
     fn blessed(before: &Chapter, lines: &[&str]) -> (Chapter, Seen) {
         let command = match &before.blocks[0].action {
             Action::Console(console) => console.steps[0].command.clone(),

@@ -58,8 +58,8 @@ fn kept() -> Vec<Kept> {
     library.pages().expect("the book is read").into_iter().map(one).collect()
 }
 
-/// The tests edit only one in 23 of the book's code blocks, because parsing the chapter after each
-/// edit is slow.
+/// The tests edit only every 23rd code block of the book. Each edit requires parsing the chapter
+/// again, which is slow.
 const STEP: usize = 23;
 
 #[test]

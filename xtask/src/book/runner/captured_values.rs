@@ -38,8 +38,8 @@ pub(crate) fn line(command: &str, values: &BTreeMap<String, String>) -> Line {
     line
 }
 
-/// Replaces each `${NAME}` in a command. The shell quoting around `${NAME}` decides which argument
-/// of this function is inserted:
+/// Replaces each `${NAME}` in a command. The replacement depends on the shell quoting around
+/// `${NAME}`:
 ///
 /// - Between single quotes, the function inserts `value`. This argument holds the captured text
 ///   with its single quotes escaped.

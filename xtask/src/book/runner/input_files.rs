@@ -15,8 +15,8 @@ use crate::book::chapter::block::{Action, Chapter, Place};
 /// Flags whose value is a file or folder that the command writes.
 const WRITTEN: [&str; 5] = ["--out", "--junit", "--pictures", "--history", "--report"];
 
-/// Looks at the commands that the chapter runs on this machine, and returns each argument that
-/// could name an input file. Skips files that an earlier command of the chapter wrote.
+/// Returns each command argument that could name an input file. Considers only the chapter's `host`
+/// blocks, which run on this machine. Skips files that an earlier command of the chapter wrote.
 fn named(chapter: &Chapter) -> BTreeSet<String> {
     let (mut read, mut written) = (BTreeSet::new(), BTreeSet::new());
     for block in chapter.blocks.iter().filter(|block| block.place == Place::Host) {
@@ -88,8 +88,8 @@ fn add(path: &Path, digest: &mut Sha256) -> io::Result<()> {
     let entries = fs::read_dir(path)?.map(|entry| entry.map(|entry| entry.path()));
     let mut entries = entries.collect::<io::Result<Vec<_>>>()?;
     entries.sort();
-    // Links are followed, as in `cluster cp`. Links to a parent folder are skipped, because they
-    // would cause endless recursion.
+    // Follow symlinks, as `cluster cp` does. Skip a symlink that points to a parent folder, because
+    // following it would cause endless recursion.
     let own = fs::canonicalize(path)?;
     let below = |entry: &&PathBuf| fs::canonicalize(entry).is_ok_and(|to| !own.starts_with(to));
     for entry in entries.iter().filter(below) {

@@ -36,7 +36,8 @@ const ASK: Duration = Duration::from_secs(10);
 /// How long the cluster's state must stay unchanged before the runner records it for a topology
 /// picture. This must be longer than the interval of the members' health checks (one second).
 const SETTLED: Duration = Duration::from_secs(2);
-/// The longest wait for a stable cluster state before a topology picture is recorded.
+/// How long the runner waits, at most, for the cluster to become stable. The runner then records
+/// the topology picture.
 const UNSETTLED: Duration = Duration::from_secs(10);
 /// Time between two status queries while the runner waits for a stable cluster state.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
@@ -50,7 +51,7 @@ pub(crate) struct Run<'a> {
     pub(crate) rules: &'a Rules,
     /// Reads a file of the repository.
     pub(crate) read: &'a dyn Fn(&str) -> io::Result<String>,
-    /// Whether to continue after a block's output differs from the chapter's text.
+    /// Whether to run the remaining blocks if a block has unexpected output.
     pub(crate) keep_going: bool,
     /// Positions of the blocks whose output is compared with the chapter's text. Earlier blocks run
     /// without a comparison. Later ones do not run.
@@ -62,11 +63,11 @@ pub(crate) struct Run<'a> {
 /// The results of a chapter.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
-    /// The output of each block, by position.
+    /// The output of each block. The key is the block's index in the chapter.
     pub(crate) seen: BTreeMap<usize, Seen>,
     /// Differences between the output and the chapter's text.
     pub(crate) drifts: Vec<Drift>,
-    /// Redaction rules that fired.
+    /// The names of the redaction rules that matched some output.
     pub(crate) fired: BTreeSet<String>,
 }
 
@@ -78,8 +79,9 @@ pub(crate) struct Left {
     shown: BTreeMap<String, usize>,
     /// The captured values for `${NAME}` in later commands, by name.
     captured: BTreeMap<String, String>,
-    /// The events for timeline pictures, one for each visible block that ran outside the nodes.
-    /// Each has the block's start time (Unix time in milliseconds) and its label.
+    /// The events to show in timeline pictures. Each visible `host` block adds one event when it
+    /// runs. An event holds the block's start time (Unix time in milliseconds) and the block's
+    /// label.
     events: Vec<(u64, String)>,
 }
 
@@ -325,8 +327,8 @@ impl Player<'_> {
         let line = captured_values::line(command, &self.left.captured);
         let script = format!("{}cd {HOME}\necho $$ >{base}.pid\nexec {}\n", line.before, line.text);
         self.stage.upload(&node, &format!("{base}.sh"), script.as_bytes())?;
-        // Write the exit code to a named pipe. The `stop` block reads from that pipe to wait for
-        // the end of the command.
+        // Write the exit code to a named pipe. Later, a `stop` block waits for the command to end
+        // by reading from that pipe.
         let launch = format!(
             "rm -f {base}.exit {base}.pid; mkfifo {base}.exit && : >{base}.out && \
              (setsid sh -c 'sh {base}.sh >{base}.out 2>&1; echo $? >{base}.exit' \
@@ -351,7 +353,8 @@ impl Player<'_> {
         }
     }
 
-    /// Sends a signal to a background command, waits for its end and returns its new output.
+    /// Sends a signal to a background command, and waits for the command to end. Returns the exit
+    /// code, and the output that has not been shown yet.
     fn stop(
         &mut self,
         block: &Block,
@@ -460,8 +463,8 @@ impl Player<'_> {
     }
 }
 
-/// The shell script for a node. As the block specifies, the script merges stderr into stdout, keeps
-/// it separate, or drops it.
+/// Builds the shell script that runs `command` in a node. `streams` decides whether stderr is
+/// merged into stdout, kept separate or dropped.
 fn script(streams: Stderr, command: &str) -> String {
     let plain = format!("cd {HOME} && {command}");
     match streams {

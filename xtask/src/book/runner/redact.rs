@@ -55,7 +55,7 @@ struct Entry {
 pub(crate) struct Memory {
     numbers: BTreeMap<(String, String), usize>,
     used: BTreeMap<String, usize>,
-    /// Names of the rules that fired, and how often they did.
+    /// How often each rule has matched. The key is the rule's name.
     pub(crate) fired: BTreeMap<String, usize>,
 }
 
@@ -99,8 +99,8 @@ impl Rules {
         &self.placeholder
     }
 
-    /// Redacts one line. `places` names the current chapter and block. A rule that is limited to
-    /// another chapter or block is skipped.
+    /// Redacts one line. `places` holds the names of the current chapter and block. A rule that is
+    /// limited to another chapter or block is skipped.
     pub(crate) fn line(&self, line: &str, places: &[&str], memory: &mut Memory) -> String {
         let mut text = line.to_owned();
         loop {
@@ -110,8 +110,8 @@ impl Rules {
                     changed |= self.apply(rule, &mut text, memory);
                 }
             }
-            // This loop ends: each match turns some original text into a placeholder, and rules
-            // never match inside a placeholder.
+            // This loop cannot run forever. Each match turns some original text into a placeholder,
+            // and rules never match inside a placeholder.
             if !changed {
                 return text;
             }

@@ -8,7 +8,8 @@ use super::stage;
 use crate::book::chapter::header::Need;
 use crate::paths;
 
-/// Time limit for the checks. They start one or two containers to test the kernel's features.
+/// Time limit for `cargo xtask doctor`. That command starts one or two containers to test the
+/// kernel's features.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// The results of `cargo xtask doctor`.

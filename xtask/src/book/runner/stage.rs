@@ -41,7 +41,8 @@ pub(crate) trait Stage: Sync {
     ) -> anyhow::Result<Output>;
     /// Writes a file in a node.
     fn upload(&self, node: &str, path: &str, bytes: &[u8]) -> anyhow::Result<()>;
-    /// Runs `cargo xtask` with these arguments on the cluster.
+    /// Runs `cargo xtask` on this machine with the arguments `words`. The command acts on this
+    /// cluster.
     fn host(&self, words: &[String], timeout: Duration) -> anyhow::Result<Output>;
     /// The output of the node's main process.
     fn logs(&self, node: &str) -> anyhow::Result<Vec<String>>;
@@ -152,8 +153,8 @@ fn as_usual(text: &str, own: &str) -> String {
 }
 
 /// Builds a cluster name of at most 20 characters. The name contains the first 10 characters of the
-/// chapter's name, and a hash. The hash covers the chapter's full name and the process ID. The hash
-/// keeps the clusters apart if two chapter names begin with the same letters.
+/// chapter's name, and a hash. The hash is computed from the chapter's full name and the process
+/// ID. Its purpose is to distinguish chapters whose names begin with the same letters.
 pub(crate) fn cluster_name(chapter: &str, pid: u32) -> String {
     let short: String = chapter.chars().take(10).collect();
     let digest = digest(&[chapter.to_owned(), pid.to_string()]);
@@ -193,13 +194,13 @@ pub(crate) fn replace_padded(text: &str, from: &str, to: &str) -> String {
     result
 }
 
-/// The agent's commands and flags, from its shell completions.
+/// Returns the agent's Bash completion script, which lists the agent's commands and flags.
 pub(crate) fn completions() -> anyhow::Result<String> {
     lab::agent(&["completions", "bash"])
 }
 
-/// Runs an xtask command against `cluster`, with `folder` as its working directory. Standard output
-/// and standard error are mixed.
+/// Runs an xtask command against `cluster`, with `folder` as its working directory. The result
+/// holds stdout and stderr, merged into one stream.
 pub(crate) fn run_self(
     words: &[String],
     cluster: &str,

@@ -546,8 +546,8 @@ fn first_bless_captures_from_unexpected_output() {
     let outcome = runner::chapter(&chapter, &stage, &run);
     let noted = stage.noted.lock().expect("not poisoned").clone();
     assert!(noted.iter().any(|text| text.ends_with("two 5.1")), "{noted:?}");
-    // The third block's `capture` pattern does not match its output. The runner reports this even
-    // with `keep_going`, which `book bless` uses.
+    // In the third block, the `capture` pattern does not match the output. The runner reports this
+    // error even if `keep_going` is set, as it is in `book bless`.
     let trouble = outcome.seen[&2].trouble.as_deref();
     assert_eq!(trouble, Some("the output has no match for `capture=NONE`"));
 }

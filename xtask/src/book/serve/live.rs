@@ -1,5 +1,5 @@
-//! `book serve --live`: runs changed blocks and shows their output while an author writes a
-//! chapter.
+//! Implements `book serve --live`. While an author writes a chapter, this command runs the edited
+//! blocks and shows their output.
 //!
 //! Suppose the author edits block 5. The chapter then runs from block 5, on a cluster where only
 //! blocks 1 to 4 have run. The next edit is usually in block 5 again. So after the run, this
@@ -233,9 +233,9 @@ impl Author<'_> {
         Ok(ready)
     }
 
-    /// Runs the chapter's next blocks, and stops before the block at index `end`. Records each
-    /// output that matches the chapter's text. If an output differs, stops early and returns the
-    /// index of the failed block.
+    /// Runs the chapter's next blocks, and stops before the block at index `end`. If a block's
+    /// output matches the chapter's text, the output is recorded. If an output differs, stops early
+    /// and returns the index of the failed block.
     fn play(
         &self,
         text: &Text,
@@ -304,9 +304,9 @@ impl Author<'_> {
 /// Returns the index of the first block that has changed since the recording. A block also counts
 /// as changed if it shows a changed file. If nothing has changed, returns the number of blocks.
 ///
-/// The index refers to `chapter.blocks`. That list holds only the current code blocks with
-/// attributes. The first change can be outside the list: for example, a block was deleted. The
-/// function then returns the index of the first listed block after the change.
+/// The index refers to `chapter.blocks`. That list omits deleted blocks and blocks without
+/// attributes. If the first change is in an omitted block, the function returns the index of the
+/// next block in the list.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
     let same = chapter.fences.iter().zip(&record.fences);
     let same = same.take_while(|(now, then)| now.digest == **then).count();

@@ -64,7 +64,7 @@ pub(crate) fn listen(address: &str) -> anyhow::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Serves until the process ends.
+/// Serves the files in `folder` until the process ends.
 pub(crate) fn run(listener: &TcpListener, folder: &Path, news: &News) {
     let open = AtomicUsize::new(0);
     std::thread::scope(|scope| {

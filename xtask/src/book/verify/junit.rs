@@ -4,17 +4,17 @@ use super::Played;
 use crate::book::chapter::block::Action;
 use crate::book::output::topology::escape;
 
-/// The message that each block gets if its chapter was skipped because of a cached result.
+/// The JUnit message for a block that was skipped because its chapter has a cached result.
 const KNOWN: &str = "unchanged since it last passed";
 
-/// The result of a case.
+/// The result of a JUnit test case.
 enum Ending {
     Good,
     Failed(String),
     Skipped(String),
 }
 
-/// The cases of one chapter.
+/// The JUnit test cases of one chapter.
 #[derive(Default)]
 struct Suite {
     cases: String,

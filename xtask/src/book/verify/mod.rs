@@ -1,5 +1,5 @@
-//! `book verify` and `book bless`: runs many chapters, each on its own cluster, and reports the
-//! results.
+//! Implements `book verify` and `book bless`. Both commands run each chapter on its own cluster,
+//! and report the results.
 
 mod junit;
 mod second_try;
@@ -31,7 +31,7 @@ use super::{chapter, provenance, records, runner};
 use crate::lab;
 use crate::paths::{self, Exit};
 
-/// The chapters to run, and the form of the results.
+/// Which chapters to run, and how to report the results.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Options {
     /// Run only this chapter; may be given several times
@@ -84,8 +84,8 @@ pub(crate) struct Played {
     pub(crate) page: Page,
     /// The output of the chapter's blocks.
     pub(crate) outcome: Outcome,
-    /// All differences that were found: output that differs from the chapter's text or records, and
-    /// blocks or files that have changed since the recording.
+    /// All differences that were found. The output can differ from the chapter's text or from the
+    /// recorded output. A block or file can also have changed since the recording.
     pub(crate) drifts: Vec<Drift>,
     /// Whether the chapter was skipped because it passed before and has not changed.
     pub(crate) known: bool,
@@ -146,7 +146,7 @@ fn unknown(what: &str, name: &str, known: &[&str]) -> anyhow::Error {
 }
 
 /// Runs chapters, and compares their output with the expected and the recorded output. If `full` is
-/// set, a redaction rule that never matched is an error.
+/// set, also reports unused redaction rules as errors.
 pub(crate) fn verify(
     library: &Library,
     pages: &[Page],
@@ -219,8 +219,8 @@ pub(crate) fn verify(
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
 }
 
-/// Runs all pages as often as requested. Returns their results, and the names of the chapters that
-/// passed only on a second try.
+/// Runs the chapters in `pages` as many times as `--repeat` specifies. Returns their results, and
+/// the names of the chapters that passed only on a second try.
 fn rounds(
     pages: &[Page],
     options: &Options,
@@ -245,8 +245,8 @@ fn rounds(
 }
 
 /// Checks the book as a whole. Each redaction rule that applies to all chapters must have matched
-/// some output. The book must also meet its size limits, such as a minimum number of blocks that
-/// run.
+/// some output. The book must also meet its size limits. For example, a minimum number of blocks
+/// must run commands.
 fn overall(
     library: &Library,
     pages: &[Page],
@@ -269,8 +269,8 @@ fn overall(
     Ok(wrong)
 }
 
-/// Checks that this machine meets the chapter's requirements. Returns the name of the first unmet
-/// requirement, and the reason.
+/// Checks the chapter's requirements. If this machine does not meet a requirement, returns that
+/// requirement's name and the reason.
 fn lacking(page: &Page, machine: &Machine) -> Option<String> {
     let needs = &page.chapter.header.needs;
     let why = |need: &Need| machine.lacks(*need).map(|why| format!("{}: {why}", need.name()));
@@ -291,7 +291,7 @@ struct Memory {
     /// The names of the redaction rules that matched in the skipped chapters, according to the
     /// cache. These rules must not be reported as unused.
     fired: Vec<String>,
-    /// Number of chapters that were not run again.
+    /// Number of chapters that were skipped because they had passed before.
     passed: usize,
 }
 
@@ -333,8 +333,9 @@ impl Memory {
         recorded
     }
 
-    /// Caches a chapter that passed, unless its inputs changed during the run. `before` is the
-    /// cache key from before the run.
+    /// Adds a chapter to the cache if it passed and its inputs stayed the same during the run.
+    /// Otherwise, removes the chapter from the cache. `before` is the chapter's cache key at the
+    /// start of the run.
     fn note(&mut self, library: &Library, played: &Played, before: Option<String>) {
         let name = &played.page.chapter.name;
         let same = self.key(library, &played.page).filter(|key| before.as_ref() == Some(key));
@@ -350,8 +351,8 @@ impl Memory {
 
 /// Compares a recorded picture or table with a new one.
 type Same = fn(&[String], &[String]) -> bool;
-/// The comparison for pictures and tables that the `quorate` program generates, such as the picture
-/// of a graph. The new lines must equal the recorded lines exactly.
+/// Compares pictures and tables that `quorate` itself generates, such as the picture of a graph.
+/// The new lines must equal the recorded lines exactly.
 const MADE: Same = |now, then| now == then;
 
 /// Compares a chapter with the recording of an earlier run. Also compares the pictures and tables
@@ -452,7 +453,7 @@ fn note(options: &Options, text: &str) {
     }
 }
 
-/// The folder for the logs of a failed chapter's nodes.
+/// The folder where the nodes' logs are saved if the chapter `name` fails.
 pub(crate) fn failed(library: &Library, name: &str) -> PathBuf {
     library.work().join("failed").join(name)
 }
@@ -501,8 +502,8 @@ pub(crate) fn bless(
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
 }
 
-/// Accepts a run's output as the expected output from now on. Writes it both into the chapter's
-/// text and into the chapter's record file. Returns whether all of the output was written.
+/// Makes the output of a run the new expected output. Writes that output into the chapter's text
+/// and into the chapter's record file. Returns whether all of the output was written.
 ///
 /// `files` must hold the files that the chapter shows or uploads, as they were before the run. This
 /// function uses them to detect whether a file was edited during the run.

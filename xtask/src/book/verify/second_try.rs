@@ -1,5 +1,6 @@
-//! Gives each failed chapter a second try, because a cluster on a busy machine can be too slow.
-//! These chapters run one at a time. The summary names every chapter that needed a second try.
+//! Gives each failed chapter a second try. A chapter can fail just because a busy machine slows its
+//! cluster down. The second tries therefore run one at a time. The summary names every chapter that
+//! needed a second try.
 
 use std::path::Path;
 

@@ -18,8 +18,8 @@ struct Counts {
     drifted: usize,
     /// Blocks that ran and passed all checks.
     matched: usize,
-    /// The number of failures that do not concern an existing block. For example, a recorded block
-    /// was deleted, or a whole chapter could not run.
+    /// The number of failures that belong to no existing block. For example, a recorded block was
+    /// deleted, or a whole chapter could not run.
     other: usize,
 }
 
@@ -44,7 +44,7 @@ fn made_by_run(block: &Block) -> bool {
     !matches!(block.action, Action::Provenance)
 }
 
-/// Whether the failed check `drift` concerns this block.
+/// Whether the mismatch `drift` belongs to `block`.
 fn is_of(drift: &Drift, block: &Block) -> bool {
     drift.at == block.at
         || drift.label == format!("block {}", block.label())

@@ -92,8 +92,8 @@ pub(crate) async fn end(engine: &Engine, id: &str) -> Answer<()> {
     engine.exec(id, sweep(&ours)).await.map(|_| ())
 }
 
-/// Kills the remaining processes of a command, because the `timeout` program kills only the
-/// command's main process.
+/// Builds a request that kills all remaining processes of a command. The `timeout` program kills
+/// only the main process, so child processes can survive.
 fn sweep(mark: &str) -> ExecRequest {
     let script = format!(
         "for p in /proc/[0-9]*; do grep -qs '{mark}' $p/environ && kill -9 ${{p#/proc/}}; done"

@@ -172,10 +172,9 @@ pub(crate) async fn put(
     if name.is_empty() {
         return Err(Exit::error(2, format!("{path} is a directory; add the name of the file")));
     }
-    // Write the file directly, without a temporary name, in two cases. First, the node is not
-    // running, so it cannot run `mv` to rename the file. Second, the engine is local (plain
-    // processes). That engine already replaces files atomically, so its agents never see a
-    // half-written file.
+    // Write directly to the final path if the node is not running, or if the engine is local (plain
+    // processes). A stopped node cannot run `mv` to rename a temporary file. The local engine
+    // already replaces files atomically, so its agents never see a half-written file.
     if node.state != State::Running || engine.is_local() {
         let entries = entries(path, bytes, mode);
         return Ok(engine.upload(&node.id, "/", &entries).await?);

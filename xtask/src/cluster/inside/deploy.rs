@@ -77,7 +77,7 @@ impl Sent {
             let mode = data.permissions().mode() & 0o777;
             files.push(FileEntry { path: target, bytes, mode });
         }
-        // A directory comes before its files.
+        // Sort by path, so that each directory comes before its files.
         files.sort_by(|one, other| one.path.cmp(&other.path));
         Ok(Sent { name, files })
     }
@@ -87,7 +87,7 @@ impl Sent {
 /// that command's output, and returns its exit code.
 ///
 /// # Errors
-/// No node runs, or the directory cannot be copied.
+/// Fails if no node is running, or if the directory cannot be copied.
 pub(crate) async fn deploy(
     engine: &Engine,
     global: &Global,
@@ -129,8 +129,8 @@ pub(crate) async fn deploy(
 
 /// Creates an empty directory in a node, and returns its path.
 async fn create(engine: &Engine, id: &str) -> anyhow::Result<String> {
-    // Avoid `/tmp`, because nodes that are plain processes all share that directory. Each node has
-    // its own configuration directory.
+    // Use the configuration directory, because each node has its own. When the nodes run as plain
+    // processes, they all share one `/tmp`.
     let words = ["mktemp", "-d", &format!("{CONFIGURATION}/deploy.XXXXXX")].map(str::to_owned);
     let output = command::program(engine, id, &words, MOVE).await?;
     match (output.exit, output.lines.as_slice()) {
