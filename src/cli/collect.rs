@@ -66,7 +66,7 @@ pub(super) struct Args {
 enum Verb {
     /// Show which rule collects each export, or why an export is not collected
     Explain(ExplainArgs),
-    /// Accept that exports have disappeared from the store, and stop waiting for them
+    /// Tell the agent that missing exports are really gone, so that it stops waiting for them
     Accept(AcceptArgs),
 }
 

@@ -99,8 +99,8 @@ pub enum StartError {
     /// This member has lost its etcd data. No other member answers, so the data cannot be copied
     /// again.
     #[error(
-        "cannot start etcd: its data in {} {found}; start the other members, so that this host can \
-         copy their data",
+        "cannot start etcd: its data in {} {found}; start the other members, so that this host \
+         can get a new copy",
         folder.display()
     )]
     DataGone {

@@ -109,9 +109,9 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     }
     if let Some(mute) = found.others.iter().find(|one| (one.term, one.index) == (0, 0)) {
         return Err(format!(
-            "cannot tell which host has the newest data: {} does not report its raft term and \
-             index, and {} is {}. Run this command on {0} to see the values of {0}. Then repeat \
-             the command on the host with the higher values, and add `--from HOST`.",
+            "cannot tell which host has the newest data: {0} does not report its raft position. \
+             Run this command on {0} to print that position. For comparison, {1} is {2}. Then \
+             recover on the host that is further ahead, with `--from HOST`.",
             mute.host,
             own.host,
             place(own)

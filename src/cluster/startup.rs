@@ -1,6 +1,8 @@
 //! A decision table for the first step of a starting agent. The agent never creates a cluster if
 //! its state directory already belongs to a cluster, or if seeds were given.
 
+use std::fmt;
+
 use super::state_folder::Phase;
 
 /// The facts that determine the agent's first step.
@@ -18,6 +20,37 @@ pub struct StartFacts {
     pub contact: Contact,
     /// Whether this host can run etcd.
     pub server: Server,
+}
+
+impl fmt::Display for StartFacts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let phase = match self.phase {
+            Phase::None if self.knows_cluster => "has a saved cluster, but is not a member",
+            Phase::None => "has no saved cluster",
+            Phase::Bootstrapping => "was creating a cluster",
+            Phase::Joining => "was joining",
+            Phase::Member => "was a member",
+            Phase::Leaving => "was leaving",
+        };
+        let data = match self.data {
+            DataOwner::None => "it has no etcd data",
+            DataOwner::Ours => "it has etcd data",
+            DataOwner::Foreign => "it has the etcd data of another member",
+        };
+        let seeds = if self.seeds { "seeds are set" } else { "no seeds are set" };
+        let contact = match self.contact {
+            Contact::Silent => "no other host answers",
+            Contact::Foreign => "only another cluster answers",
+            Contact::Answers(Listed::Yes) => "the cluster lists this host as a member",
+            Contact::Answers(Listed::No) => "the cluster does not list this host as a member",
+        };
+        let server = match self.server {
+            Server::Etcd => "etcd is installed",
+            Server::Never => "--no-server is set",
+            Server::Nowhere => "no usable etcd is installed",
+        };
+        write!(f, "this host {phase}; {data}; {seeds}; {contact}; {server}")
+    }
 }
 
 /// Whether a host can run etcd.
@@ -111,6 +144,24 @@ pub enum Start {
 }
 
 impl Start {
+    /// A short name of the action, for log filters.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Start::Found => "create-cluster",
+            Start::FoundAgain => "create-cluster-again",
+            Start::Seek => "find-cluster",
+            Start::Spawn => "start-etcd",
+            Start::Archive => "archive-data",
+            Start::DiskLost => "rejoin",
+            Start::FinishLeaving => "finish-leaving",
+            Start::RefuseData
+            | Start::RefuseLost
+            | Start::RefuseForeign
+            | Start::RefuseNoSeeds
+            | Start::RefuseNoEtcd => "exit",
+        }
+    }
+
     /// Describes the action for the log.
     pub fn describe(self) -> &'static str {
         match self {
@@ -122,7 +173,7 @@ impl Start {
             Start::DiskLost => "the etcd data is missing; asking to join as a new member",
             Start::FinishLeaving => "this host began to leave the cluster earlier; finishing now",
             Start::RefuseData => {
-                "cannot start the agent: the state directory has unknown etcd data"
+                "cannot start: the host has etcd data, but no record of its membership"
             }
             Start::RefuseLost => "cannot start: the etcd data is missing, and no host answers",
             Start::RefuseForeign => "cannot start: the seeds belong to another cluster",

@@ -95,12 +95,13 @@ pub enum RollbackRefused {
     Unknown(u64),
     /// The target deploy has already been rolled back.
     #[error(
-        "cannot return to deploy {0}: it was rolled back; choose another from `quorate deploy \
+        "cannot return to deploy {0}: an earlier rollback discarded it; choose another from \
+         `quorate deploy \
          list`"
     )]
     RolledBack(u64),
     /// The target deploy is already the newest active deploy.
-    #[error("nothing to roll back: deploy {0} is already the newest one")]
+    #[error("cannot return to deploy {0}: it is already the current deploy")]
     Newest(u64),
 }
 

@@ -124,7 +124,7 @@ impl Directory {
         });
         let index = Index { v: VERSION, files: listed.collect() };
         let mut data = serde_json::to_vec(&index)
-            .map_err(|_| DirectoryError::Damaged("the file list cannot be encoded"))?;
+            .map_err(|_| DirectoryError::Damaged("the file list is invalid"))?;
         data.push(b'\n');
         files.iter().for_each(|file| data.extend(&file.bytes));
         Directory::decode(data)

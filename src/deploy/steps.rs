@@ -29,9 +29,7 @@ pub enum StepError {
     )]
     Invalid,
     /// No host is online, so the rollout has no host to start with.
-    #[error(
-        "--steps needs at least one online host for its first step; see `quorate deploy status`"
-    )]
+    #[error("cannot deploy in steps: no host is online; see `quorate deploy status`")]
     NoHost,
 }
 

@@ -76,7 +76,7 @@ fn outside(within: &Path, link: Option<&Path>) -> io::Error {
             format!("the symbolic link {} leads", link.display()),
             "remove the link, or change `within` in the rule",
         ),
-        None => ("the path leads".to_owned(), "change the path, or `within` in the rule"),
+        None => ("the path leads".to_owned(), "change the path, or change the rule's `within`"),
     };
     io::Error::other(Outside { within: within.display().to_string(), what, remedy })
 }

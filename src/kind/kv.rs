@@ -233,7 +233,7 @@ impl Kv {
             }
         }
         Err(format!(
-            "key {key}: other hosts changed it {TRIES} times in this run; set it on only one host"
+            "other hosts changed the key `{key}` {TRIES} times in this run; set it on only one host"
         ))
     }
 

@@ -382,7 +382,7 @@ mod tests {
         let input = ann.join("link/passwd");
         let tar = build_values("tar", archive.to_str().unwrap(), &[list(&[&input])]).unwrap();
         let error = tar.run(&context()).await.unwrap_err();
-        assert!(error.contains("the link's owner 1000"), "{error}");
+        assert!(error.contains("its owner (user 1000)"), "{error}");
         let tar = build_values("tar", archive.to_str().unwrap(), &[list(&[&ann])]).unwrap();
         changed(tar.run(&context()).await);
         assert_eq!(entries(&archive)[1], "ann/link Symlink 0", "stored, not followed");

@@ -20,7 +20,10 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
         "`{field}` comes from {from}, which has not sent `{key}` yet; check that resource, or set \
          `{field}` to an initial value"
     );
-    let planned = format!("`{field}` set to the `{key}` of {from} when that resource has run");
+    let planned = format!(
+        "`{field}` set to the value `{key}` from {from}, once that resource has \
+     run"
+    );
     Arc::new(Unfilled { why, planned })
 }
 

@@ -136,7 +136,7 @@ pub struct Semaphore {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum SemaphoreError {
     /// The lock's name is empty, as in `:3`.
-    #[error("a lock needs a name")]
+    #[error("the name of the lock is missing")]
     Empty,
     /// The lock's name consists only of digits, as in `3` or `3:2`.
     #[error("the name of a lock cannot be a number")]

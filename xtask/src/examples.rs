@@ -20,7 +20,9 @@ pub(crate) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Run the steps in each example's README, and check that their output matches the README
+    /// Run the steps in each example's README, and check their output
+    ///
+    /// Each README is a chapter of the book, so the options below speak of chapters.
     Run {
         /// Names of the examples [default: all examples]
         names: Vec<String>,

@@ -215,8 +215,8 @@ impl Follower {
         let Some(previous) = self.reader.stored(saved).await else {
             tracing::error!(
                 id,
-                "deploy {id} may have cut this host off from the cluster. The host cannot go back, \
-                 because the previous deploy is unreadable."
+                "deploy {id} may have cut this host off from the cluster. The host cannot roll \
+                 back, because the previous deploy is unreadable."
             );
             return self.save(state).await;
         };

@@ -23,7 +23,8 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
             Some(key) => return Some(Arc::new(key)),
             None => {
                 let path = path.display();
-                tracing::warn!(%path, "replacing the damaged private key for sealed exports");
+                tracing::warn!(%path, "the private key that decrypts exports is damaged; creating \
+                 a new key");
             }
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -39,7 +40,8 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
     let key = new_key()?;
     let write = || state_file::write(&path, key.expose().as_bytes(), Survives::PowerFailure);
     if let Err(error) = std::fs::create_dir_all(state_dir).and_then(|()| write()) {
-        tracing::warn!(path = %path.display(), %error, "cannot save the key for sealed exports");
+        tracing::warn!(path = %path.display(), %error, "cannot save the private key that decrypts \
+         exports");
     }
     Some(key)
 }
@@ -49,7 +51,8 @@ fn new_key() -> Option<Arc<PrivateKey>> {
     match getrandom::fill(&mut *seed) {
         Ok(()) => Some(Arc::new(PrivateKey::new(seed))),
         Err(error) => {
-            tracing::error!(%error, "cannot generate a key, so sealed exports are unavailable");
+            tracing::error!(%error, "cannot generate a private key, so this host cannot decrypt \
+             exports");
             None
         }
     }

@@ -225,7 +225,7 @@ impl Publisher {
             let host = &self.host;
             let text = format!("XE03 exports of {host}: the host is decommissioned");
             let undo = format!("to undo, run `quorate host decommission {host} --undo`");
-            self.report((0, 0), vec![format!("{text}; nothing is published; {undo}")]);
+            self.report((0, 0), vec![format!("{text}; this agent publishes no exports; {undo}")]);
             return Ok(next);
         }
         // The publisher compares the wanted exports with the stored exports in `own`. Another task
@@ -338,7 +338,7 @@ impl Publisher {
             tracing::warn!(
                 error = %why,
                 "cannot publish this host's public key, retrying; until the key is published, the \
-                 host cannot receive sealed exports"
+                 host cannot receive encrypted exports"
             );
         }
         state.key_error = why;
@@ -631,7 +631,12 @@ impl Publisher {
     }
 
     fn failed(&self, error: &StoreError) {
-        tracing::debug!(%error, "cannot publish exports, retrying");
+        // `Unavailable` also reports a write conflict, so omit its "the store does not answer".
+        let why = match error {
+            StoreError::Unavailable(why) => why.clone(),
+            other => other.to_string(),
+        };
+        tracing::debug!(error = why, "cannot publish exports, retrying");
         if let StoreError::Refused(why) = error {
             let before = self.view.borrow().clone();
             let messages = vec![format!("XE03 exports of {}: {why}; retrying", self.host)];
@@ -725,7 +730,8 @@ fn name_in_use(host: &HostName, by: &Rival) -> String {
         Rival::Unknown => "another agent".to_owned(),
     };
     format!(
-        "XE05 host name {host} is already used by {by}; nothing is published; start one of the \
+        "XE05 host name {host} is already used by {by}; this agent publishes no exports; start \
+         one of the \
          agents with another `--hostname`"
     )
 }

@@ -28,13 +28,14 @@ const STEP_VERBS: [&str; 10] = [
 /// Builds the log text for a run that skipped its change, for example because of `--noop`.
 ///
 /// If `what` is a list of steps, each step is reworded: `content written` becomes
-/// `content would be written`. Any other text, such as a note that an input does not exist yet,
-/// only gets a prefix.
+/// `content would be written`. Any other text only gets a prefix. A text of the form
+/// `problem; remedy` reports a missing prerequisite, such as an input file.
 fn planned(what: &str) -> String {
     let steps: Option<Vec<String>> = what.split(", ").map(planned_step).collect();
     match steps.filter(|_| !what.contains("; ")) {
         Some(steps) => steps.join(", "),
         None if what.starts_with("removed ") => format!("would be {what}"),
+        None if what.contains("; ") => format!("cannot be applied yet: {what}"),
         None => format!("would be changed: {what}"),
     }
 }
@@ -160,7 +161,7 @@ mod tests {
             ),
             (
                 "there is no user; have it added",
-                "would be changed: there is no user; have it added",
+                "cannot be applied yet: there is no user; have it added",
             ),
         ] {
             assert_eq!(planned(what), wanted);

@@ -56,7 +56,7 @@ enum Verb {
         #[command(flatten)]
         ask: Ask,
     },
-    /// Revoke the certificate of a machine without an agent, such as a laptop used for deploys
+    /// Revoke the certificate of a machine that runs no agent, such as a laptop used for deploys
     #[command(after_help = format!(
         "Examples:\n  quorate cluster auth revoke ann-laptop\n\n{EXIT_CODES}"
     ))]

@@ -38,7 +38,7 @@ next start of its agent.";
 
 const REMOVE: &str = "\
 Examples:
-  quorate cluster remove h3          remove a dead host that no spare can replace
+  quorate cluster remove h3          remove the dead host h3
   quorate cluster remove h3 --force  remove h3 even if it is not dead
   quorate cluster remove h3 --force --dry-run
                                      only print the plan for a forced removal

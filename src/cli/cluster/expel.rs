@@ -8,12 +8,12 @@ use crate::exchange::requests::Request;
 const EXAMPLES: &str = "\
 Examples:
   quorate cluster expel h3             lock out h3 after it was lost or stolen
-  quorate host decommission h3 --undo  let a new machine use the name h3
+  quorate host decommission h3 --undo  later: allow the name h3 again
 
 After this command, all members reject the certificates of the expelled host. The host loses its \
 vote and its etcd user, and no \
-host collects its exports. If a collect rule has `gone: remove`, the resources that it collected \
-from the expelled host are removed. Run this command on a voter.";
+host collects its exports. If a collect rule has `gone: remove`, the resources from the expelled \
+host are removed. Run this command on a voter.";
 
 /// Arguments of `cluster expel`.
 #[derive(clap::Args)]

@@ -11,7 +11,7 @@ use crate::cluster::requests::{Answer, Request};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate cluster explain            show the last decision of the controller
+  quorate cluster explain            show the last membership decision
   quorate cluster explain --json > seen.json
                                      save the decision and its input to a file
   quorate cluster explain seen.json  recompute the decision from the saved input

@@ -305,9 +305,10 @@ mod tests {
         assert_eq!(judged("http://h1", true, None), "http://h1:2379");
         assert_eq!(judged("http://127.0.0.1", false, None), "http://127.0.0.1:2379");
         assert_eq!(judged("h1", false, Some("--token")), "https://h1:2379");
-        assert!(
-            judged("http://h1", true, Some("--token")).contains("although --token requires TLS")
-        );
+        assert!(judged("http://h1", true, Some("--token")).contains(
+            "but --token turns on TLS for all \
+             connections"
+        ));
     }
 
     #[test]

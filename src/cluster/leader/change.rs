@@ -273,7 +273,7 @@ mod tests {
         }
         seen.records.quarantined.get_mut(&removed.host).unwrap().record.fails = u32::MAX;
         assert_eq!(closing(&seen, &removed, None).quarantine.map(|q| q.seconds), Some(600));
-        let asked = ChangeRecord { why: "requested".into(), ..removed };
+        let asked = ChangeRecord { why: "it was asked to leave".into(), ..removed };
         assert_eq!(closing(&seen, &asked, None).quarantine, None);
         assert!(closing(&seen, &change(ChangeKind::Promote, "h2", 2), None).absolved);
         assert!(PerHost::Quarantine.of("h2").ends_with("quarantine/h2"));

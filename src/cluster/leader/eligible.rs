@@ -29,12 +29,15 @@ impl Excluded {
     pub fn why(self) -> &'static str {
         match self {
             Excluded::Decommissioned => "was decommissioned",
-            Excluded::ByLabel => "may not vote: it has the label quorate/vote=no",
+            Excluded::ByLabel => "is not allowed to vote: it has the label quorate/vote=no",
             Excluded::Older => {
                 "cannot become a member: its version of quorate is too old for this cluster; \
                  upgrade quorate on that host"
             }
-            Excluded::NotChosen => "may not vote: it lacks the required label quorate/vote=yes",
+            Excluded::NotChosen => {
+                "is not allowed to vote: it lacks the required label \
+             quorate/vote=yes"
+            }
         }
     }
 }

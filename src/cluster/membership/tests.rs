@@ -140,7 +140,7 @@ fn rewritten_offer_keeps_its_age() {
 #[test]
 fn useless_etcd_is_stopped_and_the_start_repeated() {
     let late = "this host's etcd did not find a leader in time";
-    let back = "the controller cancelled the join";
+    let back = "the cluster cancelled the join";
     for (phase, at, event, why, next) in [
         (Phase::Joining, 30, Time, Text(late), GiveUp("failed")),
         (Phase::Joining, 5, Order(None), Text(back), GiveUp("failed")),

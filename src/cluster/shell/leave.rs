@@ -300,7 +300,7 @@ async fn hand_over(agent: &Context, serving: &Serving) -> bool {
     if members.iter().any(|m| m.learner) {
         tracing::warn!(
             "the cluster will be down while this host is stopped, because no other voter can \
-             become the leader; to stop it for a long time, run `quorate cluster leave` first"
+             become the leader; before a long stop, run `quorate cluster leave` first"
         );
     }
     false

@@ -27,7 +27,10 @@ pub enum TlsError {
         other: &'static str,
     },
     /// A URL has `http`, but another option needs TLS.
-    #[error("{url} does not use TLS, although {asks} requires TLS; use https:// in all URLs")]
+    #[error(
+        "{url} does not use TLS, but {asks} turns on TLS for all connections; use https:// in \
+     all URLs"
+    )]
     Mixed {
         /// The offending `http://` URL.
         url: String,
@@ -155,7 +158,10 @@ pub enum TlsError {
         trusted: String,
     },
     /// The seed's certificate has expired, or is not valid yet.
-    #[error("the certificate of {url} {when}; renew it on that host, or correct this host's clock")]
+    #[error(
+        "the certificate of {url} {when}; check this host's clock, or renew the certificate \
+     on that host"
+    )]
     SeedOutOfTime {
         /// The seed.
         url: String,

@@ -221,8 +221,8 @@ pub enum JoinRefusal {
     },
     /// Another host has a certificate for the same key.
     #[error(
-        "another host already has a certificate with the same key; if the new host's state \
-         directory is a copy, run `quorate state reset --new-identity` there"
+        "another host already has a certificate with the same key; if you copied the state \
+         directory from that host, run `quorate state reset --new-identity` on the copy"
     )]
     KeyOfOther,
     /// An operator has decommissioned the host.

@@ -46,7 +46,11 @@ mod tests {
                 "XC14 exports: cannot read the export policy (no JSON); nothing new is collected",
                 true,
             ),
-            ("XE05 host name web1 is already used by instance I; nothing is published", true),
+            (
+                "XE05 host name web1 is already used by instance I; this agent publishes no \
+             exports",
+                true,
+            ),
             ("XC02 file[motd]: the local resource overrides the export from web1", false),
             ("XC14 file[a] from web1: not for lb1; ignored", false),
             ("XC13 file[a] from web1: sealed for others; ignored", false),

@@ -81,7 +81,7 @@ impl Settings {
     }
 
     async fn start_guard(&self, line: &Line, cx: &Context) -> Result<Ended, String> {
-        self.start(line, cx).await.map_err(|why| format!("guard: {why}"))
+        self.start(line, cx).await.map_err(|why| format!("cannot evaluate the guard: {why}"))
     }
 
     /// Whether conditions such as `creates` and `ifcmd` allow the command to run. The parameter

@@ -83,8 +83,8 @@ pub(in crate::kind) enum Filling<'a> {
 /// for example, if the file changes while it is copied.
 #[derive(Debug, Error)]
 #[error(
-    "the source does not have the expected size; another program may be writing to it, so try \
-     again; files in /proc and /sys report a wrong size, so copy those with an `exec` resource"
+    "the source file has an unexpected size. If another program is writing the source, try again. \
+     If the source is in /proc or /sys, copy it with an `exec` resource"
 )]
 pub(in crate::kind) struct Unsteady;
 

@@ -21,8 +21,8 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         && let Some(meant) = meant_mode(mode)
     {
         let message = format!(
-            "`mode: {mode}` means 0{mode}, which is unusual; {mode} may be the decimal form of \
-             {meant}"
+            "`mode: {mode}` is read as octal, which gives unusual permissions; did you mean \
+             {meant}?"
         );
         doubts.push(mistake("mode", message, &format!("write `mode: \"{meant}\"`")));
     }

@@ -193,7 +193,7 @@ impl EtcdStore {
         options: GetOptions,
         revision: i64,
     ) -> Result<Snapshot, StoreError> {
-        tracing::trace!(prefix, revision, "read");
+        tracing::trace!(prefix, revision, "read a prefix from the store");
         let mut snapshot = Snapshot { revision, entries: Vec::new() };
         let end = prefix_end(prefix.as_bytes());
         // Do not request a sort order. Keys are sorted anyway, and an explicit order makes etcd
@@ -299,7 +299,7 @@ impl Store for EtcdStore {
     }
 
     async fn watch(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError> {
-        tracing::trace!(prefix, from, "watch");
+        tracing::trace!(prefix, from, "watching a prefix in the store");
         let deadline = Instant::now() + CALL_TIMEOUT;
         let mut last = StoreError::Unavailable("no endpoint answers".into());
         while Instant::now() < deadline {
@@ -319,7 +319,7 @@ impl Store for EtcdStore {
 
     async fn txn(&self, txn: Txn) -> Result<Committed, StoreError> {
         // Do not log the values, which can be secrets.
-        tracing::trace!(changes = txn.then.len(), "write");
+        tracing::trace!(changes = txn.then.len(), "writing a transaction to the store");
         let request = transaction(&txn);
         let tries = AtomicU32::new(0);
         self.call(|mut client: Client| {

@@ -152,8 +152,8 @@ fn one(kinds: &[&Kind], rule: &str, item: &Node, sink: &mut Findings) -> Option<
     };
     check_kind(kinds, rule, &kind, kind_span, sink)?;
     if pattern.is_none() && kind == "file" && sink.mark() == before {
-        let message =
-            "without `pattern`, other hosts can choose where this host writes their files";
+        let message = "this collect rule has no `pattern`, so the exporting hosts choose \
+                       where the files are written";
         let found = Diagnostic::warning(kind_span, message);
         sink.add(found.with_help("add `pattern: /DIRECTORY/`"));
     }

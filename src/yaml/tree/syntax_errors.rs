@@ -148,7 +148,7 @@ fn quotes(line: &Line<'_>, info: &str) -> Option<Diagnostic> {
     let anchor = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-');
     let why = match first {
         '*' if value.len() > 1 && value[1..].chars().all(anchor) => {
-            format!("there is no anchor `{}`", &value[1..])
+            format!("the YAML anchor `{}` is not defined", &value[1..])
         }
         '@' | '`' | '*' | '&' | '%' | '!' | '|' | '>' => {
             format!("a value cannot begin with `{first}`")
@@ -240,7 +240,7 @@ mod tests {
                 "5: `content` is followed by `=`; write a colon and a space: `content: x`",
             ),
             ("content: @@x", "5: a value cannot begin with `@`; put it in quotes: \"@@x\""),
-            ("content: *x", "5: there is no anchor `x`; put it in quotes: \"*x\""),
+            ("content: *x", "5: the YAML anchor `x` is not defined; put it in quotes: \"*x\""),
             ("content: *.x", "5: a value cannot begin with `*`; put it in quotes: \"*.x\""),
             (
                 "owner: {{ name }}",

@@ -73,11 +73,11 @@ pub(crate) struct Args {
     /// faults
     #[arg(long, alias = "seed", default_value = "1..10", value_parser = seeds)]
     seeds: RangeInclusive<u64>,
-    /// Duration of each schedule
+    /// How long to inject faults for each seed
     #[arg(long = "for", value_name = "DURATION", default_value = "30s")]
     #[arg(value_parser = humantime::parse_duration)]
     over: Duration,
-    /// How many schedules run at the same time, each with its own cluster
+    /// How many seeds are tested at the same time, each with its own cluster
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=8))]
     jobs: u8,
     /// Run the clusters with TLS and join tokens; the faults `deploy` and `rollback` need this
@@ -93,7 +93,7 @@ pub(crate) struct Args {
     /// Print the schedules without running them
     #[arg(long)]
     plan: bool,
-    /// Skip schedules that have already run on this build, according to the history file
+    /// Skip the seeds that were already tested with this build (see --history)
     #[arg(long)]
     resume: bool,
     /// Write a Markdown report of the faults and results to this file

@@ -147,7 +147,14 @@ fn removal_reason_distinguishes_lost_data_from_a_request() {
     let lost = Some(Action::Remove { id: 3, why: "it has lost or discarded its etcd data" });
     assert_eq!(removal(&reinstalled), lost);
     assert_eq!(removal(&asked("disk-lost")), lost);
-    assert_eq!(removal(&asked("leave")), Some(Action::Remove { id: 3, why: "requested" }));
+    assert_eq!(
+        removal(&asked("leave")),
+        Some(Action::Remove {
+            id: 3,
+            why: "it was asked to \
+     leave"
+        })
+    );
 }
 
 /// Returns the time at which the third voter counts as dead. The function checks this once per

@@ -96,7 +96,7 @@ impl RemovalReason {
         match self {
             RemovalReason::Foreign => "it was not added by quorate",
             RemovalReason::Gone => "its agent stopped during the join",
-            RemovalReason::Leaving => "requested",
+            RemovalReason::Leaving => "it was asked to leave",
             RemovalReason::Silent => "the new member did not become ready in time",
             RemovalReason::Stuck => "the new member does not catch up",
         }

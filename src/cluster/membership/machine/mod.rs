@@ -50,7 +50,7 @@ pub(super) const DISK_LOST: &str = crate::cluster::records::keys::DISK_LOST;
 
 /// `LATE` and `TAKEN_BACK` are messages for the log. `STAYS_OUT` is shown in the status.
 const LATE: &str = "this host's etcd did not find a leader in time";
-const TAKEN_BACK: &str = "the controller cancelled the join";
+const TAKEN_BACK: &str = "the cluster cancelled the join";
 const STAYS_OUT: &str = "this host was removed from the cluster, and its old data is in archive/. \
     To rejoin as a new member, start the agent without `--no-rejoin`.";
 

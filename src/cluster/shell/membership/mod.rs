@@ -347,12 +347,12 @@ fn tell(why: &str, follows: Follows) {
         Follows::AskAgain => tracing::warn!("this host failed to join and will try again: {why}"),
         Follows::Volunteer => {
             tracing::warn!(
-                "this host's member list differs from the cluster's, so this host is now a spare \
-                 and may rejoin later. {why}"
+                "this host's member list differs from the cluster's. The host is now a spare and \
+                 may rejoin later. Cause: {why}"
             );
         }
         Follows::GiveUp => {
-            tracing::error!("{why}; this host will try to rejoin as a new member");
+            tracing::error!("this host will try to rejoin as a new member. Cause: {why}");
         }
     }
 }

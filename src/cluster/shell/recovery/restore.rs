@@ -98,9 +98,9 @@ async fn found(
     }
     if identity.peer.is_empty() {
         return Err(Failure::Refused(format!(
-            "this host was never a member, so {} contains no peer URLs. To record them, start the \
-             agent with `--client-urls` and `--peer-urls` but without `--seeds`. Then stop the \
-             agent and repeat this command.",
+            "the new cluster needs this host's peer URLs, but none are saved in {}. To save them, \
+             start the agent once with `--client-urls` and `--peer-urls`, and omit `--seeds`. \
+             Then stop the agent and repeat this command.",
             folder.path().display()
         )));
     }

@@ -98,7 +98,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         (server, listen) = (Server::Nowhere(why), Listen::default());
         first = startup::decide(StartFacts { server: startup::Server::Nowhere, ..facts });
     }
-    tracing::debug!(?facts, ?first, "{}", first.describe());
+    tracing::debug!(%facts, first = first.name(), "{}", first.describe());
     judge_seeds(first, &config, mistaken.first())?;
     refuse(first, (&server, facts.data), &folder, &contact)?;
     match first {
@@ -186,7 +186,7 @@ impl Server {
         let first = program.version.step_before(last).filter(|_| newer)?;
         Some(format!(
             "{} is version {}, but this host's data is from etcd {last}, which is too old for a \
-             direct upgrade; upgrade to etcd {first} first",
+             direct upgrade; run etcd {first} on this data first",
             program.path.display(),
             program.version
         ))

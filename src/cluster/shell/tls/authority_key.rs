@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, io};
 
 use super::authority::{self, Authority};
+use super::check::Fault;
 use super::files::Material;
 use super::grant::{self, Denied};
 use super::renewal::{self, AGAIN};
@@ -112,7 +113,10 @@ fn prove(material: &Material, key: &Secret, host: &str) -> Result<(), String> {
     let issued = authority.issue(host, &[], &public, Validity::new(now, 60))?;
     let trial = Material { own: Some((issued, own.1.clone())), ..material.clone() };
     let held = trial.check(&names::identity(host), now);
-    held.map_err(|fault| format!("the key does not belong to the CA certificate: {fault:?}"))
+    held.map_err(|fault| match fault {
+        Fault::Issuer => "the key does not belong to the CA certificate".to_owned(),
+        other => format!("a test certificate from this key is not usable: {other}"),
+    })
 }
 
 /// Whether a key belongs to the first CA in `authorities`, which is the CA that currently issues

@@ -1,5 +1,6 @@
 //! Reads certificates with the TLS library, and finds out what is wrong with them.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
 
+use crate::cluster::time::date_to_minute;
 use crate::cluster::tls::lifetime::Validity;
 use crate::cluster::tls::token::digest;
 use crate::cluster::tls::{join, names};
@@ -27,6 +29,20 @@ pub(super) enum Fault {
     Name(Vec<String>),
     /// Another reason, as rustls describes it.
     Other(String),
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Fault::Ended(at) => write!(f, "it expired on {}", date_to_minute(*at)),
+            Fault::NotYet(at) => {
+                write!(f, "it is valid only from {}; check the clock", date_to_minute(*at))
+            }
+            Fault::Issuer => f.write_str("an unknown CA issued it"),
+            Fault::Name(names) => write!(f, "it is only for {}", names.join(", ").escape_debug()),
+            Fault::Other(why) => f.write_str(why),
+        }
+    }
 }
 
 /// The algorithms that all TLS connections use.

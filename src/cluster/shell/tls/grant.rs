@@ -182,7 +182,7 @@ pub(super) async fn is_member(agent: &Context, host: &str, key: &str) -> Result<
     let claim = one(agent, &PerHost::Host.of(host)).await?;
     let claim: Option<HostRecord> = claim.and_then(|entry| keys::read(&entry.value));
     if claim.is_some_and(|claim| !claim.key.is_empty()) {
-        return Err(unable("the controller has not recorded this member's key yet"));
+        return Err(unable("the cluster has not recorded the key of the requesting member yet"));
     }
     // The host has reported no key, as is normal for earlier quorate versions. Accept the host only
     // if its etcd member is running.
@@ -224,7 +224,7 @@ pub(super) async fn enter(agent: &Context, host: &str, key: &str) -> Result<(), 
             return Ok(());
         }
     }
-    Err(Denied::Unable("too many concurrent certificate requests for this host".into()))
+    Err(Denied::Unable("too many concurrent certificate requests for the same host name".into()))
 }
 
 /// The SHA-256 of a public key.

@@ -66,7 +66,7 @@ impl Credentials {
         let holds = |one: &Material| one.check(&names::identity(&self.host), now_seconds()).is_ok();
         let material = known.filter(holds).unwrap_or(Material { authority: grant.authority, own });
         let held = material.check(&names::identity(&self.host), now_seconds());
-        held.map_err(|fault| format!("the issued certificate is not valid: {fault:?}"))?;
+        held.map_err(|fault| format!("the issued certificate is not usable: {fault}"))?;
         self.take(material);
         Ok(())
     }

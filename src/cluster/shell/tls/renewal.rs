@@ -175,7 +175,7 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
                 tracing::warn!(
-                    "cannot save the setting that lets only members connect to etcd's peer port: \
+                    "cannot restrict etcd's peer port to members: \
                      {why}"
                 );
             }

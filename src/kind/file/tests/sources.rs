@@ -179,7 +179,7 @@ async fn directory_stays_until_its_replacement_is_written() {
     let source = "/sys/kernel/mm/transparent_hugepage/enabled";
     let forced = [("source", source), ("force", "true"), ("recurse", "true")];
     if Path::new(source).exists() {
-        assert!(scene.go("d", &forced).await.unwrap_err().contains("the expected size"));
+        assert!(scene.go("d", &forced).await.unwrap_err().contains("has an unexpected size"));
         assert_eq!(scene.read("d/in/it"), "kept");
     }
     scene.manage(&["d", "d/in/it"]);
@@ -293,7 +293,7 @@ async fn source_with_a_wrong_size_is_copied_once_or_rejected() {
     let page = Path::new("/sys/kernel/mm/transparent_hugepage/enabled");
     if page.exists() {
         let error = scene.go("s", &[("source", page.to_str().unwrap())]).await.unwrap_err();
-        assert!(error.contains("the expected size"), "{error}");
+        assert!(error.contains("has an unexpected size"), "{error}");
         assert!(!scene.path("s").exists());
     }
 }
@@ -441,7 +441,7 @@ async fn planted_link_on_the_way_does_not_redirect_writes() {
     ];
     for (path, fields) in cases {
         let error = scene.go(path, fields).await.unwrap_err();
-        let said = "~/ann/.ssh is a symbolic link to ~/root, and the link's owner 1000";
+        let said = "~/ann/.ssh is a symbolic link to ~/root, and its owner (user 1000)";
         assert!(error.contains(said), "{path} {fields:?}: {error}");
         assert!(error.ends_with("running `chown -h root ~/ann/.ssh`"), "{error}");
     }
@@ -449,7 +449,7 @@ async fn planted_link_on_the_way_does_not_redirect_writes() {
         crate::kind::atomic_write::replace(&scene.path("ann/.ssh/authorized_keys"), 0o600, |_| {
             Ok(())
         });
-    assert!(error.unwrap_err().contains("the link's owner 1000"));
+    assert!(error.unwrap_err().contains("its owner (user 1000)"));
     assert_eq!(scene.read("root/authorized_keys"), "root's");
     assert_eq!(scene.read("root/full/precious"), "untouched");
     let after = fs::metadata(scene.path("root/authorized_keys")).unwrap();

@@ -29,15 +29,15 @@ use crate::processes::agent::Agent;
 pub(super) struct Options {
     /// With `collect`: how many hosts collect the exports, as a list such as `1,10`
     ///
-    /// Benchmark S11 measures how fast an export reaches other hosts. It runs once for each number
-    /// in the list. Benchmark G14 uses only the largest number.
+    /// Benchmark S11 runs once for each of these host counts. It measures how fast an export
+    /// reaches those hosts. Benchmark G14 uses only the largest count.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 3, 10, 30, 100])]
     #[arg(value_name = "NUMBERS", value_parser = clap::value_parser!(u16).range(1..=200))]
     collectors: Vec<u16>,
     /// With `collect`: how many exports a single host publishes, as a list such as `10,100`
     ///
-    /// This list applies only to benchmark S12 (one host has many exports). The benchmark runs once
-    /// for each number in the list.
+    /// Benchmark S12 runs once for each of these export counts. Other benchmarks ignore this
+    /// option.
     #[arg(long, value_delimiter = ',', default_values_t = [10, 100, 1_000, 10_000])]
     #[arg(value_name = "NUMBERS")]
     exports: Vec<usize>,

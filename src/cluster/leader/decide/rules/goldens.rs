@@ -177,7 +177,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
             outcome(seen(1), joins(lost(RemovalReason::Gone))),
             "remove 9: its agent stopped during the join",
         ),
-        (outcome(seen(1), joins(lost(RemovalReason::Leaving))), "remove 9: requested"),
+        (outcome(seen(1), joins(lost(RemovalReason::Leaving))), "remove 9: it was asked to leave"),
         (
             outcome(seen(1), joins(lost(RemovalReason::Silent))),
             "remove 9: the new member did not become ready in time",
@@ -202,7 +202,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
 fn leaving_voter_gets_a_reason_for_its_delay() {
     let leaves = |s: &mut DecisionInput, n: usize| s.voters[n].leaving = true;
     for (got, want) in [
-        (outcome(seen(3), |s| leaves(s, 2)), "remove 3: requested"),
+        (outcome(seen(3), |s| leaves(s, 2)), "remove 3: it was asked to leave"),
         (
             outcome(DecisionInput { leader: 0, ..seen(3) }, |s| leaves(s, 2)),
             "h3 cannot leave yet: waiting for the cluster to elect a leader",
@@ -237,7 +237,8 @@ fn leaving_voter_gets_a_reason_for_its_delay() {
                 leaves(s, 1);
                 leaves(s, 2);
             }),
-            "remove 2: requested\nh3 cannot leave yet: members are removed one at a time",
+            "remove 2: it was asked to leave\nh3 cannot leave yet: members are removed one at a \
+             time",
         ),
     ] {
         assert_eq!(got, want);

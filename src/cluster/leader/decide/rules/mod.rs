@@ -46,7 +46,7 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
     }
     if let Some(voter) = leavers.into_iter().find(|v| seen.can_remove(v)) {
         let lost = "it has lost or discarded its etcd data";
-        return take_out(seen, voter, if voter.data_lost { lost } else { "requested" });
+        return take_out(seen, voter, if voter.data_lost { lost } else { "it was asked to leave" });
     }
     if seen.learners.is_empty() { add(seen) } else { promote_if_possible(seen) }
 }
@@ -67,7 +67,7 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
         if can_remove {
             return Some(Action::Remove {
                 id: voter.id,
-                why: "it is dead, and a new member is ready",
+                why: "it is dead, and its replacement is ready",
             });
         }
         let after = votes.promoted().tolerance();
@@ -90,7 +90,7 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
     let alone = seen.learners.is_empty() && safer && can_remove;
     alone.then_some(Action::Remove {
         id: voter.id,
-        why: "it is dead, and removing dead voters lowers the number of votes that a quorum needs",
+        why: "it is dead, and the cluster tolerates more failures without its dead voters",
     })
 }
 
