@@ -1,4 +1,5 @@
-//! Runs the built program and checks its output and exit codes. These tests do not use the library.
+//! Runs the built program and checks its output and exit codes. These tests do not call quorate's
+//! library crate.
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -28,8 +28,9 @@ use crate::store::Store;
 /// How many events the loop handles before it yields. The loop must yield because its thread may
 /// also have to run resources.
 const ROUNDS: u32 = 64;
-/// How long a starting agent waits for this host's labels if the graph has templates. The wait is
-/// usually short, because the labels are cached in the state directory.
+/// How long the agent waits for this host's labels at startup. It waits only if the graph has
+/// templates, which need the labels. The wait is usually short, because the labels are cached in
+/// the state directory.
 const SITE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// A running agent: its components and their shared data. No component owns another.
@@ -44,7 +45,8 @@ pub(super) struct Agent {
 
     pub(super) graph_file: GraphFile,
     pub(super) exchange: Exchange,
-    /// Follows deploys. Set only if the agent is in a cluster and has no graph file of its own.
+    /// Watches the store for new deploys. Set only if the agent is in a cluster and has no graph
+    /// file of its own.
     pub(super) deploys: Option<DeployFollower>,
     pub(super) desired: DesiredState,
     pub(super) executor: Executor,
@@ -70,7 +72,8 @@ enum LoopEvent {
 }
 
 impl Agent {
-    /// Runs until everything has stopped.
+    /// Handles events until the executor has stopped, or until the shutdown reaches the stage
+    /// `Killed`.
     pub(super) async fn run(&mut self) {
         if self.exchange.knows_site_within(self.graph_file.program(), SITE_PATIENCE).await {
             self.site_changed().await;
@@ -219,11 +222,11 @@ impl Agent {
         }
     }
 
-    /// Publishes the delayed exports whose resources have just started to run.
+    /// Publishes the export of each resource that has just started to run and has `export: true`.
     ///
-    /// A resource with `export: true` is both exported and run on this host. The export is
-    /// published only after the resource's dependencies have succeeded, which is when the resource
-    /// starts to run.
+    /// Such a resource is both exported and run on this host. The export must wait until the
+    /// resource's dependencies have succeeded. That is also the moment when the resource starts to
+    /// run.
     pub(super) fn publish_turns(&mut self) {
         let turns = self.executor.take_turns();
         if !turns.is_empty() {

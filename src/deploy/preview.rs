@@ -19,28 +19,28 @@ use crate::matching::ThisHost;
 use crate::planner::{self, Input, Overrides, Planner};
 use crate::spec::Value;
 
-/// The simulated time that passes between computing a host's old graph and its new graph. This is
-/// long enough for every delay of a collect rule to expire.
+/// The simulated time that passes between computing a host's old graph and its new graph. Collect
+/// rules can have timers, and this time is long enough for all of them to expire.
 const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
 /// The maximum number of times that the preview advances its clock to skip a delay. Such delays
 /// come from the `wait` setting of collect rules.
 const WAITS_MAX: usize = 100;
 
-/// The input of a preview: the site settings, the exports, and the hosts that get their graph files
-/// from deploys.
+/// The input of a preview: the export policy, the host labels, the exports, and the graph files
+/// that deploys give to the hosts.
 #[derive(Clone, Debug, Default)]
 pub struct Scene {
     /// The export policy and the host labels.
     pub site: Arc<Site>,
-    /// The exports that are published now. The preview uses them only for exporting hosts that are
-    /// not in [`Self::hosts`]. For the hosts in that map, it computes the exports from their graph
-    /// files.
+    /// The exports that are published now. If a host is in [`Self::hosts`], the preview ignores
+    /// that host's published exports. It computes the host's exports from the host's graph file
+    /// instead.
     pub exports: Exports,
     /// For each host, its parsed graph file before and after the deploy.
     pub hosts: BTreeMap<HostName, Programs>,
 }
 
-/// The parsed graph files of one host, before and after the change.
+/// The parsed graph files of one host, before and after the deploy.
 #[derive(Clone, Debug, Default)]
 pub struct Programs {
     /// The parsed graph file that the host runs before the deploy.
@@ -84,7 +84,7 @@ pub fn changes(scene: &Scene) -> BTreeMap<HostName, HostChanges> {
     scene.hosts.iter().map(one).collect()
 }
 
-/// The graph that each host runs after the change, or the errors in the host's graph file.
+/// The graph that each host runs after the deploy, or the errors in the host's graph file.
 pub fn graphs(scene: &Scene) -> BTreeMap<HostName, Result<Arc<Graph>, Vec<Diagnostic>>> {
     let after = exports(scene, |one| &one.after);
     let one = |(host, programs): (&HostName, &Programs)| {
@@ -98,8 +98,8 @@ fn this_host(site: &Site, host: &HostName) -> ThisHost {
     ThisHost { labels: site.labels(host), ..ThisHost::new(host.clone()) }
 }
 
-/// Returns all exports before or after the change. `program` selects the old or the new program of
-/// each host.
+/// Returns the exports of all hosts, either before or after the deploy. The closure `program`
+/// selects the old or the new graph file of each host.
 fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<Arc<Export>> {
     let others = scene.exports.iter().filter(|one| !scene.hosts.contains_key(&one.address.from));
     let mut all: BTreeMap<_, _> =
@@ -140,8 +140,9 @@ fn host_changes(
     Ok(differences(&old, &new, &removed))
 }
 
-/// Returns the host's graph for these exports. If a collect rule delays a change (`wait`), the
-/// function advances the simulated clock until the delay is over.
+/// Computes the host's graph from its graph file and from `exports`. A collect rule with `wait`
+/// applies changed exports only after a delay. The function advances the simulated clock until that
+/// delay is over.
 fn settled(
     planner: &mut Planner,
     scene: &Scene,

@@ -30,8 +30,8 @@ pub fn declared_cycles(edges: &[EdgeSpec]) -> Vec<Diagnostic> {
         let from = *nodes.entry(&edge.from).or_insert_with(|| graph.add_node(&edge.from));
         let to = *nodes.entry(&edge.to).or_insert_with(|| graph.add_node(&edge.to));
         graph.add_edge(from, to, edge);
-        // Nodes are numbered in order of appearance. If every edge leads to a higher number, there
-        // is no cycle.
+        // Nodes are numbered in order of appearance. If every edge goes from a lower number to a
+        // higher number, there is no cycle.
         forwards &= from < to;
     }
     if forwards {

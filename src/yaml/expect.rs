@@ -1,4 +1,5 @@
-//! Reads a value of the expected type, or reports the type that was found.
+//! Reads YAML values of an expected type. If a value has the wrong type, the error names its actual
+//! type.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

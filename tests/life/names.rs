@@ -126,7 +126,8 @@ fn copied_state_directory_of_running_agent_is_rejected() {
     assert_eq!(status["role"], "learner");
 }
 
-/// The seed loses its state directory, and creates a new cluster at its old address.
+/// The other hosts joined through h1, their seed. h1 loses its state directory, and creates a new
+/// cluster at the same address.
 #[test]
 fn wiped_seed_is_reported_within_3_seconds() {
     let (hosts, [mut first, second, third]) = three();

@@ -241,7 +241,7 @@ fn data_of_another_member_is_rejected_without_a_quorum() {
         );
         host.refused(&host.words(&[]), 3, &sentence);
     }
-    // Swap the whole state directory, including the identity.
+    // Give h1 the whole state directory of h2, which also records h2's host name.
     fs::rename(&mine, one.folder().join("mine")).unwrap();
     fs::rename(&theirs, &mine).unwrap();
     let sentence = format!(

@@ -29,10 +29,10 @@ impl Leases {
     /// refresh.
     ///
     /// Each lease is recorded under a key in the store, so that a restarted agent can find its
-    /// leases. The parameter `there` holds these recorded leases, indexed by TTL. This method:
-    /// - reuses the lease of a wanted TTL that has a key,
-    /// - creates a lease and a key for any other wanted TTL,
-    /// - deletes the key of a TTL that is no longer wanted.
+    /// leases. The parameter `there` holds these recorded leases, indexed by TTL. For each TTL:
+    /// - If the TTL is in both `wanted` and `there`, the method reuses the recorded lease.
+    /// - If the TTL is only in `wanted`, the method creates a lease and a key.
+    /// - If the TTL is only in `there`, the method deletes the key.
     pub(super) async fn keep(
         &mut self,
         store: &Arc<dyn Store>,

@@ -31,7 +31,7 @@ pub(super) struct GraphFile {
     /// Set if the graph file failed to compile. The value is a hash of the exports at that time. An
     /// export may have caused the failure, so the agent tries the file again when the hash changes.
     pub(super) refused_with: Option<String>,
-    /// The newest version of the file was rejected, and the previous program is active again.
+    /// The newest version of the file was rejected, and the previous version is active again.
     pub(super) is_reverted: bool,
     /// Whether the agent is reading a rejected file again, to see if it compiles now.
     retries: bool,
@@ -175,7 +175,7 @@ impl GraphFile {
         std::mem::take(&mut self.retries)
     }
 
-    /// Applies a change, and returns the previous version.
+    /// Switches to the newly read version of the graph file, and returns the previous version.
     pub(super) fn apply(&mut self, change: Change) -> Option<Before> {
         (self.refused_with, self.is_reverted) = (None, false);
         match change {
@@ -191,8 +191,8 @@ impl GraphFile {
         }
     }
 
-    /// Restores the previous version after a rejected change. Returns false if no previous version
-    /// can be restored.
+    /// Restores the previous version of the graph file after the new version was rejected. Returns
+    /// false if no previous version can be restored.
     pub(super) fn revert(&mut self, before: Option<Before>) -> bool {
         let source = match (before, &self.input) {
             (Some(Before::Source(source)), _) => Some(source),

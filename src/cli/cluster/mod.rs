@@ -184,7 +184,7 @@ fn unexpected() -> CommandError {
     CommandError::failed(super::UNEXPECTED_ANSWER)
 }
 
-/// Prints a text. It is not an error if the reader has closed the pipe.
+/// Writes `text` to stdout. Ignores a broken pipe.
 fn print(text: &str) -> Result<u8, CommandError> {
     match std::io::stdout().write_all(text.as_bytes()) {
         Err(why) if why.kind() != std::io::ErrorKind::BrokenPipe => {

@@ -26,8 +26,8 @@ type Hosts = BTreeMap<HostName, KnownHost>;
 
 /// Waits until these hosts are ready, or until `limit` has passed. Returns their last states.
 ///
-/// `before` is the state of the cluster before the command made its change. `deploys` already
-/// includes that change.
+/// The caller has just stored a deploy or a rollback. `before` is the state of the cluster before
+/// that change. `deploys` already includes the change.
 ///
 /// The store may stop answering during the wait. The function returns no error in that case,
 /// because the change is already stored. An error would make the user think that the change was not
@@ -53,8 +53,7 @@ pub(super) async fn wait(
         let Some(left) = limit.checked_sub(start.elapsed()) else { return states };
         if pending.is_empty() {
             // `Kept` means that a host's current deploy is missing from `deploys`. But that deploy
-            // may just be new, and the watch may not have reported it yet. So read the deploys
-            // again.
+            // may be so new that the etcd watch has not reported it yet. So read the deploys again.
             if states.values().any(|state| matches!(state, HostState::Kept(_)))
                 && let Ok(Ok(newer)) = timeout(left, read_deploys(&**store)).await
                 && newer != deploys
@@ -84,7 +83,7 @@ pub(super) async fn wait(
     }
 }
 
-/// Updates `hosts` from one event of a watch. A `Reset` event is a full snapshot, so the function
+/// Updates `hosts` from one etcd watch event. A `Reset` event is a full snapshot, so the function
 /// first calls `clear` on each host to drop the old data.
 fn update_hosts(hosts: &mut Hosts, event: FollowEvent, clear: fn(&mut KnownHost)) {
     let changes = match event {

@@ -45,7 +45,8 @@ impl LeaderClaim {
     }
 }
 
-/// Creates the first records of a new cluster. The write succeeds only if they do not exist yet.
+/// Creates the first records of a new cluster. The write fails if the cluster record already
+/// exists.
 pub fn found(cluster: &ClusterRecord, size: &SizeRecord) -> Txn {
     Txn {
         when: vec![Compare::Missing(keys::cluster())],
@@ -78,8 +79,8 @@ pub fn resize(size: &SizeRecord, seen: Option<i64>) -> Txn {
 ///
 /// `seen` is the revision of an existing [`NameClaim`] to overwrite, or `None` if the name is free.
 /// The caller must first check that the existing claim comes from an earlier run of this agent.
-/// Comparing instance IDs is not enough for that check, since a copy of a state directory has the
-/// same ID as the original.
+/// Comparing the agents' instance IDs is not enough for that check. The ID is kept in the state
+/// directory, so an agent with a copied directory has the same ID.
 pub fn claim(host: &str, record: &HostRecord, seen: Option<i64>, lease: LeaseId) -> Txn {
     let key = PerHost::Host.of(host);
     Txn {
@@ -99,9 +100,9 @@ pub fn volunteer(host: &str, offer: &VolunteerRecord, claim: NameClaim) -> Txn {
     }
 }
 
-/// Writes a request to remove the member of `host`. The request can come from the host itself or
-/// from an operator. The transaction also deletes the host's offer to run etcd, so that the
-/// controller does not add the host again.
+/// Writes a request to remove the etcd member that runs on `host`. The request can come from the
+/// host itself or from an operator. The transaction also deletes the host's offer to run etcd, so
+/// that the controller does not add the host again.
 ///
 /// `seen` is the revision of the host's [`NameClaim`], or `None` if no agent runs there. If an
 /// agent runs there, the parameter `wish` must contain that agent's instance ID.
@@ -186,9 +187,9 @@ pub fn open(change: &ChangeRecord, fence: LeaderClaim) -> Txn {
 pub struct Closing {
     /// The record that tells the added host to start etcd as a new member.
     pub order: Option<NominateRecord>,
-    /// If the change added a member: the member's ID, and the record of its public key.
+    /// The ID of the added member, and the record of its public key. `None` if no member was added.
     pub noted: Option<(u64, MemberRecord)>,
-    /// The waiting period for a host that failed to join.
+    /// If the host failed to join, this record makes it wait before its next attempt.
     pub quarantine: Option<QuarantineRecord>,
     /// The host has become a voter, so delete the record of its failed attempts to join.
     pub absolved: bool,
@@ -240,8 +241,8 @@ pub fn endpoints(list: &EndpointsRecord, seen: Option<i64>, fence: LeaderClaim) 
     (!list.list.is_empty()).then_some(Txn { when, then })
 }
 
-/// Writes the controller's [`Explanation`] of why hosts keep their roles, so that other hosts can
-/// show it.
+/// Stores the controller's [`Explanation`], so that other hosts can show it. The explanation says
+/// why hosts keep their roles.
 pub fn explanation(explanation: &Explanation, fence: LeaderClaim) -> Txn {
     Txn {
         when: vec![fence.holds()],

@@ -120,8 +120,8 @@ fn new_notifying_edge_sends_no_refresh() {
 }
 
 /// In the first graph, vertex z depends on vertex x. When x fails, z is blocked. In the second
-/// graph, z no longer depends on x, so z is unblocked. Also, b now depends on z. If the engine
-/// updated b before z, b would briefly count as blocked.
+/// graph, z no longer depends on x, so z is unblocked. A third vertex, b, now depends on z. If the
+/// engine updated b before z, b would briefly count as blocked.
 #[test]
 fn vertex_state_is_updated_after_its_predecessors() {
     let mut world = TestEngine::new();

@@ -25,9 +25,9 @@ struct ChosenCandidate {
 /// Resolves conflicts, and returns the resources to apply. The exports that lose are added to
 /// `held`, the list of exports that are not applied. `candidates` must be sorted by kind and name.
 ///
-/// The returned flag is true if several exports compete for a path and none of them wins. A file
-/// from one of these exports may already exist at that path. The flag keeps `purge` from deleting
-/// that file.
+/// The returned flag is true if several exports compete for a path and none of them wins. This host
+/// may have created a file at that path earlier, from one of these exports. The flag prevents a
+/// directory resource with `purge` from deleting that file.
 pub(super) fn settle(
     context: &Context<'_>,
     candidates: Vec<Candidate>,
@@ -67,8 +67,8 @@ fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<H
 }
 
 /// Makes one resource from candidates with the same kind and name. If their fields differ, the
-/// rule's `conflict` setting chooses the winner. If the setting chooses none, the candidate that
-/// this host already applies wins. If there is no such candidate either, returns `None`.
+/// rule's `conflict` setting chooses the winner. If the setting picks no winner, this host keeps
+/// the candidate that it applied before. If `group` contains no such candidate, returns `None`.
 fn among_exporters(
     group: &[Candidate],
     applied: &[Collected],
@@ -165,9 +165,9 @@ fn differing(group: &[Candidate]) -> String {
     all.into_iter().filter(differ).collect::<Vec<_>>().join(", ")
 }
 
-/// Splits the resources that manage the same path into groups, so that conflicts exist only within
-/// a group. If each resource manages only a part of the file, such as a line, there is one group
-/// for each part. If any resource manages the whole file, all resources form a single group.
+/// Splits `all` into groups of competing resources. All resources in `all` manage the same path. If
+/// each resource manages only a part of the file, such as a line, there is one group for each part.
+/// If any resource manages the whole file, all resources form a single group.
 fn rivals(all: Vec<Collected>) -> Vec<Vec<Collected>> {
     let part = |one: &Collected| kind::find(one.id.kind())?.subject(&one.id, &one.fields);
     let Some(parts) = all.iter().map(part).collect::<Option<Vec<String>>>() else {

@@ -57,7 +57,7 @@ struct CompiledPolicyRule {
     hosts: Hosts,
     kinds: Globs,
     names: Globs,
-    /// Whether the rule applies to all export names.
+    /// Whether `names` contains `*`, so that the rule matches every resource name.
     all_names: bool,
     channels: Globs,
 }
@@ -114,7 +114,7 @@ impl Judge {
     }
 
     /// Whether the policy lets a host publish at least some exports of this kind on this channel.
-    /// Returns `None` if no rule decides.
+    /// Returns `None` if no rule allows or denies them.
     ///
     /// A rule that denies only certain resource names is skipped, because the host may still export
     /// other names. [`Judge::ruling`] applies such a rule to each individual export.

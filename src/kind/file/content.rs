@@ -60,8 +60,8 @@ impl<'a> Material<'a> {
     ///
     /// - A copy gets the permissions of its source.
     /// - A new file made of fragments gets the permissions that all fragments share.
-    /// - An existing file made of fragments keeps a read permission only if all fragments have that
-    ///   permission too. The rest of its mode is unchanged (see [`narrowed`]).
+    /// - An existing file made of fragments loses a read permission if at least one fragment lacks
+    ///   that permission. The rest of its mode is unchanged (see [`narrowed`]).
     pub(super) fn mode(&self, observed: &Observed) -> Option<u32> {
         match self {
             Material::Any | Material::Bytes(_) => None,
@@ -74,7 +74,7 @@ impl<'a> Material<'a> {
         }
     }
 
-    /// Whether the file at this directory entry has the wanted content.
+    /// Whether the file at `place` already has the wanted content.
     pub(super) fn is_in(
         &mut self,
         place: &DirEntry<'_>,

@@ -1,8 +1,9 @@
-//! Checks a path and changes it, on the calling thread.
+//! Checks the file, directory or link at a path, and corrects it if needed. The work runs on the
+//! calling thread.
 //!
 //! A symbolic link at the end of the path is not followed. A link earlier in the path is followed
-//! only if it is trusted, for example because root owns it. A cancelled run stops before the next
-//! step.
+//! only if it is trusted, for example because root owns it. If the run is cancelled, it stops
+//! before its next step.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -38,7 +39,7 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
     }
     let (managed, mover, cancel) = (&cx.managed, &cx.mover, &cx.cancel);
     // If the resource manages a directory tree, bypass the cache of open directories. Such a run
-    // can take a long time, and the cache would keep the parent directory locked until it ends.
+    // can take a long time, and the cache would keep the parent directory locked for all that time.
     let none = OpenDirectories::default();
     let ways = if matches!(wanted.body, Body::Tree { .. }) { &none } else { &cx.ways };
     let (within, state_dir) = (cx.within.as_deref(), &*cx.state_dir);
@@ -103,9 +104,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         // - The source of a copy did not have the expected size (`unsteady`).
         // - This attempt used a cached directory handle (`kept`), which may be out of date.
         //
-        // Check the path again to see whether it has changed. Use a temporary cache for this check,
-        // so that the cache `job.ways` stays empty. The next attempt will then open a fresh
-        // directory handle.
+        // Check the path again to see whether it has changed. The cache `job.ways` was just
+        // cleared, and must stay empty so that the next attempt opens a fresh directory handle.
+        // This check therefore uses a temporary cache.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {

@@ -88,7 +88,8 @@ fn group_id(name: &str) -> Result<u32, String> {
     }
 }
 
-/// Decides which IDs and variables the child process needs, given the agent's own user and group.
+/// Chooses the user ID, group ID and environment variables of the child process. `our_uid` and
+/// `our_gid` are the agent's own IDs.
 fn decide(
     account: Option<Account>,
     gid: Option<u32>,

@@ -149,7 +149,7 @@ fn number(
     None
 }
 
-/// Parses a duration such as `30s`, and returns it as a number of `unit`s.
+/// Parses a duration such as `30s`, and divides it by `unit`.
 fn in_units(value: &Node, unit: Duration) -> Option<u128> {
     let Data::Scalar { text, .. } = &value.data else { return None };
     let digits = text.find(|c: char| !c.is_ascii_digit())?;

@@ -269,7 +269,8 @@ impl<'a> Builder<'a> {
         self.place(Node { span: open.span, data, weight: open.weight }, open.anchor);
     }
 
-    /// Adds those entries of `source` whose keys do not exist yet.
+    /// Copies the entries of `source` into `entries`, for YAML's merge key `<<`. Skips each key
+    /// that is already in `seen`.
     fn merge(&mut self, source: &Node, entries: &mut Vec<Entry>, seen: &mut MapKeys) {
         match &source.data {
             Data::Map(more) => {

@@ -149,7 +149,7 @@ pub(super) fn total(rows: &[Row]) -> Counts {
     sum
 }
 
-/// Formats the table of results. The last line contains only the sum.
+/// Formats the table of results. The last line gives the total numbers of passed and failed tests.
 pub(super) fn table(rows: &[Row]) -> String {
     let width = rows.iter().map(|row| row.kind.len()).max().unwrap_or(0).max("kind".len());
     let mut text = format!("{:width$}  passed  failed  seconds\n", "kind");

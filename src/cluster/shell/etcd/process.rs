@@ -267,7 +267,8 @@ impl Running {
 
 /// The settings for starting etcd.
 pub(crate) struct Start<'a> {
-    /// The quorate program. Its [`SUBCOMMAND`] sets the parent-death signal and then executes etcd.
+    /// The path of the quorate program. The agent runs this program with [`SUBCOMMAND`], which sets
+    /// the parent-death signal and then executes etcd.
     pub(crate) via: &'a Path,
     /// The etcd program.
     pub(crate) program: &'a Path,

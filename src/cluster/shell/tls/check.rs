@@ -115,8 +115,8 @@ fn plain(presented: &str) -> String {
 /// a very early date and at a very late date.
 pub(super) fn validity(certificate: &CertificateDer<'static>) -> Option<Validity> {
     let mut roots = RootCertStore::empty();
-    // Use the certificate itself as the trusted CA. Any CA would do, because rustls checks the
-    // dates before it checks the issuer.
+    // The verification needs a trusted CA, so use the certificate itself. The choice does not
+    // matter: rustls fails on the dates before it checks the issuer.
     roots.add(certificate.clone()).ok()?;
     let roots = Arc::new(roots);
     let chain = std::slice::from_ref(certificate);

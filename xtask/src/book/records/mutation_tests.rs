@@ -1,5 +1,5 @@
-//! Makes forty changes to the real chapters and their records, and checks that each is reported
-//! with its file and line. No cluster is needed.
+//! Makes forty changes to the book's real chapters and to their recorded output. The book's checks
+//! must report each change with its file and line. No cluster is needed.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use crate::book::chapter::block::{Action, Block, Chapter, Console, Step};
 use crate::book::chapter::pattern::Match;
 use crate::book::library::{Library, Page};
 
-/// Number of changes to try.
+/// The number of changes that the test makes to the chapters and their recorded output.
 const CHANGES: usize = 40;
 
-/// A chapter that matches its record.
+/// A chapter that matches its recorded output.
 struct Clean {
     page: Page,
     record: ChapterRecord,
@@ -181,7 +181,8 @@ fn flag(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     format!("flag {}", block.at)
 }
 
-/// Changes one line in a file that a chapter shows, and checks that the change is reported.
+/// Takes a file that is shown in a chapter, and changes one line. The book's checks must report the
+/// change.
 fn file(spots: &[(&Clean, String, usize)], dice: &mut Dice) -> String {
     let (clean, path, line) = dice.pick(spots);
     let mut files = clean.files.clone();
@@ -211,8 +212,8 @@ fn rule(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     format!("rule {wanted}")
 }
 
-/// Replaces a wildcard in a chapter's expected output with plain text. The edit must be reported
-/// both when the book is built and when the chapter runs.
+/// Replaces a wildcard in a chapter's expected output with plain text. Two checks must report this
+/// edit: the build of the book, and a run of the chapter.
 fn wildcard(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     let spot = dice.pick(spots);
     let (clean, at) = (spot.clean, spot.step().first + spot.line);
@@ -247,8 +248,8 @@ fn forty_changes_are_reported_with_file_and_line() {
     let marked = regex::Regex::new(r"\[[A-Z]+[0-9]*\]").expect("an expression");
     let holds = |spot: &Spot<'_>| {
         marked.find(&spot.got()[spot.line]).is_some_and(|found| {
-            // Use only lines whose first `[` opens a placeholder. `rule()` inserts `OTHER` after
-            // the first `[`, so that `[ID1]` becomes `[OTHERID1]`.
+            // `rule()` inserts `OTHER` after the first `[` of a line, so that `[ID1]` becomes
+            // `[OTHERID1]`. So use a line only if its first `[` starts a placeholder.
             spot.got()[spot.line].find('[') == Some(found.start())
         })
     };
@@ -350,9 +351,9 @@ mod afterwards {
         format!("a capital {}", drift.at)
     }
 
-    /// Renumbers a placeholder, for example from `[ID1]` to `[ID2]`. Redaction always gives the
-    /// same number to the same ID. A new number therefore simulates a command that prints an
-    /// unexpected ID.
+    /// Renumbers a placeholder, for example from `[ID1]` to `[ID2]`. In recorded output,
+    /// placeholders replace real IDs, and the same ID always gets the same number. A new number
+    /// therefore simulates a command that prints an unexpected ID.
     pub(crate) fn relation(literal: &[Spot<'_>], dice: &mut Dice) -> String {
         let numbered = regex::Regex::new(r"\[[A-Z]+1\]").expect("an expression");
         let has = |spot: &&Spot<'_>| numbered.is_match(&spot.got()[spot.line]);

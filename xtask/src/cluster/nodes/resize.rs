@@ -156,8 +156,9 @@ pub(crate) async fn add(
 /// number of new nodes. Returns `None` if the current desired size is already large enough.
 ///
 /// # Errors
-/// No agent reports the desired size, or the new size would be even or above [`MOST_VOTERS`].
-/// Agents do not grow a cluster to an even number of voters.
+/// Fails if no agent reports the desired size, or if the new size would exceed [`MOST_VOTERS`].
+/// Also fails if the new size would be an even number. Agents do not grow a cluster to an even
+/// number of voters.
 fn size(view: &View, added: usize) -> anyhow::Result<Option<usize>> {
     let Some(now) = view.desired() else {
         let text = "cannot raise the desired number of voters: no agent reports its current \

@@ -7,8 +7,9 @@ use super::labels::{Lease, Owner};
 use super::{Listed, labels};
 use crate::engine::Labels;
 
-/// The age at which a temporary or unfinished cluster counts as a leftover. The age matters only if
-/// the toolkit cannot check whether the process that created the cluster is still running.
+/// The age at which a temporary or unfinished cluster counts as a leftover. Normally, the toolkit
+/// checks whether the process that created the cluster is still running. The age is the fallback
+/// when that check is impossible.
 pub(crate) const OLDER_THAN: Duration = Duration::from_secs(3600);
 
 /// Whether the process that created an object is still running.
@@ -36,15 +37,15 @@ pub(crate) fn leftovers(
 }
 
 /// Whether `gc` may remove a cluster as abandoned. `ours` lists the cluster's containers, networks
-/// and volumes. A user's cluster ([`Lease::Keep`]) qualifies only if `up` never finished creating
-/// it.
+/// and volumes. `gc` never removes a user's cluster ([`Lease::Keep`]) once `up` has finished
+/// creating it.
 pub(crate) fn left_over(
     ours: &Listed,
     now: u64,
     older_than: Duration,
     owned: &impl Fn(&Owner) -> Owned,
 ) -> bool {
-    // The persistent state of nodes is never a leftover.
+    // The volumes that hold the nodes' state never count as leftovers.
     let ours = ours.without_state();
     let all: Vec<&Labels> = (ours.containers.iter().map(|c| &c.labels))
         .chain(ours.networks.iter().map(|n| &n.labels))

@@ -44,7 +44,7 @@ pub(crate) struct Wanted {
     /// Whether the cluster's network is isolated from the outside. An isolated network cannot
     /// publish ports.
     pub(crate) internal: bool,
-    /// Whether the state of the nodes is kept when they are removed.
+    /// Whether a node's state is kept when the node is removed.
     pub(crate) persist: bool,
     /// Memory of each node in bytes.
     pub(crate) memory: i64,
@@ -156,8 +156,8 @@ impl Wanted {
         (names::state(&self.cluster, &host), labels)
     }
 
-    /// The name and labels of the marker, a volume that is created last to show that the cluster is
-    /// complete.
+    /// The name and labels of the marker volume. This volume is created last, so its presence shows
+    /// that the cluster is complete.
     pub(crate) fn marker(&self, owner: &Owner, now: u64) -> (String, Labels) {
         let mut labels = self.labels("marker", owner, now);
         labels.insert(labels::NODES.to_owned(), self.nodes.to_string());

@@ -1,13 +1,14 @@
-//! Tests the decisions on a model: builds every small cluster and carries out every decision.
+//! Tests the membership decisions on simulated clusters. The tests build every possible small
+//! cluster, and apply each decision to it.
 //!
 //! After each change these invariants hold:
 //!
 //! - I1: the voters that answer are a quorum.
-//! - I2: there is at most one learner, unless there were more before.
+//! - I2: a change never adds a learner if there already is one.
 //! - I3: only one change is under way.
 //! - I4: there is at least one voter.
-//! - I5: only a voter that is dead, leaving, unknown or surplus is removed.
-//! - I6: the failure tolerance does not fall, unless a reachable voter leaves.
+//! - I5: a voter is removed only if it is dead, leaving, manually added, or surplus.
+//! - I6: only the removal of a reachable voter may reduce the failure tolerance.
 //! - I7: the leader is not removed.
 //! - I8: the changes come to an end, with the right number of voters.
 //!
@@ -195,8 +196,8 @@ impl Model {
         }
     }
 
-    /// Makes a waiting learner ready and stable, as if time had passed. Returns whether there was
-    /// such a learner.
+    /// Simulates the passing of time: one waiting learner catches up and may now become a voter.
+    /// Returns false if no learner was waiting.
     pub(super) fn learner_goes_on(&mut self) -> bool {
         let waiting = |h: &&mut Host| matches!(h, Host::Learner { stable: false, lost: false, .. });
         let found = self.hosts.iter_mut().find(waiting);
@@ -204,8 +205,8 @@ impl Model {
     }
 
     /// Checks the final state (invariant I8 in the module's documentation). If all voters are
-    /// healthy, the cluster must have the right number of voters. If a replacement is possible, no
-    /// dead or leaving voter may remain.
+    /// healthy, the cluster must have the right number of voters. If a spare or a learner can
+    /// replace a dead or leaving voter, that voter must be gone.
     fn check_rest(&self, seen: &DecisionInput) {
         if !seen.has_quorum() {
             return;
@@ -232,7 +233,7 @@ fn slack(seen: &DecisionInput) -> isize {
     seen.up() as isize - quorum(seen.voters.len()) as isize
 }
 
-/// Checks that a host may be added, promoted or removed.
+/// Panics if `action` breaks a rule for adding, promoting or removing a member.
 pub(super) fn check_allowed(seen: &DecisionInput, action: &Action) {
     let n = seen.voters.len();
     assert!(seen.ticket.is_none(), "I3: one change at a time: {seen:?} {action:?}");
@@ -330,7 +331,7 @@ pub(super) fn check_step(before: &DecisionInput, after: &DecisionInput, action: 
     assert!(slack(after) >= slack(before) || taken, "I6: {before:?} {action:?}");
 }
 
-/// The hosts that can lead: the voters that answer.
+/// The hosts that can be the leader. These are the reachable voters.
 pub(super) fn leaders(hosts: &[Host]) -> Vec<usize> {
     let up = |host: &Host| matches!(host, Host::Voter(Health::Up, _) | Host::Stranger(Health::Up));
     (0..hosts.len()).filter(|n| up(&hosts[*n])).collect()
@@ -368,8 +369,9 @@ fn each_cluster(
     }
 }
 
-/// Tests every cluster under each of the policies, using all cores. The parameter `sizes` is the
-/// maximum number of hosts. Returns how many clusters were tested, and how many actions were taken.
+/// Tests every cluster with each combination of settings in `policies`, using all cores. The
+/// parameter `sizes` is the maximum number of hosts. Returns how many clusters were tested, and how
+/// many actions were taken.
 fn exhaust(sizes: usize, zones: u8, policies: &[Policy]) -> (usize, usize) {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let share = |n: usize| policies.iter().copied().skip(n).step_by(threads).collect::<Vec<_>>();
@@ -511,7 +513,7 @@ fn common_clusters_get_the_designed_action() {
     // Three ways to replace a dead voter:
     //
     // - Normally, the dead voter is removed as soon as the learner is ready.
-    // - At the minimum cluster size, the learner is promoted before that removal.
+    // - At the minimum cluster size, the learner is promoted before the dead voter is removed.
     // - With `--etcd-strict`, the dead voter is removed before the spare even becomes a learner.
     removes(first(&[up(), up(), dead, ready], wants(3)), 3);
     let floor = Policy { floor: 3, ..wants(3) };
