@@ -86,7 +86,7 @@ impl Agent {
     async fn compile(&mut self) -> Result<(), Vec<Diagnostic>> {
         let is_new = !self.desired.planner.is_of(self.graph_file.program(), &self.exchange.me);
         if is_new {
-            // The collect rules of the new program determine which exports this host follows.
+            // Watch the store for exports that match the collect rules of the new program.
             self.exchange.follow(self.graph_file.program());
         }
         let view = self.exchange.known_exports();
@@ -116,9 +116,9 @@ impl Agent {
         // convergence too early.
         self.report_completeness().await;
         if !is_amended {
-            // Forget the old graph's exports that are still waiting for their resource to run.
-            // Otherwise, the outdated export would be published when the resource runs in the new
-            // graph. That could leak a secret: the new graph may encrypt a field that the old
+            // The agent delays some exports until their resource runs. Forget the delayed exports
+            // of the old graph. Otherwise, running a resource in the new graph would publish its
+            // old export. That could leak a secret: the new graph may encrypt a field that the old
             // export has in plain text.
             self.exchange.forget_awaited();
         }
@@ -136,9 +136,9 @@ impl Agent {
             self.publish_turns();
         }
         self.publish_own();
-        // A host can collect its own exports. Its graph is then incomplete until it has read them
-        // back from the store. `publish_own` may just have added exports, so check again whether
-        // the graph is complete.
+        // A host can collect its own exports. The graph is then incomplete until the host has read
+        // those exports back from the store. `publish_own` may just have added exports, so check
+        // again whether the graph is complete.
         let completed = self.completes(view, !is_whole) || completed;
         self.completed(completed).await;
     }
@@ -194,8 +194,8 @@ impl Agent {
             self.graph_file.log_change();
         }
         let failing = self.graph_file.error.take();
-        // If the collect rules have changed, validate the file before calling `compile`. `compile`
-        // subscribes to the exports for the new rules even if the file turns out to be invalid.
+        // `compile` starts to watch the exports that match the new collect rules, even if the file
+        // is invalid. So if the rules have changed, validate the file first.
         let same_rules = self.graph_file.program().collect == rules;
         let tried = if same_rules { Ok(()) } else { self.try_out() };
         let compiled = match tried {
@@ -211,8 +211,8 @@ impl Agent {
         if retry {
             self.desired.completeness.taken = taken;
         }
-        // The failed compilation may have consumed a notification about new exports without
-        // applying them. Raise the notification again, so that the agent still applies them.
+        // The failed compilation may have marked new exports as seen, although it did not apply
+        // them. Mark the exports as changed again, so that the agent applies them later.
         self.exchange.tasks.exports.mark_changed();
         self.graph_file.error = failing;
         self.refuse(&findings);
@@ -383,11 +383,11 @@ impl Agent {
         lacked && whole
     }
 
-    /// If the graph has just become complete, this method reruns the resources that use `purge`.
-    /// The graph is complete when it includes every export that matches a collect rule.
+    /// Reruns the resources that use `purge`, if the graph has just become complete. The graph is
+    /// complete when it includes every export that matches a collect rule.
     ///
-    /// Pass the result of [`Self::completes`] as `just_now`. Call this method only after the engine
-    /// has received the graph.
+    /// The parameter `just_now` must be the result of [`Self::completes`]. Call this method only
+    /// after the engine has received the graph.
     async fn completed(&mut self, just_now: bool) {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {

@@ -158,8 +158,8 @@ impl Membership {
     /// Returns this agent's claim to its host name. The claim allows the agent to replace an
     /// earlier agent's exports.
     ///
-    /// A temporary agent (`--tmp-prefix`) gets no claim. Otherwise, it could replace the exports of
-    /// the host's real agent while that agent restarts.
+    /// A temporary agent (`--tmp-prefix`) gets no claim. With a claim, it could replace the exports
+    /// of the host's regular agent while the regular agent restarts.
     fn name_claim(&self, settings: &Settings) -> watch::Receiver<Option<NameClaim>> {
         match self {
             Membership::Cluster(handle) if !settings.tmp_prefix => handle.name_claim.clone(),
@@ -178,8 +178,8 @@ impl Membership {
 
 /// Opens the agent's socket, and starts the task that updates the etcd permissions of hosts.
 ///
-/// Returns the socket, and a channel with the convergence record of each host. These records are
-/// updated when a client requests the status.
+/// Returns the socket and a channel. The channel holds the convergence state that each host has
+/// reported. The agent updates the channel when a client requests the status.
 fn listen(
     membership: &Membership,
     store: &Arc<dyn Store>,
@@ -278,9 +278,10 @@ impl RunningAgent {
     /// run the cluster.
     async fn run(mut self) -> End {
         self.temporary.iter().for_each(TemporaryState::mark);
-        // The agent's loop is a future, and a `Relay` lets any thread poll that future. A thread
-        // that has just applied a resource can then start the next resource without waking another
-        // thread. The shutdown code below runs outside the `Relay`, on the current task.
+        // The agent's loop is a future, and a `Relay` lets any thread poll that future. So after
+        // applying a resource, a thread can run the loop itself to start the next resource. This
+        // avoids waking another thread. The shutdown code below runs outside the `Relay`, on the
+        // current task.
         let relay = Relay::new(|turn| async move {
             self.agent.executor.runs.set_loop(turn);
             self.agent.run().await;
@@ -341,8 +342,8 @@ impl RunningAgent {
 /// Stops the tasks that exchange exports, and then the tasks that run the cluster. The channel
 /// `wanted` says whether the host also leaves the cluster.
 ///
-/// After a second signal, the agent no longer waits for its exports to be withdrawn. In that case,
-/// the exports expire with their lease.
+/// A second stop signal (such as another Ctrl-C) speeds up the shutdown. The agent then does not
+/// wait until its exports are withdrawn. Instead, the exports expire with their lease.
 async fn stop_services(
     exchange: ExchangeTasks,
     withdraw: bool,
@@ -427,7 +428,7 @@ async fn membership(
 }
 
 /// Replaces the error "the state directory belongs to another host" with "the machine was renamed".
-/// Does so only if the agent uses the machine's host name, not a name that the user chose.
+/// If the user chose the host name with `--hostname`, the error stays unchanged.
 fn explain_new_name(
     settings: &Settings,
     refusal: crate::cluster::StartError,

@@ -114,8 +114,8 @@ pub fn of(
         let link = Link { automatic, notify: edge.notify, ..link(from, to, edge.name.clone()) };
         edges.insert((from.clone(), to.clone()), link);
     }
-    // `graph` has no edges to resources that are missing on this host. Take those edges from
-    // `program`, so that users can see which resources are missing.
+    // An edge in the graph file can refer to a resource that is missing on this host. `graph` omits
+    // such edges. Take them from `program`, so that the picture shows the missing resources.
     for spec in &program.edges {
         for end in [&spec.from, &spec.to] {
             nodes.entry(end.clone()).or_insert_with(|| node(end, Standing::Awaited));
@@ -190,9 +190,8 @@ impl Node {
         remarks
     }
 
-    /// True for a resource that this host does not apply. Either the host only exports the
-    /// resource, or the resource is missing on this host, for example because it has not been
-    /// collected yet.
+    /// True if this host does not apply the resource. Such a resource is either export-only or
+    /// missing. For example, a resource is missing until the host has collected it.
     fn is_absent(&self) -> bool {
         matches!(self.standing, Standing::Hidden | Standing::Awaited)
     }

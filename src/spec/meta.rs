@@ -100,9 +100,9 @@ pub enum Retry {
 /// `burst` tokens. New tokens are added one at a time, at the interval given by `every`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limit {
-    /// The average time between two events. Never zero.
+    /// The time that it takes to add one token to the bucket. Never zero.
     pub every: Duration,
-    /// How many events may come at once. At least one.
+    /// How many runs the limit allows in quick succession. At least one.
     pub burst: u32,
 }
 
@@ -111,8 +111,8 @@ pub struct Limit {
 const RAREST: Duration = Duration::from_secs(u32::MAX as u64);
 
 impl Limit {
-    /// Allows `rate` events per second on average, and `burst` at once. Returns `None` if the rate
-    /// is infinite. The rate must be above zero.
+    /// Creates a limit of `rate` runs per second on average, with bursts of up to `burst` runs.
+    /// Returns `None` if the rate is infinite. The rate must be above zero.
     pub fn per_second(rate: f64, burst: u32) -> Option<Limit> {
         if !rate.is_finite() {
             return None;

@@ -98,7 +98,7 @@ fn host_that_leaves_at_once_releases_its_name() {
         seen.entries.into_iter().next().map(|entry| entry.value)
     };
     // Read from the store instead of asking h1. A status request would make h1 read the cluster's
-    // state, and learn of the other hosts too early.
+    // state. But in this test, h1 must not yet know about the other hosts.
     wait_with(
         LONG,
         || "three voters".into(),

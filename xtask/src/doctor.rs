@@ -126,8 +126,8 @@ async fn faults(engine: &Engine) -> (Vec<Finding>, Trial) {
         };
         TRIALS.iter().filter(|(what, _, _)| *what != QUEUE).map(one).collect()
     };
-    // Only the delay test needs `netshim`. If the image cannot be built with `netshim`, leave that
-    // program out.
+    // Only the delay test needs `netshim`. Try to build an image that contains this program. If
+    // that fails, build an image without it.
     let image = match crate::image::tools(engine, true).await {
         Ok(image) => Ok(image),
         Err(_) => crate::image::tools(engine, false).await,

@@ -216,7 +216,7 @@ impl Storage {
     }
 }
 
-/// Whether `path` holds exactly the files of the input, with the same content.
+/// Whether `path` holds a copy of `input`: the same files with the same content, and no others.
 fn is_whole(path: &Path, input: &Input<'_>) -> bool {
     input.files.iter().all(|(below, bytes, _)| {
         fs::read(below_path(path, below)).is_ok_and(|found| found == *bytes)

@@ -31,8 +31,9 @@ const READ: Duration = Duration::from_secs(3);
 /// Answers a client's request. For [`Topic::Exports`] and [`Topic::Collect`], all exports must
 /// first be read from the store. A separate task does that and replies later.
 ///
-/// Returns true if the caller must rebuild the graph. A rebuild is needed after an operator allows
-/// a collect rule to drop more exports than its `max_drop` limit.
+/// Returns true if the caller must rebuild the graph. Only [`Topic::AcceptRule`] can cause a
+/// rebuild. If too many exports disappear at once, a collect rule with `max_drop` keeps its
+/// previous exports. An operator sends `AcceptRule` to let the rule drop the missing exports.
 pub(in crate::agent) fn answer(agent: &mut Agent, request: Request) -> bool {
     let Request { topic, name, answer } = request;
     match topic {
@@ -190,8 +191,9 @@ impl Agent {
             "outcome": outcome,
             "since_ms": self.unix_ms(one.since),
             "next_retry_ms": one.retry.map(|next| self.unix_ms(next.at)),
-            // How many times in a row another program has undone this resource's changes. The count
-            // is set only while a reported conflict is still going on. Otherwise, it is null.
+            // How many times in a row another program has undone this resource's changes. Null if
+            // the count is below 10, or if the agent has not repaired the resource in the last
+            // minute.
             "changed_back": self.executor.runs.flapping.changed_back(id, Instant::now()),
             // The number of retries left, including the next one. Null if retries are unlimited.
             "retries_left": one.retry.and_then(|next| next.left),

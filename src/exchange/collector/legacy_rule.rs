@@ -70,8 +70,8 @@ pub(super) fn one_per_kind<'a>(
     merged
 }
 
-/// Why a pattern is not valid. The YAML reader rejects such patterns too, but other code can
-/// construct rules without that reader.
+/// Returns an error message if `pattern` is invalid. The YAML reader also checks patterns, but not
+/// every rule comes from that reader.
 fn bad_pattern(pattern: &str) -> Option<&'static str> {
     if !pattern.ends_with('/') {
         Some("pattern must end in \"/\"")

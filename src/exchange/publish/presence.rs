@@ -41,11 +41,12 @@ pub enum Rival {
     Unknown,
 }
 
-/// Says who owns this host's presence record. That record is the key that marks the host as online.
+/// Says who owns this host's presence record. A presence record is a key in the store that marks a
+/// host as online.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PresenceState {
     /// This agent wrote the presence record, either in this process or before a restart. The agent
-    /// keeps the session ID from the record, so that its exports stay live.
+    /// keeps the session ID from the record, because a new ID could make the host's exports expire.
     Ours {
         /// The lease to keep alive.
         lease: LeaseId,
@@ -58,8 +59,8 @@ pub enum PresenceState {
     /// reassigned the name to this agent. This happens when a host is reinstalled, or when a
     /// snapshot is restored on a new machine.
     Inherited {
-        /// The session ID of the previous owner of the host name. This agent continues under the
-        /// same ID, so that the old exports do not expire before they are replaced.
+        /// The session ID of the previous owner of the host name. This agent keeps using that ID.
+        /// With a new ID, the old exports could expire before this agent has replaced them.
         session: String,
         /// The revision of the presence record.
         revision: i64,
@@ -81,11 +82,11 @@ pub enum PresenceState {
 
 /// Finds out who owns the host's presence record.
 ///
-/// The parameter `written` is the revision at which this process last published exports, or 0 if it
-/// has not published yet. The revision helps to detect a duplicate: a second agent that runs on a
-/// copy of the state directory and thus has the same identity. If another process has published
-/// after the revision `written`, that process is a duplicate. While `written` is 0, no duplicate is
-/// detected.
+/// A second agent may use a copy of this agent's state directory. Both agents then have the same
+/// identity. The parameter `written` helps to detect this case. It is the revision at which this
+/// process last published exports. If another process has published after that revision, the other
+/// process must be using a copy. Before this process has published anything, `written` is 0 and
+/// this check is skipped.
 pub fn standing(
     me: &AgentInstance,
     present: Option<&Present>,
@@ -113,9 +114,9 @@ pub fn standing(
     }
 }
 
-/// Detects a second agent that runs on a copy of the state directory. Returns true if that agent
-/// has published since the last write of this process. In that case, this process stops publishing.
-/// If both agents continued, they would overwrite each other's exports forever.
+/// Detects a second agent that uses a copy of this agent's state directory. Returns true if the
+/// second agent has published exports since this process last did. In that case, this process stops
+/// publishing. If both agents continued, they would overwrite each other's exports forever.
 fn is_copied(me: &AgentInstance, own: &StoredExports, written: i64) -> bool {
     let other = own.publisher.as_ref().is_some_and(|publisher| publisher.run != me.run);
     written > 0 && other && own.revision > Some(written)

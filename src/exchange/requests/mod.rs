@@ -64,7 +64,7 @@ pub enum Request {
     },
     /// Shows or changes etcd authentication.
     Auth(AuthVerb),
-    /// Removes records of hosts that are offline.
+    /// Removes the export records of offline hosts from the store.
     Purge {
         /// Restricts the purge to the host with this name. `None` means all hosts that are offline.
         from: Option<String>,
@@ -94,7 +94,7 @@ pub enum Answer {
     Said(String),
     /// The request was rejected. The message gives the reason and the next step.
     Refused(String),
-    /// The request failed, or nobody answered in time.
+    /// The request failed or timed out.
     Failed(String),
 }
 

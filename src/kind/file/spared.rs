@@ -33,8 +33,9 @@ impl Spared {
     /// Returns the paths that a purge must not remove. These paths may have been collected from
     /// other hosts.
     ///
-    /// The result is normally the stored list. If there is no list yet, the result contains every
-    /// path that `steps` would remove. If `keep` is true, that result is saved as the new list.
+    /// Normally, this function reads the paths from the list in the state directory. If that list
+    /// does not exist yet, the function returns every path that `steps` would remove. If `keep` is
+    /// true, it also saves these paths as the new list.
     pub(super) fn paths(&self, steps: &[Step], keep: bool) -> Result<BTreeSet<PathBuf>, Trouble> {
         let failed = |why: String| Trouble::Failed(format!("{}: {why}", self.directory.display()));
         match std::fs::read(&self.note) {

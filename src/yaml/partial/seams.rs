@@ -39,8 +39,9 @@ pub(crate) struct List {
 impl Seams {
     /// Finds the positions where the text can be cut.
     ///
-    /// Use the result only if the text has no errors or warnings. The result assumes that each list
-    /// entry produces exactly one resource, but an invalid entry may produce none.
+    /// Use the result only if the text has no errors or warnings. This function assumes that each
+    /// list entry produces exactly one resource. An invalid entry may produce no resource, and the
+    /// positions would then be wrong.
     pub(crate) fn of(text: &str, document: &Document) -> Seams {
         Seams::found(text, document).unwrap_or_default()
     }

@@ -1,6 +1,6 @@
-//! Defines the lines of the history file. Each line describes one test with a random sequence of
-//! faults. The line holds the faults, the versions of the tested programs, and the results.
-//! `--resume` uses these lines to continue an interrupted run.
+//! Defines the format of the history file that `cargo xtask chaos` writes. Each line describes one
+//! test, which injects a random sequence of faults. The line holds the faults, the versions of the
+//! tested programs, and the results. `--resume` uses these lines to continue an interrupted run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(super) struct Build {
     pub(super) commit: String,
     /// Whether the tested programs were built from a clean checkout of `commit`.
     pub(super) exact: bool,
-    /// The digest of the contents of the nodes' image.
+    /// The content digest of the container image that the nodes run.
     pub(super) image: String,
 }
 

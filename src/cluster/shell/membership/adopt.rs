@@ -41,8 +41,8 @@ pub(crate) async fn written(agent: &Context, revision: i64) -> Option<ClusterRec
 /// `None` if a request fails.
 ///
 /// Also returns `None` if any member has a name of the form `HOST-ID`. Such a name shows that an
-/// agent started the member, so the etcd is not external after all. In a cluster of agents, only
-/// the cluster's creator may write the record.
+/// agent started the member, so the etcd is not external after all. If agents run the etcd, only
+/// the host that created the cluster may write the record.
 pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     if agent.rpc.names(&agent.endpoints.urls()).await?.iter().any(|n| is_member_name(n)) {
         return None;

@@ -19,10 +19,10 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             let peer = address::new_peer_urls(peer, &own)
                 .map_err(|why| Answer::Refused(why.to_string()))?;
             let judged = lost(agent, from).await.map_err(Answer::Refused)?;
-            // The recovery runs after this agent has stopped. The recovery then asks the other
-            // voters again whether the quorum is lost. To connect to them, it needs a certificate
-            // from the state directory. A host that uses `--cert-file` keeps no certificate there,
-            // so its recovery would fail.
+            // After this agent has stopped, the recovery code contacts the other voters to check
+            // again that the quorum is lost. For these connections, it needs a certificate from the
+            // state directory. A host that uses `--cert-file` keeps no certificate there, so the
+            // recovery would fail on that host.
             //
             // The option `--from HOST` avoids this failure. With that option, the recovery uses the
             // data of HOST and needs no answers from the voters. So on a host with `--cert-file`,
@@ -85,8 +85,8 @@ async fn lost(agent: &Context, named: &Option<String>) -> Result<bool, String> {
         ));
     };
     let Some(known) = statuses.get(&own.id) else {
-        // This host's etcd does not run, so its log position is not known yet. The recovery checks
-        // the position later.
+        // The local etcd is not running, so it cannot report its position in the Raft log. The
+        // recovery checks that position after the agent has stopped.
         return Ok(false);
     };
     let others = view.voters().filter(|one| one.id != own.id);

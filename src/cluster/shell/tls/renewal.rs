@@ -61,8 +61,8 @@ pub(super) fn read_files(plan: &Plan, names: &[String]) -> Result<Option<Materia
     }
 }
 
-/// Renews this host's certificate when a third of its lifetime is left, or when the host has new
-/// names.
+/// Renews this host's certificate when a third of its lifetime is left. Also renews the certificate
+/// if it lacks one of the host's current names or addresses.
 pub(super) async fn renew(agent: &Context) {
     let tls = &agent.tls;
     let mut held = tls.material.subscribe();
@@ -118,8 +118,9 @@ pub(super) async fn renewed(agent: &Context) -> Result<(), String> {
 /// Requests a member certificate: a certificate with an extra name that marks this host as an etcd
 /// member. Runs before etcd starts.
 ///
-/// A voter with an older quorate version issues a certificate without the extra name. This does no
-/// harm, because members require that name only after all voters have been upgraded.
+/// The request may reach a voter that runs an older quorate version. That voter issues the
+/// certificate without the extra name. This does no harm, because members require that name only
+/// after all voters have been upgraded.
 pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
     let tls = &agent.tls;
     if !tls.by_authority() {
@@ -144,9 +145,9 @@ pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
 /// member certificate proves that its owner is an etcd member. The setting takes effect when etcd
 /// next starts.
 ///
-/// Members with an older quorate version have no member certificate, and would be locked out. Older
-/// versions also do not write their host's public key to the store. So this function first waits
-/// until the store has the public key of every member.
+/// The setting would lock out members with an older quorate version, because they have no member
+/// certificate. Only newer versions write their host's public key to the store. So this function
+/// first waits until the store has the public key of every member.
 pub(super) async fn learn_members(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     let member = |role| matches!(role, Role::Learner | Role::Voter);

@@ -1,9 +1,10 @@
 //! Keeps this host's view of the cluster up to date.
 //!
-//! If this host is a member, it probes the cluster once a second. Other hosts probe a healthy
-//! cluster after a change, on request, or after a minute. A new host delays its first probe, unless
-//! a request arrives. The delay reduces the load on a new cluster: many hosts may start together,
-//! and each probe needs a handshake with every member.
+//! If this host is a member, it probes the cluster once a second. A non-member probes a healthy
+//! cluster only once a minute. It probes sooner if the cluster changes or a client requests the
+//! status. A new host waits a few seconds before its first probe. A status request ends that wait.
+//! The wait reduces the load on a new cluster: many hosts may start together, and each probe needs
+//! a handshake with every member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -205,7 +206,7 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     let expected = identity.cluster_id?;
     let uuid = identity.cluster_uuid.clone()?;
     let earlier = agent.status.borrow().cluster.clone().unwrap_or_default();
-    // An etcd that was started without a quorum answers only at its peer port.
+    // If etcd starts while the cluster has no quorum, only its peer port answers.
     let lonely = !earlier.quorum;
     let Some(mut members) = list(agent, lonely).await else {
         let known = match earlier.members.is_empty() {

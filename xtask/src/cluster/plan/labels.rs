@@ -68,8 +68,8 @@ pub(crate) const UNTIL: &str = "dev.quorate.until";
 /// The job of a helper container. For a helper of node h1, the value is:
 ///
 /// - `h1` if the helper unblocks the node's connections when a partition expires.
-/// - `h1/wear` if the helper handles a fault that degrades the network, such as packet loss. Such a
-///   helper either ends the fault when it expires, or delays packets.
+/// - `h1/wear` if the helper delays the node's packets, or if it ends a fault such as packet loss
+///   when the fault expires.
 /// - Empty for any other helper.
 pub(crate) const TIMER: &str = "dev.quorate.timer";
 
