@@ -121,7 +121,7 @@ enum Command {
     /// Write the manual pages of all commands
     #[command(hide = true)]
     Man(man::Args),
-    /// Print the host or export names that a completion script suggests
+    /// Print host names or export names for shell completion
     #[command(hide = true)]
     Complete(complete::Args),
 }
@@ -158,8 +158,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Returns the exit code after writing output. A broken pipe, as in `quorate ... | head`, does not
-/// count as an error.
+/// Chooses the exit code, depending on whether the output was written successfully. A broken pipe,
+/// as in `quorate ... | head`, does not count as an error.
 fn exit_after(written: std::io::Result<()>) -> ExitCode {
     match written {
         Err(why) if why.kind() != std::io::ErrorKind::BrokenPipe => {

@@ -12,7 +12,7 @@ use crate::ident::HostName;
 pub enum Step {
     /// After the step, this many hosts have the deploy.
     Count(usize),
-    /// After the step, this percentage of the online hosts has the deploy. The number of hosts is
+    /// The percentage of online hosts that have the deploy after this step. The number of hosts is
     /// rounded up.
     Percent(usize),
     /// All hosts, including hosts that are offline or join later.
@@ -66,9 +66,9 @@ pub fn stages(
     if online.is_empty() {
         return Err(StepError::NoHost);
     }
-    // Only a partial rollout can be resumed. The parameter `begun` is the record of the earlier
-    // rollout. If its field `on` is `None`, that rollout already targets all hosts. In that case,
-    // ignore the record and follow `steps` from the beginning.
+    // `begun` is the record of an earlier rollout. If its field `on` is `None`, that rollout
+    // already targets all hosts, so there is nothing to resume. In that case, ignore the record and
+    // follow `steps` from the beginning.
     let begun = begun.filter(|record| record.on.is_some());
     let has_it = |host: &HostName| begun.is_some_and(|record| record.is_for(host));
     online.sort_by_cached_key(|host| (!has_it(host), host.clone()));

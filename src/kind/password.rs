@@ -1,8 +1,9 @@
 //! The kind `password`: creates a random password once, stores it, and sends it to other resources.
 //!
 //! The password is stored in the agent's private state directory. Only the agent writes there, so
-//! the resource needs no watch. No log, error or debug output shows the password. If a stored
-//! password cannot be read, the resource reports an error and does not replace the password.
+//! the resource does not need to watch the file for changes. No log, error or debug output shows
+//! the password. If a stored password cannot be read, the resource reports an error and does not
+//! replace the password.
 
 use std::fmt;
 use std::io::Read;
@@ -77,7 +78,8 @@ impl fmt::Debug for Password {
 enum Action {
     /// The existing password is valid and stays.
     Keep(String),
-    /// A new password is needed. The text describes the change.
+    /// A new password is needed. The string is the message that reports the change, such as
+    /// "password created".
     Make(&'static str),
     /// The file does not contain a password.
     Damaged,

@@ -34,7 +34,7 @@ fn answer(graph: &str) -> Output {
     Command::new(PROGRAM).arg("check").arg(file).output().expect("the program starts")
 }
 
-/// The messages about a rejected graph.
+/// Asserts that `quorate check` rejects the graph, and returns the error messages.
 fn refused(graph: &str) -> String {
     let output = answer(graph);
     let said = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -54,7 +54,7 @@ struct CachedExport {
     record: String,
 }
 
-/// The exports and the store version that were cached before the restart.
+/// The exports and the store version, as read from the cache file.
 pub(super) struct Cached {
     pub(super) known: StoreVersion,
     pub(super) view: ExportsView,

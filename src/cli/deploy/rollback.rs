@@ -53,8 +53,8 @@ pub(super) async fn roll_back(
     Ok((newest, wait(&connected.store, (&known, after), &hosts, output.limit()).await))
 }
 
-/// Marks deploys as rolled back. Returns three values: the cluster's previous state, the updated
-/// deploys, and what the rollback will change on each host.
+/// Marks deploys as rolled back. Returns the cluster's state before the rollback, the deploys after
+/// the rollback, and the expected changes on each host.
 async fn mark(
     writer: &Writer,
     (before, ids): (&Deploys, &[u64]),

@@ -1,4 +1,4 @@
-//! Prints deploys, the states of hosts and planned changes.
+//! Prints deploys, host states, and planned changes.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
@@ -198,7 +198,7 @@ pub(super) fn plan(
     text
 }
 
-/// Returns a command line that makes an agent take its graph from deploys. The function reads the
+/// Returns a command line for starting an agent that accepts deploys. The function reads the
 /// current command line of the agent in `state_dir`. It then replaces `yaml FILE` with the
 /// subcommand `empty`. Join tokens are left out.
 pub(super) fn start_line(state_dir: &Path) -> Option<String> {

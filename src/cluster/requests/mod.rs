@@ -25,7 +25,7 @@ use crate::ident::counted;
 pub enum Request {
     /// Report the status of every host and member, and any membership change in progress.
     Status,
-    /// Return the reasons that the controller last gave for its decisions.
+    /// Return the controller's latest explanation of its decisions.
     Explain,
     /// Create a join token.
     Token {
@@ -71,7 +71,8 @@ pub enum Request {
     Remove {
         /// The member's host name.
         host: String,
-        /// Allow removing a voter that is not considered dead. Also needed to remove a learner.
+        /// Remove a voter even if it has not been declared dead. Removing a learner also requires
+        /// this flag.
         force: bool,
         /// Only show the plan.
         dry: bool,
@@ -85,7 +86,7 @@ pub enum Request {
     Away {
         /// The host name.
         host: String,
-        /// How many seconds the host will be absent; 0 cancels an earlier announcement.
+        /// How many seconds the host will be absent; 0 cancels the planned absence.
         seconds: u64,
     },
     /// Restart the agent of a host.
@@ -145,7 +146,7 @@ pub enum Answer {
     History(Vec<HistoryRecord>),
     /// A snapshot was saved.
     Saved(Snapshot),
-    /// The progress of a change of the CA.
+    /// How far the replacement of the CA has progressed.
     Authority(View),
     /// The answer to [`Request::StoreAccess`].
     StoreAccess(Box<StoreAccess>),
@@ -182,7 +183,8 @@ pub struct StoreAccess {
     pub user: Option<(String, Secret)>,
 }
 
-/// The answer to a request for a membership change. After a dry run, it describes only the plan.
+/// The answer to a request for a membership change. For a dry run, the answer describes only the
+/// plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Planned {
     /// The desired number of voters. Set only in the answer to [`Request::Size`].

@@ -1,6 +1,7 @@
 //! Chooses the next agent to restart, in an order that avoids interrupting writes. Agents restart
-//! one at a time, and only while the cluster can tolerate the loss of a voter. `--allow-gap` lifts
-//! that condition. Unhealthy hosts come first, and the leader last.
+//! one at a time, and only while the cluster can tolerate the loss of a voter. With `--allow-gap`,
+//! a restart may go ahead even if the cluster then loses its quorum. Unhealthy hosts restart first,
+//! and the leader restarts last.
 
 use std::collections::BTreeMap;
 
@@ -85,7 +86,8 @@ pub fn next(
     }
 }
 
-/// Returns all hosts in the order in which their agents would restart now.
+/// Returns the hosts that run an agent, sorted in restart order. The order depends on the cluster's
+/// current state.
 pub fn order_of(report: &Report) -> Vec<String> {
     let hosts = report.cluster.iter().flat_map(|cluster| &cluster.hosts);
     let mut hosts: Vec<&HostReport> = hosts.filter(|one| one.agent.is_some()).collect();

@@ -18,8 +18,8 @@ use super::records::keys::{
 /// count as up or ready.
 const BEHIND: u64 = 5_000;
 
-/// A placeholder for the leader's ID. It is used when a member is known to have a leader, but does
-/// not report which member leads.
+/// A placeholder for the leader's ID. It means that a leader exists, but the member's answer does
+/// not include the leader's ID.
 pub const SOMEBODY: u64 = u64::MAX;
 
 /// The status that a member reports.
@@ -46,7 +46,7 @@ pub struct MemberStatus {
     pub db_bytes: u64,
     /// How many of `db_bytes` are in use.
     pub db_used_bytes: u64,
-    /// Some member has no space left, so the store accepts no writes.
+    /// Whether any member of the cluster has run out of space. If so, the store rejects writes.
     pub full: bool,
 }
 
@@ -111,8 +111,8 @@ impl Topology {
         self.records.hosts.get(host).map(|one| &one.record)
     }
 
-    /// Whether the member is healthy: it reports the expected IDs, agrees with this host on leader
-    /// and term, and does not lag far behind.
+    /// Whether the member is healthy. A healthy member reports the expected cluster ID and member
+    /// ID. It has the same leader and raft term as this host's member, and does not lag far behind.
     pub fn is_fit(&self, member: &Member) -> bool {
         member.status.as_ref().is_some_and(|p| {
             p.cluster == self.own.cluster

@@ -18,7 +18,8 @@ use crate::kind::Kind;
 use crate::matching::{Subject, ThisHost, Vars};
 use crate::spec::{Fields, FullRule, Meta};
 
-/// One export, with the facts about its host and the decision of the export policy.
+/// One export, with details about the exporting host, such as its labels. Also holds the export
+/// policy's decision about this export.
 pub(super) struct OfferedExport<'a> {
     pub(super) kind: &'static Kind,
     pub(super) export: &'a Export,
@@ -54,7 +55,8 @@ pub(super) struct TemplateValues<'a> {
 }
 
 impl<'a> TemplateValues<'a> {
-    /// The values that the template of this field can use.
+    /// Returns the variables for rendering the template in `field`. They include decrypted data
+    /// only if the field may hold a secret.
     pub(super) fn of(&self, kind: &Kind, field: &str) -> &Vars<'a> {
         let opened = self.opened.as_ref().filter(|_| kind.sealable().contains(&field));
         opened.unwrap_or(&self.open)

@@ -28,15 +28,17 @@ pub enum ReasonCode {
     Xc07,
     /// The rule found more or fewer exports than it expects.
     Xc08,
-    /// An edge of the rule would create a cycle.
+    /// The collect rule would create a cycle in the graph, or would add too many edges.
     Xc09,
     /// The rule is not valid.
     Xc10,
-    /// Legacy rules for the same kind differ in `pattern`. Only the last pattern is used.
+    /// Several legacy rules (in mgmt's format) collect the same kind, but have different `pattern`
+    /// values. Only the last pattern is used.
     Xc11,
     /// This agent does not know the kind or the record version.
     Xc12,
-    /// The export is encrypted for other hosts only, or its decryption failed.
+    /// This host cannot decrypt the export. Either the export was not encrypted for this host, or
+    /// the decryption failed.
     Xc13,
     /// The export is excluded: the policy denies it, the exporting host is decommissioned, or the
     /// export's `to` list omits this host.
@@ -99,8 +101,8 @@ pub struct HeldExport {
 }
 
 impl HeldExport {
-    /// Whether this host may have applied an earlier version of the export. If so, a file from that
-    /// time may still exist, and `purge` must not remove the file.
+    /// Whether this host may have applied an earlier version of the export. That version may have
+    /// created a file, which `purge` must not remove.
     pub(super) fn may_be_applied(&self) -> bool {
         match self.code {
             ReasonCode::Xc01 | ReasonCode::Xc05 => true,
@@ -150,7 +152,8 @@ pub struct Collection {
     /// Whether some exports are not applied because of a problem, such as a conflict or a failed
     /// template. If so, `purge` must not run, because it could remove the files of these exports.
     pub is_withheld: bool,
-    /// Whether a rule with `wait` is delaying changes.
+    /// Whether a collect rule is waiting before it applies changed exports. The rule's `wait`
+    /// setting causes this delay.
     pub is_waiting: bool,
     /// The time at which the caller must run the next step, even if the input stays the same. This
     /// time uses the same clock as the `now` argument of [`super::Collector::step`].

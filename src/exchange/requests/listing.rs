@@ -34,8 +34,8 @@ pub struct Row {
     pub name: String,
     /// The hosts that may collect the export.
     pub to: Vec<String>,
-    /// The labels that a host needs in order to collect the export. The JSON has the same format as
-    /// in the export's record. Set only if the export selects hosts by their labels.
+    /// The labels that a host needs in order to collect the export. This value has the same JSON
+    /// format here as in the export's record. Set only if the export selects hosts by their labels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to_labels: Option<Json>,
     /// The export's lifetime: `session`, `permanent` or a duration.
@@ -92,7 +92,7 @@ pub struct StoredSite {
     pub records: Snapshot,
     /// One record per exporting host, with a summary of that host's exports.
     pub publishers: Snapshot,
-    /// The presence records of all hosts.
+    /// The presence records of all hosts. Such a record shows that a host's agent is running.
     pub presences: Snapshot,
     /// The settings that operators have given each host: its labels, and whether it is
     /// decommissioned.
@@ -105,9 +105,9 @@ pub struct StoredSite {
     pub proved: Option<i64>,
 }
 
-/// The key prefixes to read for a [`StoredSite`], in the order of that struct's fields. The
-/// optional parameters `channel` and `kind` narrow the first prefix, which covers the export
-/// records.
+/// The key prefixes to read for a [`StoredSite`], in the order of that struct's fields. The first
+/// prefix selects the export records. `channel` limits these records to one channel. `kind` limits
+/// them further to one kind, but only if `channel` is set.
 pub fn prefixes(channel: Option<&str>, kind: Option<&str>) -> [String; 6] {
     [
         records_prefix(channel, kind),
@@ -278,8 +278,8 @@ pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
     Listing { revision: parts.records.revision, rows }
 }
 
-/// Describes for the user which hosts may collect an export. Returns either host names, or label
-/// conditions such as `role=web`.
+/// Lists the hosts that may collect an export, as text for the user. The entries are either host
+/// names, or label conditions such as `role=web`.
 pub fn to(to: &HostSelector) -> Vec<String> {
     match to {
         HostSelector::Names(names) => names.clone(),

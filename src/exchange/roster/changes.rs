@@ -1,12 +1,12 @@
-//! Tracks which entries in the shared list of live exports are out of date. This avoids rebuilding
-//! a long list when one export changes.
+//! Tracks which entries in the list of live exports are out of date. When one export changes, the
+//! agent can then update that entry instead of rebuilding the whole list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::exchange::{Address, Export, Exports};
 
-/// With more than this many changes, the whole list is rebuilt.
+/// If more than this many exports have changed, the agent rebuilds the whole export list.
 const MANY: usize = 64;
 
 /// The entries of the export list that may be out of date.

@@ -89,8 +89,8 @@ struct Inner {
     /// The start time of the current search for a working member. `None` if no search is going on.
     searching_since: Option<Instant>,
     serial: u64,
-    /// The URL and the cluster ID of the most recent answer from a wrong cluster. Used in error
-    /// messages.
+    /// The URL and the cluster ID of the last member that answered with an unexpected cluster ID.
+    /// Used in error messages.
     foreign: Option<(String, u64)>,
 }
 
@@ -98,7 +98,8 @@ struct Inner {
 pub struct Endpoints {
     inner: Mutex<Inner>,
     changed: Notify,
-    /// Held during a search for a working member. Other callers wait for the result of that search.
+    /// A caller holds this lock while it searches for a working member. Other callers wait for the
+    /// result of that search.
     choosing: tokio::sync::Mutex<()>,
     /// True if quorate agents run the etcd servers, false for an external etcd cluster.
     run_by_agents: bool,
@@ -168,8 +169,8 @@ impl Endpoints {
         self.guard().expected
     }
 
-    /// Returns the URL and the cluster ID of the most recent answer from a wrong cluster. Returns
-    /// `None` if that URL is no longer among [`Endpoints::urls`].
+    /// Returns the URL and the cluster ID of the last member that answered with an unexpected
+    /// cluster ID. Returns `None` if that URL is no longer among [`Endpoints::urls`].
     pub fn foreign(&self) -> Option<(String, u64)> {
         let inner = self.guard();
         inner.foreign.clone().filter(|(url, _)| inner.urls.contains(url))

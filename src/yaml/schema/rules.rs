@@ -1,5 +1,5 @@
-//! The part of the schema for rules, conditions, and export settings. The schema treats patterns
-//! and templates as plain texts.
+//! Builds the JSON Schema for collect rules, conditions, and export settings. The schema treats
+//! patterns and templates as plain strings.
 
 use serde_json::{Value, json};
 
@@ -24,8 +24,8 @@ pub(super) fn hosts() -> Value {
         }, &["labels"])]})
 }
 
-/// Returns the schema for a condition on a text. A condition is a pattern, a list of conditions, or
-/// a map with one key such as `regex` or `not`.
+/// Returns the schema for a condition that tests a string, such as a label's value. A condition is
+/// a pattern, a list of conditions, or a map with one key such as `regex` or `not`.
 pub(super) fn matcher() -> Value {
     let one = |key: &'static str| match key {
         "in" => reference("texts", "one of these texts"),

@@ -128,7 +128,7 @@ fn engine_image_is_small_and_reproducible() {
     assert_eq!(image(&tag).0, changed, "the same inputs give the same image");
 
     // The toolkit keeps only the two newest unused images, and this test has already created two.
-    // Each further image therefore replaces an older one, and disk usage must stop growing.
+    // From now on, each new image replaces an older image. So disk usage must stop growing.
     let mut another = || {
         bytes[11] += 1;
         std::fs::write(&agent, &bytes).unwrap();

@@ -191,8 +191,8 @@ fn engine_cluster_is_created_repaired_and_removed() {
     assert!(demo.expect(4, &["status"]).contains("there is no cluster t-up-"));
 }
 
-/// Checks that `cluster shell` forwards the terminal size and the input to the node, and returns
-/// the shell's exit code. Without a terminal, the command fails.
+/// Checks that `cluster shell` forwards the terminal size and the input to the node. The command
+/// must exit with the shell's exit code. Without a terminal, the command must fail.
 fn shells(demo: &Named) {
     let shell = format!(
         "stty rows 33 cols 101; {} cluster --name {} shell h2",

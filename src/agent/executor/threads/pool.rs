@@ -29,8 +29,8 @@ const STUCK: Duration = Duration::from_millis(100);
 /// about as much as one job, so reporting each result separately would double the cost.
 const REPORT_BATCH: usize = 16;
 
-/// How long results may be held back to fill a batch. This is measured from the moment when the
-/// first job of the batch began.
+/// How long the pool may wait for more results before it reports an incomplete batch. The time
+/// starts when the first job of the batch begins.
 const REPORT_DELAY: Duration = Duration::from_millis(4);
 
 /// A job that returns a `T`. It uses the thread's cache `S`.
@@ -153,8 +153,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     pub(crate) async fn finished(&self) -> Vec<T> {
         let mut notified = pin!(self.shared.finished.notified());
         // A pool thread usually does not signal `self.shared.finished`. Instead, the thread stores
-        // its results and polls the event loop. The event loop then polls this future. So check for
-        // stored results each time this future is polled.
+        // its results and polls the event loop. The event loop in turn polls the closure below. So
+        // the closure must look for stored results on every call, even without a signal.
         poll_fn(|context| {
             loop {
                 let done = self.shared.lock().take();

@@ -57,7 +57,8 @@ impl Asker {
             // and no other name.
             //
             // With older quorate versions, a host could add a deployer's name to its own
-            // certificate. If we allowed other names, that host could pose as the deployer.
+            // certificate. Such a certificate contains several names. Accepting it would let the
+            // host pose as the deployer.
             let exact = self.shown.first().is_some_and(|one| check::names_only(one, host));
             return if exact { Ok(()) } else { Err(JoinRefusal::Stranger.into()) };
         }
@@ -97,7 +98,7 @@ impl Asker {
     }
 }
 
-/// Whether this machine has the address.
+/// Whether `address` is one of this machine's own IP addresses.
 fn is_local(address: IpAddr) -> bool {
     address.is_loopback() || UdpSocket::bind((address, 0)).is_ok()
 }

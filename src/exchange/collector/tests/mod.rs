@@ -93,7 +93,7 @@ fn program(rest: &str) -> Program {
     program.unwrap_or_else(|| panic!("{rest}: {found:?}"))
 }
 
-/// The messages about an invalid file.
+/// Parses a graph file that must be invalid, and returns the error messages.
 fn mistakes(rest: &str) -> Vec<String> {
     let (program, found) = yaml::parse(&format!("graph: site\n{rest}"));
     assert!(program.is_none(), "{rest} was accepted");
@@ -126,14 +126,14 @@ impl Try {
         Arc::new(Site { complete: true, hosts, policy, proved: self.proved })
     }
 
-    /// Runs one step of a new collector, with all exports known, and returns the result.
+    /// Creates a collector, runs one step on all exports of this test, and returns the result.
     fn run(&self) -> Collection {
         let exports: Vec<Arc<Export>> = self.exports.iter().cloned().map(Arc::new).collect();
         self.step(&mut Collector::default(), 0, &exports)
     }
 
-    /// Runs one step of the collector, with the clock set to `millis` milliseconds. The list of
-    /// exports counts as complete.
+    /// Runs one step of the collector, with the clock set to `millis` milliseconds. The collector
+    /// assumes that `exports` lists all existing exports.
     fn step(&self, collector: &mut Collector, millis: u64, exports: &[Arc<Export>]) -> Collection {
         let site = self.site();
         let known = KnownExports { now: true, once: true };

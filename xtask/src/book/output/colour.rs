@@ -1,6 +1,6 @@
 //! Handles ANSI colour codes in terminal output. The codes are kept in the recorded output, and
-//! removed where plain text is needed. On a page, the colours become styled HTML, so that readers
-//! can still select the text.
+//! removed where plain text is needed. A page shows coloured output as HTML text, which readers can
+//! select.
 
 use super::topology::escape;
 

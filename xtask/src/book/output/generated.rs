@@ -1,4 +1,5 @@
-//! Tables and pictures that the agent generates for a page: a part of its schema, or a graph.
+//! Builds tables and pictures for the book from the output of `quorate` commands. A table shows a
+//! part of the JSON Schema. A picture shows a graph.
 
 use std::collections::BTreeSet;
 
@@ -34,8 +35,8 @@ impl Made {
         }
     }
 
-    /// Converts the output of [`Self::command`] to the lines that are recorded. Fails if the output
-    /// lacks the expected schema definition or SVG picture.
+    /// Converts the output of [`Self::command`] to the lines that the book stores for this table or
+    /// picture. Fails if the output lacks the expected schema definition or SVG picture.
     pub(crate) fn lines(&self, output: Vec<String>) -> Result<Vec<String>, String> {
         match self {
             Made::Fields(part) => fields(part, &output.join("\n")),
@@ -46,7 +47,7 @@ impl Made {
         }
     }
 
-    /// The recorded lines as HTML.
+    /// Converts the result of [`Self::lines`] to HTML.
     pub(crate) fn html(&self, id: &str, lines: &[String], caption: &str) -> String {
         let (id, caption) = (escape(id), escape(caption));
         match self {

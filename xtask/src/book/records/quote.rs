@@ -36,8 +36,9 @@ pub(crate) fn printed(line: &str) -> String {
     text
 }
 
-/// Converts the output of one command to expected lines. Escapes each line that the parser would
-/// mistake for a command, a continuation line, an exit code or the end of the fence.
+/// Converts a command's output to the lines that a chapter shows as the expected output. Escapes
+/// each line that the parser would mistake for a command, a continuation line, an exit code or the
+/// end of the fence.
 pub(crate) fn body(lines: Vec<String>, frame: Frame<'_>) -> Vec<String> {
     let last = lines.len().saturating_sub(1);
     let written = |(at, line): (usize, String)| {
@@ -159,7 +160,7 @@ mod tests {
             )
         ) {
             let before = chapter(CHAPTER).expect("a chapter");
-            // The runner removes spaces at the ends of lines.
+            // Remove trailing spaces, as the book's runner does with real command output.
             let lines: Vec<&str> = lines.iter().map(|line| line.trim_end()).collect();
             let (after, seen) = blessed(&before, &lines);
             prop_assert_eq!(commands(&after), ["one", "two"]);

@@ -176,8 +176,9 @@ impl Local {
         let id = spec.subnet.replace('/', "-");
         let refused = |text: String| EngineError { trouble: Trouble::Refused, message: text };
         if let Some(base) = spec.subnet.strip_suffix("0/24") {
-            // The reservation of a subnet is just a file, so another program may still be listening
-            // in the subnet. Check that the etcd port of the first node is free.
+            // Reserving a subnet only creates a file. It does not stop other programs from
+            // listening on the subnet's addresses. So check that the etcd port of the first node is
+            // free.
             let address = format!("{base}11:{ETCD_PORT}");
             if TcpListener::bind(&address).is_err() {
                 return Err(refused(format!("{address} is in use")));
@@ -296,7 +297,8 @@ impl Local {
         Ok(images)
     }
 
-    /// When an image was stored. These strings sort chronologically.
+    /// Returns the time at which an image was stored. The number is padded with zeros, so that
+    /// these times sort correctly as strings.
     pub(crate) fn image_tagged(&self, id: &str) -> Answer<String> {
         let stored = read::<Stored>(&self.root.join("images").join(id).join("image.json"))?;
         Ok(format!("{:020}", stored.map_or(0, |stored| stored.made)))
