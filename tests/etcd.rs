@@ -300,8 +300,8 @@ fn killed_agent_leaves_no_etcd_and_rejoins() {
     });
 }
 
-/// [`EtcdStore::read_many`] reads all prefixes in one transaction. When its database is full, etcd
-/// can reject this transaction. The function then reads the prefixes one by one. Both ways must
+/// [`EtcdStore::read_many`] reads all prefixes in one transaction. If etcd's database is full, etcd
+/// can reject this transaction. `read_many` then reads the prefixes one by one. Both ways must
 /// return the same entries.
 #[tokio::test(flavor = "multi_thread")]
 async fn sequential_and_batched_reads_return_same_entries() {

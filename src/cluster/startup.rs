@@ -190,8 +190,8 @@ pub fn decide(facts: StartFacts) -> Start {
     match (facts.server, table(facts)) {
         (Server::Never, Found) => Start::RefuseNoSeeds,
         (Server::Nowhere, Found | FoundAgain) => Start::RefuseNoEtcd,
-        // A host that cannot run etcd acts as a client. It keeps its data, since etcd may be
-        // installed again.
+        // A host that cannot run etcd acts as a client. The host keeps any old etcd data, since
+        // someone may install etcd again.
         (
             Server::Never | Server::Nowhere,
             FoundAgain | Spawn | Archive | DiskLost | FinishLeaving,

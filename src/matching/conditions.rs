@@ -102,8 +102,8 @@ impl Filter {
         self.bounds(&Asked { subject, me }).0
     }
 
-    /// Evaluates the condition before the export's fields are known. Returns the pair (could be
-    /// true, could be false).
+    /// Evaluates the condition before the export's fields are known. Returns two flags: whether the
+    /// condition could be true, and whether it could be false.
     fn bounds(&self, asked: &Asked<'_>) -> (bool, bool) {
         match self {
             Filter::All(list) => list.iter().fold((true, false), |(holds, fails), one| {

@@ -48,8 +48,8 @@ impl Findings {
         self.errors
     }
 
-    /// Adds `diagnostic`, and calls `hint` to compute its help text. After [`HINTS_MAX`] such
-    /// diagnostics, `hint` is no longer called.
+    /// Adds `diagnostic`, and calls `hint` to compute its help text. Only the first [`HINTS_MAX`]
+    /// calls of this method compute a hint.
     pub(super) fn add_with_hint(
         &mut self,
         diagnostic: Diagnostic,

@@ -1,9 +1,8 @@
 //! Reads a graph file. Converts its text to a [`Program`], and finds all mistakes with their
 //! positions.
 //!
-//! Unknown content is always an error. The configuration tool mgmt, from which the file format
-//! comes, is less strict: it silently ignores misspelt keys, extra YAML documents and the key
-//! `meta`.
+//! Unknown content is always an error. The file format comes from the configuration tool mgmt, but
+//! mgmt is less strict. It silently ignores misspelt keys, extra YAML documents and the key `meta`.
 
 use crate::diag::{self, Diagnostic};
 use crate::graph::Program;

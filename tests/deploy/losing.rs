@@ -1,4 +1,5 @@
-//! Clusters without a quorum, and stores that lost their content.
+//! Tests that hosts keep their deployed graphs when the cluster loses its quorum or the store loses
+//! its content.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -55,8 +56,8 @@ impl Etcd {
         Etcd { child, folder: folder.to_owned(), port }
     }
 
-    /// Restarts etcd with its data replaced by a copy of the directory `before`. With `None`, etcd
-    /// starts without data.
+    /// Stops etcd, replaces its data with a copy of the directory `before`, and starts etcd again.
+    /// With `None`, etcd starts without data.
     fn restart_with(&mut self, before: Option<&Path>) {
         self.end();
         let data = self.folder.join("data");

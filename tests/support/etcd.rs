@@ -5,8 +5,8 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-/// The etcd program that the tests run. It is looked up in `QUORATE_ETCD`, on PATH, and among the
-/// toolkit's downloads in the target directory.
+/// The etcd program that the tests run. Tries `QUORATE_ETCD`, then PATH, and then the copy that
+/// `cargo xtask test` downloads into the target directory.
 pub(crate) fn etcd() -> PathBuf {
     let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/tools/node/usr/bin/etcd");
     let on_path = || {
@@ -44,7 +44,8 @@ impl Block {
         for n in 0..blocks {
             let block = (start as u16 + n) % blocks;
             let name = std::env::temp_dir().join(format!("quorate-test-ports-{block}"));
-            // If the lock file belongs to another user and cannot be opened, skip the block.
+            // If the lock file belongs to another user and cannot be opened, skip this block of
+            // ports.
             let file = File::options().create(true).append(true).open(name);
             if let Some(ours) = file.ok().filter(|f| f.try_lock().is_ok()) {
                 let next = PORTS.start + block * BLOCK;

@@ -1,6 +1,6 @@
-//! Connects the agent's event loop to the tasks that exchange exports with other hosts. Through
-//! this module, the loop sets which exports to publish and which to watch for. This module also
-//! gives the loop the labels of this host.
+//! Connects the agent's event loop to the tasks that exchange exports with other hosts. The loop
+//! uses this module to publish this host's exports and to watch the store for exports to collect.
+//! The loop also gets this host's labels from here.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -73,9 +73,9 @@ impl Exchange {
         }
     }
 
-    /// Waits up to `patience` for this host's labels, which templates need. Returns false
-    /// immediately if the graph file has no templates. Returns true if the labels arrive in time.
-    /// The caller must then call [`Exchange::take_site`] to use them.
+    /// Waits up to `patience` for this host's labels, which templates need. Returns true if the
+    /// labels arrive in time. The caller must then call [`Exchange::take_site`] to use the labels.
+    /// If the graph file has no templates, returns false without waiting.
     pub(in crate::agent) async fn knows_site_within(
         &mut self,
         program: &Program,
@@ -165,7 +165,8 @@ impl Exchange {
         self.awaited.clear();
     }
 
-    /// Publishes the delayed exports of the resources in `ids`, which have just started to run.
+    /// Publishes the exports that were waiting for the resources in `ids`. Call this when those
+    /// resources start to run.
     pub(in crate::agent) fn turns_came(&mut self, ids: &[ResourceId]) {
         let ready: Vec<usize> = ids.iter().filter_map(|id| self.awaited.remove(id)).collect();
         if ready.is_empty() {
@@ -181,8 +182,8 @@ impl Exchange {
         });
     }
 
-    /// How many of this host's exports are missing from the store. An export is not counted while
-    /// it waits for its local resource to start.
+    /// How many of this host's exports are missing from the store. The count excludes delayed
+    /// exports (see [`Exchange::awaited`]).
     pub(in crate::agent) fn unpublished(&self) -> usize {
         let published = self.tasks.published.borrow().settled(self.awaited.len());
         if self.noop { 0 } else { self.wanted.saturating_sub(published) }
@@ -194,7 +195,7 @@ impl Exchange {
         self.tasks.exports.borrow().doubt.is_some()
     }
 
-    /// Calls [`Exchange::hears`] with the latest view of the exports.
+    /// Whether the latest view of the exports is complete (see [`Exchange::hears`]).
     pub(in crate::agent) fn hears_all(&self) -> bool {
         self.hears(&self.tasks.exports.borrow())
     }
@@ -206,8 +207,8 @@ impl Exchange {
         wanted.is_some_and(|slots| slots.is_subset(&view.slots)) && !view.partial
     }
 
-    /// Whether this host has read its own exports back from the store, so that they are in `view`.
-    /// The check skips exports whose channel and kind the host does not watch.
+    /// Whether `view` contains this host's own exports, which the host reads back from the store.
+    /// The check covers only the topics (channel and kind) that the host watches.
     pub(in crate::agent) fn hears_itself(&self, view: &ExportsView, program: &Program) -> bool {
         if self.noop {
             return true;
@@ -230,7 +231,8 @@ impl Exchange {
     /// back from the store.
     ///
     /// Publishing can fail with an error that a retry cannot fix. The agent logs such an error.
-    /// This method then returns true, so that the agent stops waiting.
+    /// This method then returns true even if exports are missing, so that the agent does not wait
+    /// for them forever.
     pub(in crate::agent) fn has_published(&self, program: &Program) -> bool {
         let ours = self.tasks.published.borrow();
         let refused = !ours.messages.is_empty() && !ours.retrying;

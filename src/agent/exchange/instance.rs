@@ -1,5 +1,5 @@
 //! A random ID that distinguishes this agent from another agent with the same host name. The ID is
-//! kept in the state directory, so it survives a restart. Even a standalone agent has one.
+//! kept in the state directory, so it survives a restart. Even a standalone agent has an ID.
 //!
 //! The ID is part of the record that marks this host as online. A restarted agent recognizes its
 //! own record by the ID and keeps the record, so the host does not appear offline.

@@ -44,8 +44,9 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The minimum time between two writes of this host's convergence status to the store.
 /// `write_convergence` makes a few exceptions, for example after a new deploy.
 const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long to wait before writing that the host is busy with a new deploy or a changed export. If
-/// the host converges again within this time, the store never shows it as busy.
+/// A new deploy or a changed export can make the host busy. The publisher then waits this long
+/// before it writes a "busy" record. If the host converges again within this time, the store never
+/// shows the host as busy.
 const CONVERGENCE_DELAY: Duration = Duration::from_millis(200);
 /// The time limit for a call to the store. A write that times out may still succeed. In that case,
 /// the follower (the task that watches the store) reports the write to the publisher.
@@ -81,8 +82,9 @@ struct PublisherState {
     exports_written: i64,
     presence_written: i64,
     slots_written: BTreeMap<ExportTopic, i64>,
-    /// A large export is stored in chunks. This maps the digest of each such export to the indexes
-    /// of the chunks that are in the store. `None` while the indexes are unknown.
+    /// The fields of a large export are stored in chunks. The key of this map is the digest of
+    /// those fields. The value holds the indexes of the chunks that are in the store. `None` while
+    /// the indexes are unknown.
     bodies: Option<BTreeMap<String, BTreeSet<usize>>>,
     lifetimes: Leases,
     /// True if the store is known to hold exactly the wanted exports. The flag is reset when the
@@ -278,8 +280,9 @@ impl Publisher {
     /// Takes over the presence record (the key that marks this host as online) from an earlier
     /// agent with the same host name.
     ///
-    /// The earlier agent can write only while that key is unchanged, so the takeover locks it out.
-    /// A later call of `step` replaces the earlier agent's exports.
+    /// The earlier agent can write only while that key is unchanged. The takeover changes the key,
+    /// so the earlier agent can no longer write. A later call of `step` replaces the earlier
+    /// agent's exports.
     async fn inherit(
         &self,
         state: &mut PublisherState,
@@ -396,11 +399,13 @@ impl Publisher {
                     // because of a local event. Write the "busy" record immediately.
                     Some(_) if before.exports == record.exports => now,
                     // A changed export can make all hosts busy at once, and most of them converge
-                    // again quickly. The delay avoids a burst of short-lived "busy" records.
+                    // again quickly. Delay the "busy" record, so that the store does not get a
+                    // burst of needless writes.
                     Some(since) => since + CONVERGENCE_DELAY,
                     // The host has converged on a new deploy. The command `quorate deploy` is
-                    // waiting for this record, so normally write it immediately. But if the host
-                    // has just changed its exports, first give other hosts time to receive them.
+                    // waiting for the "converged" record, so normally write it immediately. But if
+                    // the host has just changed its exports, wait so that other hosts can receive
+                    // the exports first.
                     None if has_switched && record.converged => {
                         state.exported_at.map_or(now, |at| at + CONVERGENCE_INTERVAL)
                     }
@@ -477,10 +482,10 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // Remember the revision at which this host's exports were last written. All writes up to
-        // that revision came from earlier agents. Suppose another process writes this host's
-        // exports after that revision. The function `standing` then concludes that a second agent
-        // is running with a copy of this state directory.
+        // Remember the revision at which an earlier agent last wrote this host's exports. From now
+        // on, only this process should write the exports. A later write by another process means
+        // that a second agent is using a copy of this state directory. The function `standing`
+        // detects such a write.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the calls of `lease` and `commit`. The next step gets a new
@@ -585,9 +590,9 @@ impl Publisher {
         if let Some(last) = txns.last_mut() {
             last.then.extend(presence);
         }
-        // The `garbage` transactions run last and delete unused data. If `claims` is true, skip
-        // them, because they would fail. Their `guard` requires an unchanged presence key, but the
-        // last transaction in `txns` writes that key.
+        // The `garbage` transactions run last and delete unused data. Skip them if this call writes
+        // the presence key. After that write, the comparison in `guard` no longer holds, so the
+        // `garbage` transactions would fail.
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
             txn.when.push(guard.clone());
@@ -631,7 +636,8 @@ impl Publisher {
     }
 
     fn failed(&self, error: &StoreError) {
-        // `Unavailable` also reports a write conflict, so omit its "the store does not answer".
+        // The full message of `Unavailable` starts with "the store does not answer". Omit those
+        // words, because `commit` also returns `Unavailable` for a write conflict.
         let why = match error {
             StoreError::Unavailable(why) => why.clone(),
             other => other.to_string(),
@@ -646,7 +652,8 @@ impl Publisher {
 }
 
 impl PublisherState {
-    /// Forgets all earlier writes if the store was replaced, emptied or restored.
+    /// Checks whether the store was replaced, emptied or restored. If so, the publisher forgets
+    /// what it has written to the store.
     fn see(&mut self, store: Option<u64>, revision: i64) {
         let (known, before) = std::mem::replace(&mut self.seen, (store, revision));
         let is_other = known.is_some() && store.is_some() && known != store;

@@ -27,7 +27,7 @@ pub struct WalEnd {
 const METADATA: u64 = 1;
 /// The record type that holds the raft state. Every log has such a record near its start.
 const STATE: u64 = 3;
-/// How many records at the start of a log are searched for the member ID and the cluster ID.
+/// [`owner`] searches this many records at the start of a log for the member ID and the cluster ID.
 /// Reading one record is not enough, because the first record holds only a checksum.
 const LOOKED_AT: usize = 4;
 

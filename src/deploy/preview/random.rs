@@ -73,8 +73,8 @@ fn directory(dice: &mut Dice) -> Directory {
     Directory::new(files.into_iter().map(file).collect()).unwrap()
 }
 
-/// Generates a random graph file without conflicting exports or rules. The outcome of a conflict
-/// depends on what a host applied before, so a preview cannot predict it.
+/// Generates a random graph file without conflicting exports or rules. A preview cannot predict the
+/// outcome of a conflict, because the outcome depends on the host's earlier graph.
 fn graph_file(dice: &mut Dice, name: &str) -> String {
     let (mut files, mut rules) = (String::new(), String::new());
     for n in 0..dice.below(5) {
@@ -178,7 +178,8 @@ impl SimulatedHost {
         }
     }
 
-    /// Publishes the exports of the host's program, as if all its resources had succeeded.
+    /// Publishes the exports in the host's graph file, as if all resources in that file had
+    /// succeeded.
     async fn publish(&mut self, store: &MemoryStore, site: &Site) {
         self.read(store).await;
         let host = &self.me.host;
@@ -199,7 +200,8 @@ impl SimulatedHost {
     /// Builds the graph from the exports that the host has read, and removes withdrawn resources.
     fn compile(&mut self, site: &Arc<Site>) {
         let (exports, overrides) = (self.roster.exports(), Overrides::default());
-        // Run the planner again after each removal, and whenever a rule's `wait` has expired.
+        // Run the planner repeatedly. It must run again after a withdrawn resource is removed, and
+        // after the `wait` of a collect rule has expired.
         for _ in 0..WAITS_MAX {
             self.now += Duration::from_millis(10);
             let known = KnownExports { now: true, once: true };

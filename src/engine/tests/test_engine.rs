@@ -1,5 +1,6 @@
-//! A small test environment for the engine. It activates watches and records all commands. Each run
-//! stays unfinished until the test ends it. Graphs are written as text.
+//! A small test environment for the engine. It records all commands of the engine, and confirms
+//! each `Watch` command with a `Watching` event. Each run stays unfinished until the test ends it.
+//! Graphs are written as text.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

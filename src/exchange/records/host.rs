@@ -63,7 +63,7 @@ pub struct Publisher {
     pub sets: Option<BTreeMap<String, String>>,
 }
 
-/// The record that shows that a host's agent is running.
+/// The presence record. It shows that a host's agent is running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Presence {
     v: u64,

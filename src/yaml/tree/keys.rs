@@ -40,14 +40,14 @@ pub(crate) enum NextValue {
     Key,
     /// The parser has just read the key stored in this variant, and now expects its value.
     Value(Key),
-    /// The value of a merge key `<<`.
+    /// The parser has just read the merge key `<<`, and now expects its value.
     Merge,
-    /// The value of a key that was rejected.
+    /// The parser has just rejected a key that is not a string, and will discard that key's value.
     Refused,
 }
 
-/// Adds a key to `seen`, or reports an error if the key is already there. Returns how the parser
-/// must treat the value that follows the key.
+/// Adds a key to `seen`, or reports an error if the key is already there. The result tells the
+/// parser whether to expect an ordinary value or the value of a merge key `<<`.
 pub(crate) fn accept(
     text: Rc<str>,
     plain: bool,

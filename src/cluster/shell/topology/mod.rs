@@ -51,10 +51,9 @@ pub(super) async fn members(agent: &Context, cluster: u64) -> Option<Vec<Member>
     None
 }
 
-/// Returns the status of member `id`, and the URL that answered. The parameter `client` is the
-/// member's client URL, and `early` is its peer URL. The function tries them in that order, and
-/// skips a URL that is `None`. The peer URL is needed if etcd was started without a quorum, because
-/// etcd then answers only there.
+/// Returns the status of member `id`, and the URL that answered. First tries the member's client
+/// URL (`client`), then its peer URL (`early`). Skips a URL that is `None`. An etcd that was
+/// started without a quorum answers only on its peer URL.
 pub(super) async fn member_status(
     agent: &Context,
     id: u64,
@@ -117,7 +116,8 @@ pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notif
         if (!failed || store.range(&prefix).await.is_ok())
             && let Ok(mut changes) = store.watch(&prefix, NOW).await
         {
-            // Wake the task only after the watch has started, so that the task misses no change.
+            // Signal `wake` only after the watch has started. Otherwise, the woken task could miss
+            // a change.
             wake.notify_one();
             while let Some(Ok(_)) = changes.recv().await {
                 wake.notify_one();

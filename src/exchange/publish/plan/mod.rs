@@ -60,9 +60,9 @@ pub struct StoredExports {
     pub publisher: Option<Publisher>,
     /// All records, including records from earlier agent processes and from other graph files.
     pub records: BTreeMap<Address, OwnRecord>,
-    /// Large fields are stored outside their record, as a body that is split into pieces. The key
-    /// of this map is the digest of a body. The value lists the numbers of the pieces that the
-    /// store already has.
+    /// Fields that are too large for their record are stored separately, as a "body". Each body is
+    /// split into pieces. The key of this map is the digest of a body. The value lists the numbers
+    /// of the pieces that the store already has.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
     /// An export can stay valid for some time after its host goes offline. This time is the
     /// export's lifetime. The store has one expiring key for each lifetime that this host uses.
@@ -78,8 +78,8 @@ impl StoredExports {
         old.for_each(|record| record.doubted = true);
     }
 
-    /// Looks up a record that has sealed fields, and returns it with the digest of its content.
-    /// Returns `None` for all other records.
+    /// Returns the record at `address` and its digest, if the record is readable and has sealed
+    /// (encrypted) fields.
     fn sealed(&self, address: &Address) -> Option<(&OwnRecord, &str)> {
         let known = self.records.get(address).filter(|known| known.sealed)?;
         Some((known, known.digest.as_deref()?))
@@ -99,9 +99,8 @@ pub struct PublishPlan {
     pub garbage: Vec<Txn>,
     /// The number of exports that this host will have in the store.
     pub exports: usize,
-    /// How many exports keep their old version in the store for now. This affects resources with
-    /// `export: true`. The agent publishes the new version only after the dependencies of the
-    /// resource have succeeded.
+    /// How many delayed exports still have an old version in the store. With `export: true`, the
+    /// agent publishes a resource only after the resource's dependencies have succeeded.
     pub stays: usize,
     /// How many new or changed records are written.
     pub put: usize,
@@ -295,8 +294,8 @@ impl Writer<'_> {
             to: export.to.clone(),
             seal: export.seal().cloned(),
         };
-        // Store the fields in the record itself if they fit. Skip the attempt if the string values
-        // alone exceed the size limit.
+        // Store the fields in the record itself if they fit. If their strings alone exceed the size
+        // limit, the fields cannot fit, so skip the trial encoding.
         if export.fields.values().map(texts).sum::<usize>() <= RECORD_BYTES_MAX {
             let value = record::encode(&export.kind, &record);
             if value.len() <= RECORD_BYTES_MAX {
@@ -329,8 +328,8 @@ impl Writer<'_> {
     /// Whether the store already has an up-to-date record at `address`, so that no write is needed.
     ///
     /// An interrupted attempt to publish can leave a record whose version number (generation) is
-    /// higher than `self.generation`. Such a record must be rewritten. Otherwise, other hosts keep
-    /// waiting for the remaining records of that attempt.
+    /// higher than `self.generation`. Other hosts see the higher number and wait for the attempt to
+    /// finish, which never happens. So such a record must be rewritten.
     fn is_there(&self, address: &Address, digest: &str, life: Life) -> bool {
         self.own.records.get(address).is_some_and(|known| {
             known.digest.as_deref() == Some(digest)
@@ -399,7 +398,7 @@ impl Writer<'_> {
 }
 
 impl WantedExport {
-    /// Whether two exports are equal. The comparison ignores which resources they wait for.
+    /// Whether two exports are equal. The comparison ignores the field `awaits`.
     pub(crate) fn says_as(&self, other: &WantedExport) -> bool {
         *self == WantedExport { awaits: self.awaits.clone(), ..other.clone() }
     }
@@ -468,9 +467,9 @@ impl Writer<'_> {
         ops.chunks(OPS_MAX).map(|ops| Txn { when: Vec::new(), then: ops.to_vec() }).collect()
     }
 
-    /// Packs the writes for large fields (see [`Self::pieces`]) into transactions of their own.
-    /// These transactions can safely be committed early: other hosts read the data only once an
-    /// export record refers to it.
+    /// Packs the writes for large fields (see [`Self::pieces`]) into transactions of their own. It
+    /// is safe to commit these transactions before the records. Other hosts do not read the large
+    /// fields until a record refers to them.
     pub(crate) fn alone(&self, mut ops: Vec<Op>, me: &HostName) -> Vec<Txn> {
         // The keys are derived from the content, so two exports with the same large fields produce
         // the same keys. Write each key only once.

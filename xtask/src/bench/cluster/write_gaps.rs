@@ -25,8 +25,8 @@ pub(super) fn beside<T>(
         let writer = scope.spawn(|| {
             let (mut last, mut gap) = (Instant::now(), Duration::ZERO);
             let mut asked = members.iter().cycle().peekable();
-            // The cluster may still be unavailable when `work` ends. Write once more after that, so
-            // that this last gap is measured too.
+            // The cluster may still be unavailable when `work` ends. So write once more after
+            // `work` has ended, to measure that last outage too.
             let mut ending = false;
             while !ending {
                 ending = stop.load(Ordering::SeqCst);

@@ -1,4 +1,5 @@
-//! Checks that a built page shows all of its recorded blocks, in order and without any change.
+//! Checks that a built page of the book shows all code blocks of its chapter, in order. The output
+//! in each block must be exactly the output that was recorded.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -11,12 +12,12 @@ use crate::book::chapter::block::{Action, Block, Chapter, Shown};
 use crate::book::output::generated::Made;
 use crate::book::records::{ChapterRecord, FileRecord, StepRecord};
 
-/// The wildcard in expected output. A built page must show the recorded text instead of the
-/// wildcard.
+/// In a chapter's expected output, this wildcard stands for text that varies. The built page must
+/// show the real output instead of the wildcard.
 const WILDCARD: &str = "[..]";
 
-/// What a page displays for one code block. The check compares an expected `Text` with the `Text`
-/// that it finds on the page.
+/// The visible content of one code block. [`differing`] uses this type both for the expected
+/// content and for the content that is on the page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Text {
     /// The block's HTML `id`. `None` for files and hidden blocks.

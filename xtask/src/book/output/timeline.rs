@@ -1,6 +1,7 @@
 //! Draws a timeline that shows when each resource reached its current state. Each node has its own
-//! row, called a lane. The timeline also shows events. Each event is the start of a `host` block.
-//! Such a code block runs on the reader's machine, not on a node. Hidden blocks get no event.
+//! row, called a lane. Some code blocks in a chapter run on the reader's machine, not on a node.
+//! These are called `host` blocks. The timeline shows the start of each visible `host` block as an
+//! event.
 //!
 //! The picture shows the times of the recorded run. When a new run is compared with the recording,
 //! the times may differ. Only the nodes, resources, states and events must match.
@@ -66,8 +67,8 @@ fn timeless(line: &str) -> String {
 }
 
 /// One point on the timeline. The field `lane` identifies a node. A point with a lane shows when a
-/// resource on that node reached a state. A point without a lane is an event: the chapter ran a
-/// `host` block.
+/// resource on that node reached a state. A point without a lane marks an event: the start of a
+/// code block that runs on the reader's machine.
 struct Drawn<'a> {
     lane: Option<usize>,
     at: f64,

@@ -16,7 +16,8 @@ use crate::book::problem::At;
 /// An edit that replaces some lines in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Edit {
-    /// Where the edit begins. The new lines are inserted before this line if `remove` is 0.
+    /// The line at which the edit begins. If `remove` is 0, the new lines are inserted before that
+    /// line.
     pub(crate) at: At,
     /// Number of lines to remove.
     pub(crate) remove: usize,
@@ -133,8 +134,8 @@ pub(crate) fn record(
 
 /// Returns the digests of the chapter's code blocks, to be saved with the recorded output.
 ///
-/// A new or edited block is left out if it still has to run. Without a saved digest, that block is
-/// reported as changed until it has run.
+/// If a new or edited block still has to run, the result omits its digest. A block without a saved
+/// digest counts as changed.
 fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
     let mut good = |fence: &&Fence| {
@@ -159,8 +160,8 @@ fn runs(block: &Block) -> bool {
     }
 }
 
-/// Whether the recorded output of a block can be kept. The block and the recording must both be
-/// unedited. In addition:
+/// Whether the recorded output of a code block is still valid. It is invalid if someone has edited
+/// the block or the recording. In addition:
 ///
 /// - For commands, the recording must match the output that the block expects.
 /// - For a picture or table that was just generated again, the recording must match the new

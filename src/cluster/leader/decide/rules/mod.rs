@@ -80,7 +80,8 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
     }
     let spare = seen.usable().next().is_some();
     if seen.learners.is_empty() && spare {
-        // With `--etcd-strict`, no member can be added before the dead voter is removed.
+        // With `--etcd-strict`, etcd rejects new members while a voter is down. So remove the dead
+        // voter first.
         let first = seen.strict && can_remove;
         let why = "it is dead, and a spare can replace it";
         return if first { Some(Action::Remove { id: voter.id, why }) } else { add(seen) };
@@ -94,7 +95,7 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
     })
 }
 
-/// Rule 4: remove surplus voters, the leader last.
+/// Rule 4: remove surplus voters. The leader is the last choice for removal.
 fn shrink(seen: &DecisionInput) -> Option<Action> {
     if !seen.too_many() {
         return None;
@@ -104,8 +105,8 @@ fn shrink(seen: &DecisionInput) -> Option<Action> {
 }
 
 /// Returns all voters in the order in which they should be removed. Voters that are down come
-/// first, and the leader comes last. In between, voters that share a zone come before those that
-/// are alone in theirs. In a tie, the newest voter comes first.
+/// first, and the leader comes last. Among the rest, a voter comes earlier if it shares its zone
+/// with another member. In a tie, the newest voter comes first.
 pub(super) fn victims(seen: &DecisionInput) -> Vec<&Voter> {
     let mut order: Vec<&Voter> = seen.voters.iter().collect();
     order.sort_by_key(|v| {
