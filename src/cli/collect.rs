@@ -84,8 +84,8 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = ACCEPT_HELP)]
 struct AcceptArgs {
-    /// Let this collect rule continue with its remaining exports. Use this if `max_drop` has paused
-    /// the rule because too many exports disappeared
+    /// Resume this collect rule with the exports that still exist. A rule pauses when more exports
+    /// disappear than its `max_drop` allows
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
     /// Use the exports that are in the store now, even if the store was replaced or holds older
@@ -271,9 +271,9 @@ fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explain
 
 /// Applies the collect rules of a graph file to these exports.
 ///
-/// The parameter `proved` is the store revision at which etcd authentication was enabled. An export
-/// that was written after this revision counts as authenticated, because etcd has verified its
-/// writer.
+/// The parameter `proved` is a store revision at which etcd authentication was already enabled.
+/// From that revision on, etcd has verified every writer. So an export counts as authenticated if
+/// its revision is at least `proved`.
 fn apply_rules(
     site: &ExportsDocument,
     graph: &Path,

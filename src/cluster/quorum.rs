@@ -25,13 +25,14 @@ impl Votes {
         self.up.saturating_sub(quorum(self.voters))
     }
 
-    /// The counts after a reachable learner has been promoted to a voter.
+    /// Returns the voter counts after a reachable learner has become a voter.
     #[must_use]
     pub fn promoted(self) -> Votes {
         Votes { voters: self.voters + 1, up: self.up + 1 }
     }
 
-    /// The counts after one voter has been removed. `up` tells whether that voter answers.
+    /// Returns the voter counts after the removal of one voter. Set `up` to true if the voter to be
+    /// removed is reachable.
     #[must_use]
     pub fn without(self, up: bool) -> Votes {
         let up = self.up.saturating_sub(usize::from(up));

@@ -33,7 +33,7 @@ pub(super) enum Watch {
 /// An edge to a successor.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Successor {
-    /// The slot of the successor.
+    /// The successor's index in `slots`, the engine's list of vertex states.
     pub(super) to: usize,
     /// Whether the successor gets a refresh when the predecessor makes a change.
     pub(super) notify: bool,
@@ -45,7 +45,7 @@ pub(super) struct VertexState {
     pub(super) id: VertexId,
     /// Whether each watch event is treated as a change of the resource. True for a `timer`.
     pub(super) events_are_changes: bool,
-    /// The vertex, shared with the graph.
+    /// The resource that this state belongs to. The graph holds the same `Arc`.
     pub(super) vertex: Arc<Vertex>,
     /// The latest value of each output that this resource sends to other resources.
     pub(super) sent: Fields,
@@ -61,9 +61,10 @@ pub(super) struct VertexState {
     /// its start, and this count is updated when the run ends. The vertex needs a run if this count
     /// is less than `reasons`, the number of triggers received.
     pub(super) covered_reasons: u64,
-    /// The refreshes that this vertex has received and not yet carried out successfully. The key is
-    /// the resource that sent the refresh. A run handles only the refreshes that arrived before its
-    /// start. So the value records when the refresh arrived, as a copy of the counter `reasons`.
+    /// The refreshes that this vertex has received and not yet carried out successfully. Each map
+    /// key is the resource that sent a refresh. Each value is a copy of the counter `reasons`,
+    /// taken when the refresh arrived. A run uses these values to handle only the refreshes that
+    /// arrived before its start.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
@@ -78,15 +79,15 @@ pub(super) struct VertexState {
     /// limit. The engine expects no echo from a polled resource. It also expects no second echo if
     /// the last run was itself triggered by an echo.
     pub(super) expects_echo: bool,
-    /// Set if the next run was triggered by an echo: a watch event that the previous run probably
-    /// caused.
+    /// Whether an echo is the trigger for the next run. An echo is a watch event that the previous
+    /// run probably caused.
     pub(super) next_from_echo: bool,
     /// When the next poll is due, or `None` if no poll is scheduled.
     pub(super) poll: Option<Timestamp>,
     pub(super) retries: Retries,
     /// When the timer of this vertex expires, as registered in [`super::timers::Timers`].
     pub(super) timer: Option<Timestamp>,
-    /// The ticket that marks this vertex's place in the queues for locks.
+    /// While this vertex waits for locks (`sema`), this number gives its place in the queue.
     pub(super) ticket: Option<Ticket>,
     /// Set if the current or next run is only a routine check, such as a poll, and should find
     /// nothing to change.
@@ -193,8 +194,8 @@ impl VertexState {
         }
     }
 
-    /// Queues a refresh again after a restart of the agent. The parameter `from` names the
-    /// notifying resource.
+    /// Restores a refresh that was still pending when the agent restarted. The parameter `from` is
+    /// the resource that sent the refresh.
     pub(super) fn refresh(&mut self, from: ResourceId) {
         if self.reasons <= self.reasons_at_latest_run() {
             self.add_reason();
@@ -263,13 +264,13 @@ impl VertexState {
         self.state == State::Failed && self.equal_failures >= EXPECTED_AFTER && !self.wants_to_run()
     }
 
-    /// Whether the current or next run of the vertex is only a routine check. Convergence does not
-    /// wait for such a run.
+    /// Whether the current or next run of the vertex is only a routine check. The agent can report
+    /// convergence without waiting for such a run.
     pub(super) fn is_routine_check(&self) -> bool {
         self.routine_check && matches!(self.derive(), State::Pending | State::Running)
     }
 
-    /// Records an event. It triggers a run as soon as the rate limit allows.
+    /// Records an event. The event will trigger a run as soon as the rate limit allows.
     fn record_event(&mut self, now: Timestamp) {
         self.pending_change |= self.events_are_changes;
         self.routine_check = false;
@@ -314,8 +315,8 @@ impl VertexState {
         }));
     }
 
-    /// The earliest time at which this vertex needs attention. That can be the deadline of its run,
-    /// the next token of its rate limit, a poll or a retry.
+    /// The earliest time at which this vertex needs attention. At that time, a run times out, the
+    /// rate limit allows a delayed run, or a poll or retry is due.
     pub(super) fn next_timer(&self) -> Option<Timestamp> {
         let run = match &self.phase {
             Phase::Running(run) => run.deadline.filter(|_| !run.cancelled),

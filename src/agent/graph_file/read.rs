@@ -62,9 +62,9 @@ impl ParsedFile {
 pub(crate) enum FileChange {
     /// The content is the same.
     Same,
-    /// A few resources have changed. Includes the new text.
+    /// A few resources have changed. The string holds the file's new text.
     Edited(Edit, String),
-    /// The whole file was parsed again. Includes its warnings.
+    /// The whole file was parsed again. The string holds the warnings about the file.
     Whole(ParsedFile, String),
 }
 

@@ -44,8 +44,8 @@ const REQUEST_BYTES_MAX: u64 = 256 << 10;
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 /// The time limit for a client to send its request, and for the agent to answer.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How many clients can subscribe to updates ([`Question::Watch`]) at the same time. Each may need
-/// a new status several times a second.
+/// How many clients can subscribe to updates ([`Question::Watch`]) at the same time. The agent may
+/// have to send each of these clients a new status several times a second.
 const WATCHERS_MAX: usize = 16;
 /// The shortest time between two updates that are sent to a subscribed client.
 const PUSH_PAUSE: Duration = Duration::from_millis(250);
@@ -90,7 +90,7 @@ pub enum Accept {
     Rule(String),
 }
 
-/// A request line.
+/// A request that a client sends, as one line of JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Question {
@@ -133,9 +133,9 @@ impl Socket {
     /// no other agent is using the directory. An existing socket is therefore left over from a
     /// killed agent, and is replaced.
     ///
-    /// A client can watch the agent's status. The channel `changes` wakes the server when such a
-    /// client may need an update. `operator` answers cluster requests, and is `None` on a
-    /// standalone agent.
+    /// A client can watch the agent's status. When such a client may need an update, the server is
+    /// woken through the `changes` channel. The parameter `operator` handles cluster requests. It
+    /// is `None` on a standalone agent.
     pub(crate) fn listen(
         folder: &Path,
         changes: watch::Receiver<u64>,

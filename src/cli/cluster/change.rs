@@ -254,7 +254,8 @@ fn print_plan(planned: &Planned, wait: &Wait) -> Result<bool, CommandError> {
     Ok(waits)
 }
 
-/// Waits for a change. Fails if the agent stops in the meantime.
+/// Waits until the cluster's status report satisfies `wanted`. Fails if the local agent stops in
+/// the meantime.
 fn wait_with_agent(
     folder: &Path,
     wait: &Wait,

@@ -1,5 +1,5 @@
-//! The report of `quorate cluster status`: every host and member, the change that is under way, and
-//! why hosts wait.
+//! Builds the report of `quorate cluster status`. The report lists every host and etcd member, and
+//! the current membership change. It also explains why a host has not changed its role yet.
 
 use std::collections::BTreeMap;
 
@@ -71,7 +71,8 @@ pub struct Cluster {
     /// Whether reading the store succeeded. After a failure, the report lists only the etcd
     /// members.
     pub readable: bool,
-    /// Describes which writes are restricted; `None` while authentication is disabled.
+    /// Describes which hosts have restricted write access to the store. `None` while authentication
+    /// is disabled.
     #[serde(default)]
     pub protected: Option<String>,
 }
@@ -143,7 +144,8 @@ pub struct Health {
 }
 
 impl Health {
-    /// Converts the status of a member. `longest` is the highest log index among all members.
+    /// Converts a member's status into the form used in the report. `longest` is the highest log
+    /// index among all members.
     fn new(status: &MemberStatus, longest: u64) -> Health {
         Health {
             version: status.version.map(|version| version.to_string()).unwrap_or_default(),
@@ -304,8 +306,8 @@ fn blank(name: &str, records: &Records) -> HostReport {
     HostReport { host: name.into(), role, agent, ..HostReport::default() }
 }
 
-/// Returns the reasons why a host keeps its present role. Reasons that the controller gave come
-/// first.
+/// Returns remarks that explain a host's role, for example why the host is not a voter yet. The
+/// list starts with the remarks from the controller.
 fn reasons(
     host: &HostReport,
     facts: &Facts<'_>,

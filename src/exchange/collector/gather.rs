@@ -17,7 +17,8 @@ use crate::matching::{Subject, Vars};
 use crate::spec::Fields;
 use crate::spec::rule::Consent;
 
-/// Adds the resources of all rules with `gather`. `exports` holds the exports of each rule.
+/// Makes one resource for each rule that has `gather`, and adds it to `candidates`. The parameter
+/// `exports` holds one list per rule: the exports that the rule has selected.
 pub(super) fn all(
     context: &Context<'_>,
     exports: Vec<Vec<&Export>>,
@@ -164,7 +165,7 @@ fn make(
 
 /// Finds the first export that makes a template fail with `error`. The closure `render` tries the
 /// template on a list of exports, and returns the error, if any. This function does a binary
-/// search, and passes the first N exports to the closure. N can be 0.
+/// search, and calls `render` with prefixes of `exports`. A prefix can be empty.
 fn cause<'a>(
     exports: &[&'a Export],
     error: &str,
@@ -182,7 +183,8 @@ fn cause<'a>(
     exports.get(good).copied().filter(|_| is_same)
 }
 
-/// Returns the template variables for these exports, both with and without the decrypted fields.
+/// Returns the template variables for these exports. If some fields were decrypted, the result
+/// holds two sets of variables: one with those fields, and one without them.
 fn seen<'a>(
     context: &'a Context<'_>,
     exports: &[&'a Export],

@@ -14,11 +14,13 @@ use crate::kind;
 use crate::matching::{ThisHost, is_among};
 use crate::spec::rule::Own;
 
-/// The result of the rules for one export, before conflicts with other exports are resolved.
+/// What the collect rules decided about one export. Conflicts with other exports are resolved
+/// later.
 pub(super) enum Verdict {
     /// A rule selected the export. Holds the rule's index and the resulting candidate resource.
     Taken(usize, Candidate),
-    /// Selected by a rule with `gather`, which makes one resource from many exports.
+    /// A rule with `gather` selected the export. Such a rule makes one resource from many exports.
+    /// Holds the rule's index.
     Gathered(usize),
     /// Not applied.
     Held(HeldExport),
@@ -154,7 +156,7 @@ impl<'a> Sorted<'a> {
 }
 
 impl Context<'_> {
-    /// The results of all rules that select this export.
+    /// Applies the collect rules to one export, and returns their decisions.
     pub(super) fn judge(&self, export: &Export, trace: &mut Trace) -> Vec<Verdict> {
         let address = &export.address;
         let ignored = |code, text: &str| {

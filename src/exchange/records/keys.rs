@@ -1,6 +1,6 @@
-//! Formats and parses the keys of the exchange in the store: `x/CHANNEL/KIND/FROM/NAME`,
-//! `xb/FROM/SHA256/NNNN`, `xo/FROM`, `s/FROM`, `s/FROM/DURATION`, `sk/HOST` and `h/HOST`. Keys in
-//! any other format are ignored.
+//! Formats and parses the store keys that hosts use to exchange exports:
+//! `x/CHANNEL/KIND/FROM/NAME`, `xb/FROM/SHA256/NNNN`, `xo/FROM`, `s/FROM`, `s/FROM/DURATION`,
+//! `sk/HOST` and `h/HOST`. Keys in any other format are ignored.
 
 use super::record::Life;
 use crate::exchange::{Address, ExportTopic};
@@ -19,7 +19,8 @@ const PRESENCE: &str = "s";
 const BODY: &str = "xb";
 /// The key segment for the settings that operators have given a host, such as labels.
 const HOST: &str = "h";
-/// The key segment for the convergence records of hosts.
+/// The key segment for convergence records. In such a record, a host reports whether it has
+/// converged.
 const CONVERGENCE: &str = "conv";
 /// The first segment of `sk/HOST`, where the store keeps the host's public encryption key.
 const SEAL: &str = "sk";
@@ -29,12 +30,12 @@ const SEAL: &str = "sk";
 pub enum Key {
     /// A record of one export.
     Record(Address),
-    /// The publisher record of a host.
+    /// A host's publisher record, which summarises the host's exports.
     Publisher(HostName),
     /// The presence record of a host.
     Presence(HostName),
-    /// A key that keeps a host's exports live for the given number of seconds after the host has
-    /// gone offline.
+    /// A key that expires when the host has been offline for the given number of seconds. Until the
+    /// key expires, the host's exports with that lifetime stay live.
     Lifetime(HostName, u64),
     /// The settings that operators have given a host, such as its labels.
     Host(HostName),
@@ -56,7 +57,7 @@ pub fn records_prefix() -> String {
     format!("{PREFIX}{RECORD}/")
 }
 
-/// The prefix of all publisher records.
+/// The prefix of all publisher records. Each of these records summarises one host's exports.
 pub fn publishers_prefix() -> String {
     format!("{PREFIX}{PUBLISHER}/")
 }
@@ -115,7 +116,7 @@ pub fn record(address: &Address) -> String {
     format!("{PREFIX}{RECORD}/{channel}/{kind}/{from}/{name}")
 }
 
-/// The key of a host's publisher record.
+/// The key of a host's publisher record, which summarises the host's exports.
 pub fn publisher(host: &HostName) -> String {
     format!("{PREFIX}{PUBLISHER}/{}", encode_segment(host.as_str()))
 }
@@ -125,12 +126,12 @@ pub fn presence(host: &HostName) -> String {
     format!("{PREFIX}{PRESENCE}/{}", encode_segment(host.as_str()))
 }
 
-/// The prefix of the convergence records of all hosts.
+/// The prefix of the keys under which hosts report whether they have converged.
 pub fn convergence_prefix() -> String {
     format!("{PREFIX}{CONVERGENCE}/")
 }
 
-/// The key of a host's convergence record.
+/// The key under which a host reports whether it has converged.
 pub fn convergence(from: &HostName) -> String {
     format!("{PREFIX}{CONVERGENCE}/{}", encode_segment(from.as_str()))
 }
@@ -140,12 +141,12 @@ pub fn convergence_of(key: &str) -> Option<HostName> {
     host(key.strip_prefix(PREFIX)?.strip_prefix(CONVERGENCE)?.strip_prefix('/')?)
 }
 
-/// The prefix under which all hosts publish their public keys for sealing.
+/// The prefix under which all hosts publish their public encryption keys.
 pub fn seal_keys_prefix() -> String {
     format!("{PREFIX}{SEAL}/")
 }
 
-/// The store key under which a host publishes its public key for sealing.
+/// The store key under which a host publishes its public encryption key.
 pub fn seal_key(host: &HostName) -> String {
     format!("{PREFIX}{SEAL}/{}", encode_segment(host.as_str()))
 }

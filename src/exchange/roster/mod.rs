@@ -239,8 +239,9 @@ impl Roster {
         self.hosts.get(host)?.present.as_ref()
     }
 
-    /// The etcd leases that delay the expiry of exports after `host` has stopped. The map key is
-    /// the delay in seconds.
+    /// Returns the etcd leases for the exports of `host`. An export can have a lifetime, such as
+    /// 600 seconds. The host has one lease per lifetime, and the map key is that number of seconds.
+    /// After the host has stopped, such an export stays live until its lease expires.
     pub fn lifetimes(&self, host: &HostName) -> BTreeMap<u64, Option<LeaseId>> {
         self.hosts.get(host).map(|host| host.lifetimes.clone()).unwrap_or_default()
     }
@@ -344,7 +345,7 @@ impl Roster {
         }
     }
 
-    /// Updates the live exports of all changed hosts.
+    /// Updates the live exports of each host whose data has changed since the last call.
     fn settle(&mut self) -> bool {
         let mut differs = false;
         for name in std::mem::take(&mut self.touched) {

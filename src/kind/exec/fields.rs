@@ -107,7 +107,7 @@ pub(super) const SENDS: &[FieldDef] = &[
     text("stderr", "standard error of the command"),
 ];
 
-/// The names of the fields that configure a secondary command, such as a guard.
+/// The names of the fields that configure a secondary command, such as `ifcmd`.
 struct Part {
     cmd: &'static str,
     shell: &'static str,
@@ -119,7 +119,8 @@ const NIF: Part = Part { cmd: "nifcmd", shell: "nifshell", cwd: "nifcwd" };
 const DONE: Part = Part { cmd: "donecmd", shell: "doneshell", cwd: "donecwd" };
 const WATCH: Part = Part { cmd: "watchcmd", shell: "watchshell", cwd: "watchcwd" };
 
-/// Builds the settings, or returns every mistake.
+/// Builds the settings of an `exec` from its fields. If any fields are invalid, returns all their
+/// errors.
 pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<FieldError>> {
     let mut reader = Reader::new(fields);
     let texts: Vec<&'static str> = FIELDS

@@ -1,4 +1,5 @@
-//! The settings and services for one run of a `file`, and the reasons why a run may fail.
+//! Types for one run of a `file` resource. [`Job`] holds the data that the run needs, and
+//! [`Trouble`] says why the run failed.
 
 use std::collections::BTreeMap;
 use std::io;

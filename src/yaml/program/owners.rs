@@ -1,5 +1,6 @@
 //! Finds resources that manage the same object (such as a file) but have different settings. Such
-//! resources would revert each other's changes forever. Resources with `hosts` are not compared.
+//! resources would revert each other's changes forever. The check skips resources whose `hosts` key
+//! limits them to certain hosts.
 
 use std::collections::HashMap;
 

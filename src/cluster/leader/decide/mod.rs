@@ -1,6 +1,6 @@
 //! Decides the next change of membership. Changes happen one at a time, and each must preserve the
-//! quorum. A host becomes a learner before it becomes a voter. [`super::clocks`] provides the
-//! input.
+//! quorum. A host becomes a learner before it becomes a voter. The decision is based on a
+//! [`DecisionInput`], which the module [`super::clocks`] builds.
 
 use serde::{Deserialize, Serialize};
 
@@ -197,7 +197,7 @@ pub enum Action {
     Remove {
         /// The member's ID.
         id: u64,
-        /// The reason, as text for people.
+        /// Why the member is removed, as human-readable text.
         why: &'static str,
     },
     /// Move the leadership to another voter.

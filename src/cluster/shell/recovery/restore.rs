@@ -201,9 +201,9 @@ fn find(etcd: &process::Program) -> Result<PathBuf, Failure> {
     })
 }
 
-/// A restore creates a new cluster from a snapshot of an old cluster. This function writes the
-/// records of the new cluster. It also saves the new cluster ID and member ID in the state
-/// directory. Returns the UUID of the old cluster.
+/// A restore creates a new cluster from a snapshot of an old cluster. This function updates the
+/// restored store, so that its records describe the new cluster. It also saves the new cluster ID
+/// and member ID in the state directory. Returns the UUID of the old cluster.
 async fn renew(
     folder: &StateFolder,
     private: &Private,

@@ -1,5 +1,5 @@
-//! Checks the certificates from the flags and from the state directory, before the starting agent
-//! changes anything. The checks contact no other host.
+//! Checks the certificates from the flags and from the state directory. The agent runs these checks
+//! at start-up, before it changes anything. The checks contact no other host.
 
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
@@ -133,7 +133,8 @@ fn of_authority(
         *credentials.key.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
         issued = None;
     }
-    // A host with a certificate needs no token any more, and the token's file may be gone.
+    // Read the join token only if this host has no certificate. Once the host has a certificate,
+    // the token is not needed, and the token file may have been deleted.
     let token = if issued.is_none() { token(flags)? } else { None };
     credentials.asking = Some(Asking { key, names, token, port: flags.join_port });
     if let Some(material) = issued {

@@ -1,4 +1,5 @@
-//! Tests consecutive steps: when changes are applied, and what happens to withdrawn exports.
+//! Tests the collector over several consecutive steps. The tests check when it applies changed
+//! exports, and how it handles withdrawn exports.
 
 use super::*;
 use crate::exchange::records::record::{Seal, Sealed};
@@ -289,7 +290,7 @@ fn lines() -> Try {
     site
 }
 
-/// The setup of [`lines`], with a second exported line in the same file.
+/// Like [`lines`], but exports a second `line` resource for the same file.
 fn two_lines(content: &str) -> Try {
     let mut site = lines();
     let fields = [("file", "/etc/motd"), ("content", content)];

@@ -186,7 +186,8 @@ fn program() -> anyhow::Result<PathBuf> {
     })
 }
 
-/// The problems of a page, from its layout and from the browser's events.
+/// Lists the problems of a page: elements that are too wide, console messages, and requests for
+/// anything outside the book's folder.
 fn faults(looks: &Looks, events: &[Value], base: &str) -> Vec<String> {
     let wide = looks.wide.iter().map(|one| format!("wider than the screen: {one}"));
     let said = events.iter().filter_map(said);

@@ -324,7 +324,8 @@ fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usi
     chapter.blocks.iter().position(edited).unwrap_or(chapter.blocks.len())
 }
 
-/// The file that a block shows.
+/// A block in the book can display the content of a file. Returns that file, or `None` for any
+/// other kind of block.
 fn shown<'a>(block: &Block, files: &'a Files) -> Option<&'a FileRecord> {
     match &block.action {
         Action::File(shown) => files.get(&shown.path),
@@ -332,7 +333,7 @@ fn shown<'a>(block: &Block, files: &'a Files) -> Option<&'a FileRecord> {
     }
 }
 
-/// These folders and all folders below them.
+/// Returns the folders in `of`, and all folders below them.
 fn folders(of: &[PathBuf]) -> Vec<PathBuf> {
     let mut all: Vec<PathBuf> = of.iter().filter(|folder| is_folder(folder)).cloned().collect();
     let mut next = 0;

@@ -76,7 +76,7 @@ impl Scene<'_> {
         };
         let nodes = cuts::alone(pairs, sides, &self.numbers())?;
         let (held, _) = self.cuts();
-        // A node that is already unplugged keeps its existing record.
+        // Record a new cut only for the nodes that are not unplugged yet.
         let there = |node: &u8| held.iter().any(|cut| (cut.node, cut.peer) == (*node, *node));
         let new: BTreeSet<Cut> =
             nodes.iter().filter(|node| !there(node)).map(|node| cut((*node, *node))).collect();

@@ -64,7 +64,7 @@ pub(crate) struct Wear {
     pub(crate) peers: Vec<u8>,
     /// When the fault began, in seconds of Unix time.
     pub(crate) since: u64,
-    /// When the fault ends. `None` if it lasts until it is healed.
+    /// When the fault ends, or `None` if the fault has no time limit.
     pub(crate) until: Option<u64>,
 }
 
@@ -284,8 +284,8 @@ fn loss(percent: u32, peers: &[u8], node: u8, place: &Place) -> String {
     )
 }
 
-/// The script that ends a node's faults as they expire. A helper container runs the script. `None`
-/// if no fault of the node has a time limit.
+/// Returns a script that removes each fault of `node` when that fault expires. A helper container
+/// runs the script. Returns `None` if no fault of the node has a time limit.
 pub(crate) fn timer(node: u8, all: &[Wear], place: &Place, now: u64) -> Option<String> {
     let mut ends: Vec<u64> =
         all.iter().filter(|wear| wear.node == node).filter_map(|wear| wear.until).collect();
@@ -322,7 +322,7 @@ fn size(kbit: u32) -> u32 {
     (BURST + kbit * RATE_PROBE_MS / 8).min(60_000)
 }
 
-/// The result of probes.
+/// The statistics from one run of `ping`.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Shown {
     /// Number of probes that were sent.
@@ -333,7 +333,7 @@ pub(crate) struct Shown {
     pub(crate) mean_ms: f64,
 }
 
-/// Reads the output of a probe.
+/// Parses the statistics that `ping` prints at the end of a probe.
 pub(crate) fn shown(lines: &[String]) -> Option<Shown> {
     let counts = lines.iter().find(|line| line.contains("packets transmitted"))?;
     let mut numbers = counts.split(", ").filter_map(|part| part.split(' ').next()?.parse().ok());
@@ -367,8 +367,8 @@ impl Shown {
         f64::from(wire - BURST) * 8.0 / self.mean_ms.max(0.001)
     }
 
-    /// Whether the result matches the requested fault, with a tolerance for random variation and
-    /// for a busy machine.
+    /// Whether the measured loss, delay or rate matches the requested fault. The comparison allows
+    /// for random variation and for a busy machine.
     pub(crate) fn fits(self, kind: Kind) -> bool {
         match kind {
             Kind::Loss(percent) => {
