@@ -12,7 +12,7 @@ use super::records::keys::HostRecord;
 pub struct Asking<'a> {
     /// The requested name.
     pub host: &'a str,
-    /// The instance ID of the state directory.
+    /// The random ID that identifies the agent's state directory.
     pub instance: &'a str,
     /// A hash of the machine's id.
     pub machine: &'a str,

@@ -9,7 +9,7 @@ use crate::ident::{HostName, counted, shown, shown_up_to};
 /// A host's state according to the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KnownHost {
-    /// Whether the host's agent runs.
+    /// Whether the host's agent is running.
     pub online: bool,
     /// The host's last report in the store. The report says whether the host has converged.
     pub record: Option<ConvergenceRecord>,
@@ -44,10 +44,10 @@ impl KnownHost {
 pub enum HostState {
     /// The host runs its deploy, and nothing failed.
     Converged(Option<u64>),
-    /// The host has not finished applying its deploy. The hosts that have finished may still see
-    /// different exports. In that case, they are all reported as busy too.
+    /// The host has not finished applying its deploy. Hosts that have finished also count as busy
+    /// until they all see the same exports.
     Busy,
-    /// The host runs its deploy, but resources failed.
+    /// The host runs its deploy, but some resources have failed.
     Failed {
         /// The number of resources that failed or are blocked.
         count: usize,
@@ -68,10 +68,10 @@ pub enum HostState {
     Silent,
     /// The host's agent is not running.
     Offline,
-    /// The host went offline while a deploy command was waiting for it. The deploy may be the
-    /// cause.
+    /// The host went offline while a deploy command was waiting for it. The deploy may have caused
+    /// the outage.
     WentOffline,
-    /// The host runs a graph file of its own.
+    /// The host uses a local graph file instead of deploys.
     OwnFile,
     /// The host's agent is too old to support deploys.
     TooOld,

@@ -58,7 +58,8 @@ const HARMLESS: [&str; 53] = [
     "within",
 ];
 
-/// Resource kinds, such as `timer`. The YAML lines under these keys may appear in logs.
+/// Names of resource kinds, such as `timer`. Logs may show the YAML lines that are nested under a
+/// key with such a name.
 ///
 /// A log message can quote lines from a graph file. A nested line is shown only if each enclosing
 /// key is in [`HARMLESS`] or in this list. Without this list, logs would hide all resources of

@@ -33,7 +33,8 @@ impl Address {
         ExportTopic::new(&self.channel, &self.kind)
     }
 
-    /// The default kind and name of the collected resource. A collect rule can change the name.
+    /// The kind and default name of the resource on a collecting host. A collect rule can change
+    /// the name.
     pub fn id(&self) -> ResourceId {
         ResourceId::new(self.kind.as_str(), self.name.as_str())
     }

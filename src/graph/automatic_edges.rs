@@ -55,9 +55,9 @@ struct Managed<'a> {
 }
 
 impl Managed<'_> {
-    /// Whether an automatic edge from this directory to `other` is allowed. If the directory was
-    /// collected from a host, `other` must come from the same host. Without this restriction, a
-    /// failure of the directory could block local resources and resources from all other hosts.
+    /// Whether an automatic edge from this directory to `other` is allowed. If the directory comes
+    /// from a host's export, `other` must come from the same host. Without this rule, one failing
+    /// directory could block local resources and the exports of all other hosts.
     fn may_hold(&self, other: &Managed<'_>) -> bool {
         match (self.origin, other.origin) {
             (Origin::Local, _) => true,
@@ -103,7 +103,7 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
 }
 
 /// The strongly connected components of the graph, computed as if all automatic edges were already
-/// added. The map gives the number of each resource's component.
+/// added. The components are numbered. The map says which component each resource is in.
 ///
 /// An edge can create a cycle only if both ends are in the same component. So the slow search for a
 /// cycle is needed only for such edges. Without this shortcut, the time would be quadratic when

@@ -355,8 +355,9 @@ async fn remember_runs(graph: &Graph) -> [bool; 3] {
     let [message, password] = [resource("msg").run(&cx).await, resource("password").run(&cx).await];
     cx.outbox.take();
     // Find out whether the `exec` resource remembers an earlier run of its command. Run the
-    // resource without a refresh, so that `refreshonly` skips the command. If the resource
-    // remembers no earlier run, it sends its default value for `stdout`, and `fallback` is true.
+    // resource without a refresh, so that `refreshonly` skips the command. A resource that has
+    // forgotten the earlier run sends its default value for `stdout`. The variable `fallback` is
+    // true in that case.
     let command = resource("exec");
     command.run(&cx).await.unwrap();
     let fallback = cx.outbox.take().contains_key("stdout");

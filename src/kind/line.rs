@@ -104,7 +104,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     let path = reader.path_or_name("file", id.name());
     let present = reader.choice("state", &[("exists", true), ("absent", false)], true);
     let mut content = reader.raw("content").unwrap_or_default();
-    // Ignore a final line break, because the content may be the output of a command.
+    // The content may be the output of a command, which usually ends with a line break. Ignore that
+    // line break.
     if content.ends_with('\n') {
         content.pop();
     }

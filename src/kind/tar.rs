@@ -30,7 +30,8 @@ use super::{
 use crate::ident::ResourceId;
 use crate::spec::Fields;
 
-/// The time of every entry: one second after the epoch, since some programs warn about zero.
+/// The timestamp of every entry in the archive, in seconds since the Unix epoch. It is 1 because
+/// some programs warn about a timestamp of 0.
 const TIME: u64 = 1;
 
 /// The error for a device, socket or pipe among the inputs.

@@ -92,7 +92,7 @@ fn truth(text: &str) -> Option<bool> {
     }
 }
 
-/// A whole number, unquoted.
+/// Reads a whole number. A number in quotes is an error.
 pub(super) fn integer(name: &str, node: &Node, sink: &mut Findings) -> Option<i64> {
     integer_or(name, node, None, sink)
 }
@@ -213,8 +213,8 @@ fn map(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     (sink.mark() == before).then_some(Value::Map(values))
 }
 
-/// Reads a text inside a list or map. Null is an error: it means "use the default", and only fields
-/// have defaults.
+/// Reads one element of a list or map as a string. For a field, null means "use the default". An
+/// element has no default, so null is an error here.
 fn element(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     if node.is_null() {
         return refuse(name, "a string", node, Some("for an empty string, write ''"), sink);

@@ -8,7 +8,7 @@ use crate::support::authority::{Authority, mode};
 use crate::support::etcd::etcd;
 use crate::support::in_process::{Site, etcdctl, put, refused, started, stop_all, until};
 
-/// An external etcd, ended when dropped.
+/// An external etcd process. Dropping this value kills the process.
 struct Existing {
     _child: tokio::process::Child,
     site: Site,

@@ -21,7 +21,7 @@ enum Deed {
     Read,
     /// A host publishes an export of its own.
     Export,
-    /// An export in the name of another host.
+    /// A host publishes an export under another host's name.
     ExportAsOther,
     /// A write to the key of a `kv` resource.
     Write,
@@ -29,8 +29,8 @@ enum Deed {
     /// a host.
     DecideWhoVotes,
     ChangeMembers,
-    /// A write to the record that says which host runs an etcd member. The host named in this
-    /// record may fetch the CA key, and can then issue certificates.
+    /// A write to the record of an etcd member. The record names the host that runs the member.
+    /// That host may fetch the CA key, and can then issue certificates.
     IssueCertificates,
 }
 
@@ -143,8 +143,8 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
 }
 
 /// Whether `host` can get the CA key by pretending to run an etcd member. That member really runs
-/// on the host `first`. The parameter `one` is the agent of `first`, and `name` is the name of
-/// `host`.
+/// on the host `first`. The parameter `one` is the agent that runs on `first`. The parameter `name`
+/// is the host name of `host`.
 ///
 /// The store records which host runs each member. This function writes `name` into the member's
 /// record. It then requests the CA key with the certificate of `host`.

@@ -9,7 +9,7 @@ use quorate::store::{Committed, Compare, Entry, LeaseId, Op, Txn};
 /// Lifetime of a lease without a refresh, in milliseconds.
 const TTL: u64 = 10_000;
 
-/// The state that a quorum has agreed on.
+/// The committed state of the simulated etcd cluster.
 #[derive(Default)]
 pub(crate) struct Etcd {
     /// The id of the cluster, once it has been created.

@@ -1,5 +1,6 @@
-//! Follows deploys for an agent that has no graph file. Tracks the running deploy and the last
-//! rejection.
+//! Watches the store for deploys. If an agent has no local graph file, it gets its graph from these
+//! deploys. The module also tracks which deploy is running, and which deploy the host last
+//! rejected.
 
 mod fetch;
 mod follower;
@@ -25,9 +26,9 @@ use crate::exchange::convergence::RejectedDeploy;
 use crate::spec::CollectRule;
 use crate::store::Store;
 
-/// A deploy that was fetched and read, or the reason why it cannot be used.
+/// A deploy with its parsed graph file, or with the reason why the agent cannot use the deploy.
 pub(super) struct Prepared {
-    /// `None` if no deploy is meant for this host.
+    /// The deploy to apply. `None` if no deploy is meant for this host.
     pub(super) deploy: Option<RunningDeploy>,
     /// The hashes of the deploy's input files.
     pub(super) inputs: BTreeSet<String>,
@@ -51,7 +52,8 @@ impl Prepared {
     }
 }
 
-/// Which deploy the agent runs. The event loop reports this to the task that follows deploys.
+/// Which deploy the agent runs. The event loop sends this value to the background task that watches
+/// for new deploys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum InForce {
     /// The agent has not applied any deploy since it started.
@@ -89,7 +91,7 @@ struct Tried {
     is_substitute: bool,
 }
 
-/// Connects the agent's loop to the task that follows deploys.
+/// Connects the agent's event loop to the background task that watches for new deploys.
 pub(super) struct DeployFollower {
     events: mpsc::Receiver<DeployEvent>,
     in_force: watch::Sender<InForce>,
@@ -108,8 +110,8 @@ pub(super) struct DeployFollower {
 }
 
 impl DeployFollower {
-    /// Starts to follow deploys. Returns `None` if the agent has a graph file. Also returns `None`
-    /// if the agent runs without a cluster.
+    /// Starts the background task that watches for new deploys. Returns `None` if the agent has a
+    /// graph file. Also returns `None` if the agent runs without a cluster.
     pub(super) fn start(
         settings: &Settings,
         store: &Arc<dyn Store>,
@@ -174,8 +176,9 @@ impl DeployFollower {
         self.saved.borrow().as_ref() == running
     }
 
-    /// Reports whether all resources have run. After a new deploy, a background task waits for this
-    /// report, up to a time limit. Then the task checks that the cluster is still reachable.
+    /// Informs the background task whether all resources have run. After a new deploy, the task
+    /// waits until they have run, or until a time limit expires. Then the task checks that the
+    /// cluster is still reachable.
     pub(super) fn report_activity(&self, running: Option<&RunningDeploy>, is_idle: bool) {
         let idle = running.filter(|_| is_idle && !self.has_saved(running));
         let now = idle.cloned().map_or(Activity::Busy, Activity::Idle);
@@ -184,9 +187,9 @@ impl DeployFollower {
 
     /// Records which deploy the agent is about to apply, and returns its graph file.
     ///
-    /// Returns `None` for a fallback that arrives too late. A fallback is the deploy from the state
-    /// directory, and is meant for an agent that has no graph yet. It is too late if the agent has
-    /// applied a deploy in the meantime.
+    /// Returns `None` for a fallback that arrives too late. The fallback is the deploy that is
+    /// saved in the state directory. The agent needs the fallback only until it has applied its
+    /// first deploy.
     pub(super) fn tries(
         &mut self,
         prepared: Prepared,
@@ -212,8 +215,8 @@ impl DeployFollower {
             }
             if self.is_undecided {
                 // The agent has no graph to run, so ask the background task for the deploy that is
-                // saved in the state directory. This send does not change the channel's value. Its
-                // only purpose is to wake the task.
+                // saved in the state directory. The channel already holds `Nothing`. Sending the
+                // same value again just wakes the task.
                 self.in_force.send_replace(InForce::Nothing);
             }
             return;

@@ -59,9 +59,8 @@ impl Sealer {
     /// Encrypts the exports that have sealed fields. Returns `None` if the encryption keys are
     /// needed but not known yet. `since` is the revision at which etcd authentication was enabled.
     ///
-    /// `clean` is the publisher's flag for "the store already holds the wanted exports". After
-    /// encrypting, this method sets `clean` to false, because the encrypted exports still have to
-    /// be written.
+    /// The flag `clean` means that this host's exports in the store are up to date. Newly encrypted
+    /// exports are not in the store yet, so this method sets `clean` to false after encrypting.
     pub(super) fn seal(
         &mut self,
         wanted: Vec<WantedExport>,
@@ -89,7 +88,7 @@ impl Sealer {
     }
 
     /// Returns two values: the operation that publishes this host's public key, and the time at
-    /// which to call again. Both are `None` if the store already has the key.
+    /// which to call this method again. Both are `None` if the store already has the key.
     pub(super) fn publish_key(&mut self, since: Option<i64>) -> (Option<Op>, Option<Instant>) {
         let (Some(keys), Some(key)) = (self.keys.borrow().own.clone(), &self.key) else {
             return (None, None);

@@ -19,12 +19,13 @@ const SOON: Duration = Duration::from_millis(200);
 /// How many times a resource can run in quick succession before the agent starts to delay it. The
 /// limit is high, so the agent still restores a file immediately if a person deletes it many times.
 const FREE: u32 = 200;
-/// After a resource has run [`FREE`] times in quick succession, each further run doubles this
-/// delay. So the delays are 200 ms, 400 ms, and so on.
+/// The base value for the delay between two runs of a resource. The first [`FREE`] runs in quick
+/// succession are not delayed. Each further run doubles the value. So the delays are 200 ms, then
+/// 400 ms, and so on.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay.
 const DELAY_MAX: Duration = Duration::from_secs(5);
-/// Two repairs of a resource count as consecutive if the second follows within this time.
+/// Two repairs of a resource count as consecutive if they are less than this time apart.
 const AGAIN: Duration = Duration::from_secs(60);
 /// The agent warns about a conflict after it has repaired the same resource this many times in a
 /// row.
@@ -44,8 +45,8 @@ struct RecentChanges {
     back: u32,
     /// Whether the last run undid a change by another program or host.
     fights: bool,
-    /// The generation of the vertex, which changes when the resource is edited. A new generation
-    /// resets the count of undone changes (the field `back`).
+    /// The version number of the resource in the graph. The number changes when the resource is
+    /// edited. The counter `back` is then reset to 0.
     generation: u64,
 }
 
@@ -69,8 +70,8 @@ pub(crate) enum Ended {
     InVain,
     /// The run undid a change that another program or host had made.
     Repaired,
-    /// The run failed, or it made a change that does not suggest a conflict. An example is a change
-    /// that was caused by a refresh.
+    /// The run failed, or it made a change that was not a repair. For example, a change during a
+    /// refresh is not a repair.
     Busy,
 }
 
@@ -80,8 +81,8 @@ impl Flapping {
     pub(crate) fn delay(&mut self, resource: &ResourceId, now: Instant) -> Duration {
         let Some(one) = self.0.get_mut(resource) else { return Duration::ZERO };
         one.soon = if now - one.ended < one.memory() { one.soon.saturating_add(1) } else { 0 };
-        // Warn when the delays begin, unless the agent has already warned about repeated repairs of
-        // this resource.
+        // Warn when the agent starts to delay this resource. Skip the warning if the agent has
+        // already reported repeated repairs of the resource.
         if one.soon == FREE + 1 && one.back < REPORT_AFTER {
             tracing::warn!(
                 %resource,
@@ -96,9 +97,9 @@ impl Flapping {
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // A repair can itself trigger another run, which finds nothing to change. Such a run
-            // does not prove that the conflict is over, so ignore it. `Self::delay` has already
-            // counted the run in `one.soon`, so subtract 1.
+            // A repair can itself trigger another run, which finds nothing to change. Ignore such a
+            // run, because another program or host may still undo the repair later. `Self::delay`
+            // has already counted the run in `one.soon`, so subtract 1.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);
             });
@@ -132,7 +133,7 @@ impl Flapping {
         (one.back >= REPORT_AFTER && now - one.ended < AGAIN).then_some(one.back)
     }
 
-    /// Removes a resource that is no longer in the graph.
+    /// Forgets the recent changes of a resource that is no longer in the graph.
     pub(crate) fn forget(&mut self, resource: &ResourceId) {
         self.0.remove(resource);
     }

@@ -18,8 +18,8 @@ use crate::engine::Event;
 /// end. The limit is needed because a run can hang on a dead disk and ignore the cancellation.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The state of the shutdown. When a method advances the shutdown, it returns an event for the
-/// engine.
+/// The state of the shutdown. Some methods move the shutdown to a later stage. These methods return
+/// an event for the engine.
 pub(super) struct Shutdown {
     pub(super) stage: ShutdownStage,
     /// The planned exit code. A second SIGINT or SIGTERM overrides it.

@@ -50,7 +50,8 @@ pub(super) struct InotifyQueue {
 
 enum Queue {
     Open(AsyncFd<Inotify>),
-    /// Until this time, Tokio does not poll the inotify instance.
+    /// Reading is paused until the given time. During the pause, Tokio does not poll the inotify
+    /// instance.
     Paused(Inotify, Instant),
 }
 

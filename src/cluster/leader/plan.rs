@@ -21,13 +21,13 @@ pub struct Plan {
     pub from: usize,
     /// The number of voters once all steps of the plan are done.
     pub to: usize,
-    /// The failure tolerance now.
+    /// How many voters can fail without loss of the quorum, before the first step of the plan.
     pub tolerance_from: usize,
     /// How many voters can fail without loss of the quorum, once all steps of the plan are done.
     pub tolerance_to: usize,
 }
 
-/// Returns the plan for this situation.
+/// Predicts the membership changes for a cluster in the state `seen`.
 pub fn plan(seen: &DecisionInput) -> Plan {
     follow(seen).0
 }

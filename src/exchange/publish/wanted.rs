@@ -57,8 +57,8 @@ pub enum Sealing {
 }
 
 impl WantedExport {
-    /// Creates an export that every host may collect. The export expires when its own host goes
-    /// offline.
+    /// Creates an export that every host may collect. The export expires when the exporting host
+    /// goes offline.
     pub fn plain(channel: &str, kind: &str, name: &str, fields: Fields) -> Self {
         WantedExport {
             channel: channel.to_owned(),

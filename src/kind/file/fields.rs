@@ -76,7 +76,8 @@ struct Spot<'a> {
     state: State,
 }
 
-/// Builds the path from the name, `path`, `dirname` and `basename`, and reports mistakes in them.
+/// Builds the path from the resource's name and the fields `path`, `dirname` and `basename`.
+/// Reports any mistakes in these values.
 fn check_path(id: &ResourceId, fields: &Fields, errors: &mut Vec<FieldError>) -> String {
     if let Some(dirname) = text(fields, "dirname").filter(|dir| !dir.ends_with('/')) {
         let message = format!("`dirname` is `{dirname}`, which does not end in a slash");

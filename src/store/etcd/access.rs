@@ -38,7 +38,7 @@ pub(crate) type Credentials = (String, Option<(String, Zeroizing<String>)>);
 pub(crate) struct Exported {
     /// The trusted CA and the client certificate with its key, as passed to [`Access::set_tls`].
     pub(crate) tls: Option<Credentials>,
-    /// The name of a user and its password.
+    /// The user name and password for etcd.
     pub(crate) user: Option<(String, Zeroizing<String>)>,
     /// A server's URL, and the host name to expect in its certificate. See [`Access::set_alias`].
     pub(crate) alias: Option<(String, String)>,

@@ -74,8 +74,8 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
 }
 
 /// Reports duplicate resource IDs in `specs`. Skips a duplicate if either declaration has a `hosts`
-/// key. The planner checks such duplicates separately for each host. Returns where the graph file
-/// first declares each ID.
+/// key. Each host checks such duplicates later, when it plans its own graph. Returns where the
+/// graph file first declares each ID.
 fn unique<'a>(
     specs: impl Iterator<Item = &'a ResourceSpec>,
     most: usize,

@@ -1,5 +1,5 @@
-//! Reads `recv: {FIELD: {kind, name, key}}`, which fills a field with a value from another
-//! resource. The value must have the same type as the field.
+//! Parses the setting `recv: {FIELD: {kind, name, key}}`. With this setting, a field receives its
+//! value from another resource. The value must have the same type as the field.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +42,8 @@ pub(crate) fn read(
     found
 }
 
-/// The sending resource and the name of its value, such as `stdout`, with their positions in the
-/// file.
+/// The resource that sends a value, and the name of that value, such as `stdout`. Each `Span` is a
+/// position in the graph file.
 struct Sender<'a> {
     kind: &'a Kind,
     name: (String, Span),
@@ -58,7 +58,7 @@ fn unknown_field(kind: &Kind, key: &Key, sink: &mut Findings) {
     sink.add_with_hint(found, || suggest(&key.text, names, "known fields"));
 }
 
-/// Reads `{kind, name, key}`.
+/// Parses the map `{kind, name, key}`, which says where `field` gets its value from.
 fn sender<'a>(
     kinds: &[&'a Kind],
     field: &str,

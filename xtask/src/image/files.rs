@@ -15,8 +15,8 @@ pub(crate) struct Contents {
     pub(crate) base: Entries,
     /// The upper layer: the agent's binary, and the libraries that only the agent needs.
     pub(crate) agent: Entries,
-    /// All files that were read. The toolkit later checks these files to see whether the image is
-    /// out of date.
+    /// The files on this machine that the image is built from. The toolkit later checks these files
+    /// to see whether the image is out of date.
     pub(crate) inputs: Vec<PathBuf>,
 }
 
@@ -35,8 +35,8 @@ const TEXTS: [(&str, &str); 6] = [
 /// Before version 2.34, glibc loads these libraries at run time to resolve names. They are copied
 /// into the image if this machine has them.
 const LOOKUPS: [&str; 3] = ["libnss_files.so.2", "libnss_dns.so.2", "libresolv.so.2"];
-/// The symbol version that identifies glibc 2.34 or later. Such a glibc can look up host names
-/// without other libraries.
+/// The symbol version that identifies glibc 2.34 or later. These versions of glibc can look up host
+/// names without other libraries.
 const LOOKS_UP: &[u8] = b"GLIBC_2.34\0";
 
 /// Gathers the files for the nodes' image: the programs, their libraries and basic system files.

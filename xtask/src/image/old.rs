@@ -13,8 +13,8 @@ const KEPT: usize = 2;
 /// The names, without tags, of the images that this toolkit builds.
 const NAMES: [&str; 3] = [NODE_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];
 
-/// Returns the tags of the images that can be removed: node images that no container uses. The
-/// newest unused images are spared; [`KEPT`] says how many.
+/// Returns the tags of the images that can be removed: node images that no container uses. A few of
+/// the newest unused images are kept. The constant [`KEPT`] says how many.
 ///
 /// # Errors
 /// The engine fails to list its images or containers.
@@ -22,8 +22,8 @@ pub(crate) async fn tags(engine: &Engine) -> Answer<Vec<String>> {
     let mut dated = Vec::new();
     for image in engine.images().await?.into_iter().filter(ours) {
         let tagged = engine.image_tagged(&image.id).await?;
-        // Skip images whose time of tagging is unknown, because they might be new. Podman does not
-        // report that time.
+        // Some engines, such as Podman, do not report when an image was tagged. An image without
+        // that time might be new, so skip it.
         if !tagged.is_empty() && !tagged.starts_with("0001") {
             dated.push((tagged, image));
         }

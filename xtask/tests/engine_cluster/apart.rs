@@ -1,5 +1,5 @@
-//! Tests that repeated network partitions leave nothing behind, and that a partition ends by itself
-//! when its `--for` duration expires.
+//! Tests that repeated network partitions leave no routes or packet filter rules behind. Also tests
+//! that a partition ends by itself when its `--for` duration expires.
 
 use std::process::Child;
 use std::time::{Duration, Instant};

@@ -1,8 +1,9 @@
 //! Lets any thread poll the future of the agent's event loop.
 //!
-//! A thread runs a resource, and then polls the event loop's future directly. The next run can then
-//! start without waking another thread. If a second thread requests a poll meanwhile, it sets a
-//! flag instead of waiting. The first thread then polls once more.
+//! When a thread has finished running a resource, that same thread polls the event loop's future.
+//! So the next run can start without waking another thread. A second thread may request a poll
+//! while the first is still polling. The second thread does not wait, but only sets a flag. The
+//! first thread then polls once more.
 
 use std::any::Any;
 use std::future::Future;
@@ -46,8 +47,8 @@ struct Shared<T> {
 }
 
 impl<T: Send + 'static> Relay<T> {
-    /// Creates the future. `make` gets a handle that lets other threads poll the future. Call `new`
-    /// inside a runtime.
+    /// Wraps the future that the closure `make` returns. The closure gets a handle that lets other
+    /// threads poll the future. The caller must be inside a Tokio runtime.
     pub(crate) fn new<F>(make: impl FnOnce(Weak<dyn LoopPoll>) -> F) -> Self
     where
         F: Future<Output = T> + Send + 'static,
@@ -89,8 +90,8 @@ impl<T: Send + 'static> LoopPoll for Shared<T> {
                 // Another thread is polling. It will see `has_news` and poll again.
                 Err(TryLockError::WouldBlock) => return,
             };
-            // Only the polling thread clears the flag. A request that arrives after this line
-            // causes another poll.
+            // Only the polling thread clears `has_news`. If another thread sets the flag after this
+            // line, the future is polled again.
             self.has_news.store(false, Ordering::SeqCst);
             let task = lock(&self.task).clone();
             let (Some(running), Some(task)) = (future.as_mut(), task) else { return };

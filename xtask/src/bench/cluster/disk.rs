@@ -1,7 +1,8 @@
 //! Creates file systems that can be frozen, to simulate a disk that stalls. Each file system is a
 //! loop-mounted image file, so this needs root privileges.
 //!
-//! Dropping a disk thaws it first, because a program that writes to a frozen disk cannot be killed.
+//! A program that writes to a frozen file system cannot be killed. So dropping a `Disk` first
+//! unfreezes its file system.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

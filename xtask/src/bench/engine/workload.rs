@@ -11,8 +11,8 @@ pub(super) enum Shape {
     Flat,
     /// Each file depends on the previous file.
     Chain,
-    /// Fan-out and fan-in: the middle files depend on the first file, and the last file depends on
-    /// them.
+    /// Fan-out and fan-in. Each middle file depends on the first file. The last file depends on all
+    /// middle files.
     Wide,
     /// Each file depends on up to four earlier files, chosen pseudo-randomly.
     Random,

@@ -72,7 +72,7 @@ impl Programs {
             return None;
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
-            // The flag exists, but none of the commands on this page has it. Report it anyway,
+            // Some command has this flag, but the page mentions no such command. Report an error,
             // because the page may be outdated. For example, the flag may have been renamed in the
             // command that the page describes. An unrelated command may still use the old name.
             return Some(format!(
@@ -268,7 +268,7 @@ mod tests {
     }
 
     /// Returns a copy of `program` with one subcommand or flag renamed: `word` gets the suffix
-    /// `-x`. The parameter `above` lists the subcommands that lead to `word`.
+    /// `-x`. The parameter `above` lists the parent commands of `word`.
     fn renamed(program: &Verbs, above: &[&str], word: &str) -> Verbs {
         let mut program = program.clone();
         let mut here = &mut program;

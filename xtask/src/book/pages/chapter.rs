@@ -18,7 +18,7 @@ const NOT_AGAIN: &str = "The outputs come from earlier runs. They were not check
 
 /// The data that [`page`] needs to render a chapter, besides the chapter's own text.
 pub(crate) struct Sources<'a> {
-    /// The chapter's record.
+    /// The recorded output of the chapter's commands.
     pub(crate) record: &'a ChapterRecord,
     /// The current texts of the files that the chapter shows.
     pub(crate) files: &'a BTreeMap<String, FileRecord>,

@@ -193,10 +193,10 @@ fn accept_chapter(chapter: &Chapter) -> String {
     format!("accept with: cargo xtask book bless --chapter {}", chapter.name)
 }
 
-/// Finds the code blocks that were added, edited or removed since the recording. Skips added or
-/// edited blocks that are already in `reported`.
+/// Finds the code blocks that were added, edited or removed since the chapter's output was
+/// recorded. Skips added or edited blocks that are already in `reported`.
 ///
-/// No other check notices edits to:
+/// This is the only check that notices edits to:
 /// - a hidden block,
 /// - a block that never runs,
 /// - the destination path in a block that copies a file.

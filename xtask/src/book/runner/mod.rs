@@ -29,7 +29,7 @@ use crate::project::STATUS;
 
 /// The working directory of commands in a node.
 const HOME: &str = "/root";
-/// The folder for the files of background commands.
+/// The folder in a node that holds each background command's script, output, PID and exit code.
 const KEEP: &str = "/tmp/.book";
 /// Time limit for computing the checksum of a file that was copied to a node.
 const ASK: Duration = Duration::from_secs(10);
@@ -41,11 +41,12 @@ const SETTLED: Duration = Duration::from_secs(2);
 const UNSETTLED: Duration = Duration::from_secs(10);
 /// Time between two status queries while the runner waits for a stable cluster state.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
-/// Placeholders may make up at most this percentage of a block's output. A block that prints mostly
-/// placeholders proves nothing.
+/// Redaction replaces parts of the output with placeholders such as `[ID1]`. At most this
+/// percentage of a block's output may be replaced. A block that prints mostly placeholders proves
+/// nothing.
 const MAX_REDACTED_PERCENT: usize = 40;
 
-/// The inputs that a run needs in addition to the chapter and its cluster.
+/// The settings and callbacks for running a chapter.
 pub(crate) struct Run<'a> {
     /// Redaction rules.
     pub(crate) rules: &'a Rules,
@@ -77,7 +78,8 @@ pub(crate) struct Left {
     memory: Memory,
     /// How many output lines of each background command have been shown.
     shown: BTreeMap<String, usize>,
-    /// The captured values for `${NAME}` in later commands, by name.
+    /// The values that `capture=` has extracted from command output, by name. Later commands refer
+    /// to such a value as `${NAME}`.
     captured: BTreeMap<String, String>,
     /// The events to show in timeline pictures. Each visible `host` block adds one event when it
     /// runs. An event holds the block's start time (Unix time in milliseconds) and the block's
@@ -193,7 +195,7 @@ impl Player<'_> {
                         return Ok(());
                     }
                     // Extract the value for `capture=` even if the output is unexpected, because
-                    // the author may still accept that output.
+                    // the chapter's author may later accept the new output as correct.
                     if let Some(capture) = &console.capture {
                         let value = capture.of(&self.raw).ok_or_else(|| {
                             anyhow::anyhow!(

@@ -114,8 +114,9 @@ async fn read(
     }
 }
 
-/// Waits until a node runs again. Returns `false` if the node was removed. This function polls,
-/// because a node may be a plain process. The toolkit gets no events for such a node.
+/// Waits until a node runs again. Returns `false` if the node was removed. A node may be a plain
+/// process instead of a container. The toolkit gets no events for such a node, so this function
+/// polls.
 async fn runs_again(engine: &Engine, id: &str) -> Answer<bool> {
     loop {
         tokio::time::sleep(LOOK).await;

@@ -1,4 +1,4 @@
-//! Each example in `examples/` needs a cluster and initial files. This module describes both.
+//! Describes the cluster and the initial files that each example in `examples/` needs.
 
 use super::objects::Agent;
 
@@ -14,7 +14,7 @@ pub(crate) struct Example {
     pub(crate) nodes: u8,
     /// Number of voters.
     pub(crate) voters: u8,
-    /// Whether and how agents run in the nodes before the example's first step.
+    /// Whether the nodes already run an agent when the example begins, and in which mode.
     pub(crate) agent: Agent,
     /// The files that are copied into the nodes at the start.
     pub(crate) files: Vec<Placed>,

@@ -1,4 +1,5 @@
-//! Tests the messages that explain why a host waits, for every role and every blocked change.
+//! Tests the messages that explain why a host has to wait for a membership change. The tests cover
+//! every role and every blocked change.
 
 use super::super::decide;
 use super::super::{
@@ -34,7 +35,8 @@ fn barred(barred: UnusableReason) -> Vec<SpareHost> {
     vec![SpareHost { barred: Some(barred), ..spare("s") }]
 }
 
-/// Returns the controller's action and the reasons why hosts wait, one per line.
+/// Returns the controller's decision as text. The action comes first, if there is one. Each further
+/// line says why a host keeps its present role.
 fn outcome(mut seen: DecisionInput, change: impl FnOnce(&mut DecisionInput)) -> String {
     change(&mut seen);
     let decision = decide(&seen);
