@@ -58,9 +58,9 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
     pub(crate) graph: Arc<Graph>,
-    /// Whether the graph is complete enough to purge unmanaged files. The flag is false if a
-    /// problem, such as a conflict, keeps an export out of the graph. This host may still have
-    /// files from that export, so the agent must not purge.
+    /// Whether the graph is complete enough to purge unmanaged files. The flag is false if an
+    /// export is missing from the graph because of a problem, such as a conflict. This host may
+    /// still have files from that export, and a purge would delete them.
     pub(crate) is_whole: bool,
     /// True if the planner updated the previous graph instead of compiling a new one. In that case,
     /// only the fields and meta parameters of collected resources can have changed. The graph file
@@ -70,9 +70,9 @@ pub(crate) struct Plan {
     pub(crate) messages: Vec<String>,
     /// Automatic edges that were omitted, with the reasons.
     pub(crate) notes: Vec<String>,
-    /// The collected resources that must be removed when their exports are withdrawn. The agent
-    /// saves this list on disk. After a restart, it can thus remove resources whose exports were
-    /// withdrawn in the meantime.
+    /// The collected resources that must be removed when their exports are withdrawn. An export may
+    /// be withdrawn while the agent is stopped. So the agent saves this list on disk, and uses it
+    /// after a restart to remove such resources.
     pub(crate) pending_removals: Vec<Collected>,
 }
 
@@ -88,7 +88,8 @@ pub(crate) struct Planner {
     misnamed: Option<String>,
     /// The resources that this host has collected from other hosts and now applies.
     collected: Vec<Collected>,
-    /// The resources that were removed since the last call to [`Planner::step`].
+    /// The collected resources that the agent has removed from this host since the last call to
+    /// [`Planner::step`].
     removed: Vec<ResourceId>,
     /// The collect rules that were passed to [`Planner::accept`]. The next call to
     /// [`Planner::step`] ignores their `max_drop` limit.
@@ -236,9 +237,8 @@ impl Planner {
         Some(Arc::clone(&self.graph))
     }
 
-    /// Marks a collected resource as removed. The agent removes such a resource when no host
-    /// exports it any more. The next call to [`Planner::step`] then does not remove the resource
-    /// again.
+    /// Records that the agent has removed a collected resource, so that the next plan does not
+    /// remove it again. The agent removes a collected resource when no host exports it any more.
     pub(crate) fn removed(&mut self, id: &ResourceId) {
         self.collected.retain(|one| one.id != *id);
         self.removed.push(id.clone());
@@ -270,7 +270,7 @@ impl Planner {
     ///
     /// `max_drop` limits how many exports may disappear at once. If more disappear, the rule keeps
     /// using its previous exports. After this call, the rule uses the current exports again.
-    /// Returns whether the rule was still using its previous exports.
+    /// Returns true if `max_drop` was blocking the rule.
     pub(crate) fn accept(&mut self, rule: &str) -> bool {
         let holds = self.collector.holds(rule);
         self.accepted.extend(holds.then(|| rule.into()));
@@ -293,7 +293,8 @@ impl Planner {
         self.is_unread
     }
 
-    /// Whether a rule with `wait` is holding back changes because more may follow.
+    /// Whether a collect rule with `wait` is delaying an update. After an export has changed, such
+    /// a rule waits in case more exports change.
     pub(crate) fn is_waiting(&self) -> bool {
         self.is_waiting
     }

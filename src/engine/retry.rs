@@ -1,5 +1,5 @@
-//! Retries of failed runs. The retry count of a vertex is reset when something else, such as a
-//! watch event, triggers a run.
+//! Counts and schedules the retries of failed runs. A watch event or a similar trigger can also
+//! start a run. Such a trigger normally resets the retry count of the vertex.
 
 use std::time::Duration;
 

@@ -21,7 +21,8 @@ use crate::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
 /// The timeout for reading and writing the key. mgmt uses the same timeout.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The maximum number of write attempts if other hosts change the key at the same time.
+/// How many times a run tries to write the key. An attempt fails if another host changes the key at
+/// the same time.
 const TRIES: usize = 5;
 
 const FIELDS: &[FieldDef] = &[
@@ -55,8 +56,8 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("kv", FIELDS, build)
 };
 
-/// Turns the fields of a `kv` resource into fields that remove its key from the store. The result
-/// has no `value` field, because a `kv` without a value removes its key.
+/// Returns the fields for a `kv` resource that removes the key from the store. The result keeps
+/// only `key` and `mapped`, because a `kv` without a `value` removes its key.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let mut inverse = fields.clone();
     inverse.retain(|name, _| matches!(name, "key" | "mapped"));
@@ -78,9 +79,9 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
 
 /// Describes what this `kv` does to its key, so that conflicts with other resources can be found.
 ///
-/// A `kv` with `skiplessthan` never counts as a conflict. Such a `kv` skips the write if its own
-/// value is less than the stored value, so it tolerates other writers. During a refresh, however,
-/// it does not skip the write.
+/// A `kv` with `skiplessthan` never counts as a conflict. Such a `kv` tolerates other writers: it
+/// skips the write if its own value is less than the stored value. A refresh still forces the
+/// write.
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     match str_field(fields, "value") {
         _ if flag(fields, "skiplessthan") => Vec::new(),
@@ -110,7 +111,8 @@ fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
 }
 
 /// How a `kv` compares values for the field `skiplessthan`: as numbers, as text, or not at all.
-/// With `skiplessthan`, a greater value in the store is overwritten only on a refresh.
+/// With `skiplessthan`, the `kv` skips the write if its own value is less than the stored value. A
+/// refresh forces the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Skip {
     Never,
@@ -171,15 +173,16 @@ enum Tried {
     /// but its response is lost. The client then repeats the request, and the store rejects this
     /// duplicate.
     ///
-    /// If the client repeated the request, the `Option` holds a description of the write, such as
-    /// "value set". If the next attempt finds the key already correct, the run reports a change
-    /// with this description.
+    /// The `Option` is `Some` only if the client repeated the request. The string describes the
+    /// write, for example "value set". The next attempt may then find that the key is already
+    /// correct. In that case, the run reports a change with this description.
     Refused(Option<String>),
 }
 
 impl Kv {
-    /// Decides how to change the key, given its current value. If the field `skiplessthan` is set,
-    /// a greater value in the store is left alone, except during a refresh.
+    /// Decides how to change the key, given its current value. With the field `skiplessthan`, the
+    /// `kv` skips the write if its own value is less than the stored value. A refresh forces the
+    /// write.
     fn plan(&self, stored: Option<&[u8]>, refresh: bool) -> Action {
         let Some(wanted) = &self.value else {
             return if stored.is_some() { Action::Remove } else { Action::Leave };
@@ -194,9 +197,9 @@ impl Kv {
         }
     }
 
-    /// Whether the field `skiplessthan` prevents the write. It does if the stored value is at least
-    /// `wanted`. The values are compared as text or as numbers. In a numeric comparison, a stored
-    /// value that is not a number is always replaced.
+    /// Returns true if the field `skiplessthan` is set and the stored value is at least `wanted`.
+    /// The values are compared as text or as numbers. In a numeric comparison, a stored value that
+    /// is not a number is always replaced.
     fn skips(&self, stored: &[u8], wanted: &str) -> bool {
         let order = match self.skip {
             Skip::Never => None,

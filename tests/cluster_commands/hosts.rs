@@ -115,7 +115,7 @@ impl Host {
         self.start(&words);
     }
 
-    /// Assigns new ports to the host. Its agent must be stopped.
+    /// Assigns new ports to the host. Stop the host's agent before you call this.
     pub(crate) fn moves(&mut self) {
         self.host.client = ports(4);
         self.host.peer = self.client + 1;

@@ -1,8 +1,8 @@
 //! Tests the automatic rollback. If a host loses contact with the store after a deploy, the host
 //! returns to the previous deploy.
 //!
-//! These tests make the store unreachable by stopping it. The toolkit's tests cut the network of a
-//! container instead.
+//! The tests in this file make the store unreachable by stopping it. The rollback tests in `xtask`
+//! disconnect a container from the network instead.
 
 use std::fs;
 

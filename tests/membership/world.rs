@@ -28,8 +28,8 @@ const END: u64 = 600_000;
 /// The cluster ID that all simulated members report.
 pub(crate) const CLUSTER: u64 = 7;
 /// The initial length of the simulated Raft log. A learner can count as ready while it is up to
-/// 5,000 entries behind. So the log must be longer than that. Otherwise, even a learner without
-/// data would count as ready.
+/// 5,000 entries behind. If the log had at most 5,000 entries, even a learner without data would
+/// count as ready.
 const LOG: u64 = 10_000;
 
 /// A small random number generator (splitmix64). A seed gives the same numbers on every machine.
@@ -117,7 +117,8 @@ pub(crate) struct World {
     pub(crate) trace: String,
     /// Number of membership changes.
     pub(crate) changes: u64,
-    /// How many times an agent's plan for leaving the cluster was compared with the actual result.
+    /// The number of shutdowns that the test has checked. At a shutdown, the agent plans to leave
+    /// the cluster or to stay a member. The test checks that the agent followed this plan.
     pub(crate) plans: u64,
     /// The last time at which one of these events happened:
     ///

@@ -23,7 +23,8 @@ const SETTLING: Duration = Duration::from_secs(5);
 /// store.
 #[derive(Default)]
 pub(in crate::agent) struct Completeness {
-    /// Topics whose exports have all been read at least once.
+    /// The topics for which this host has read all exports at least once. A topic is a pair of a
+    /// channel and a resource kind.
     known_once: BTreeSet<ExportTopic>,
     /// When the graph file was loaded or when the store became available, whichever was later.
     pub(in crate::agent) taken: Option<Instant>,
@@ -41,7 +42,8 @@ pub(in crate::agent) struct Completeness {
 }
 
 impl Completeness {
-    /// Records whether the store is available, and computes how long to wait for more exports.
+    /// Records whether the store is available, and computes when the agent stops waiting for more
+    /// exports (see `SETTLING`).
     pub(in crate::agent) fn look(&mut self, view: &ExportsView, start: Instant) {
         let live = view.state == StoreState::Live;
         if live && !self.is_live {
@@ -57,7 +59,8 @@ impl Completeness {
     /// Whether this host has read all exports that its current rules could match.
     ///
     /// While another host updates its exports, some of them are briefly missing from `view`. This
-    /// method ignores that gap if the host has already read all exports for the current rules once.
+    /// method still returns true during such an update, if this host has read the complete set
+    /// before.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

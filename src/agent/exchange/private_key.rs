@@ -1,6 +1,7 @@
-//! This host's private key for sealed exports. It is created at the first start and stays in the
-//! state directory, readable by the agent's user only. A damaged key is replaced, and other hosts
-//! then seal their exports again.
+//! This host's private key, which decrypts sealed (encrypted) exports. The agent creates the key at
+//! its first start and keeps it in the state directory. Only the agent's user can read the key. If
+//! the key is damaged, the agent creates a new one. Other hosts then encrypt their exports again
+//! for the new key.
 
 use std::io;
 use std::path::Path;

@@ -2,8 +2,8 @@
 //! authentication.
 //!
 //! A change is written only if nobody has modified the data since it was read. A request cannot
-//! remove the exports of a running agent, since that agent would publish them again. Decommissioned
-//! hosts are an exception.
+//! remove the exports of a running agent, since that agent would publish them again. But the
+//! exports of a decommissioned host can be removed even while its agent runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,8 +35,9 @@ use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
 const TRIES: usize = 5;
 /// How many records are removed in one transaction. etcd allows 128 operations.
 const AT_ONCE: usize = 100;
-/// The maximum total size of the large exports in one listing. If a large export does not fit, it
-/// is listed without its fields. The limit helps to keep the answer below the 64 MiB that a client
+/// How many bytes the agent may fetch for the large exports in one listing. The store keeps the
+/// fields of a large export under separate keys. If these fields would exceed the limit, the export
+/// is listed without them. The limit helps to keep the answer below the 64 MiB that a client
 /// accepts.
 const LISTED_BYTES_MAX: usize = 32 << 20;
 /// How long a status request waits for the convergence records of other hosts. A working store
@@ -490,12 +491,12 @@ impl SiteRequests {
             // A running agent must keep its exports. An agent writes its presence key when it
             // starts. So delete the exports only if that key has not changed since the exports were
             // listed. The listing came from `parts`, so take the key's expected revision from
-            // `parts` too. Do not read the revision from the store again. The check would then miss
-            // an agent that started between the listing and the second read.
+            // `parts` too. Do not read the revision from the store again. With a newer revision,
+            // the check would miss an agent that started between the two reads.
             let guard = match online.get(presence.as_str()).copied() {
-                // The host is online. It must also be decommissioned, because `Self::purge` skips
-                // all other online hosts. Nobody collects the exports of a decommissioned host, so
-                // it is safe to remove them.
+                // The host is online and decommissioned. (`Self::purge` has skipped all other
+                // online hosts.) Nobody collects the exports of a decommissioned host, so it is
+                // safe to remove them.
                 Some(revision) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };
@@ -595,8 +596,8 @@ mod tests {
         }
     }
 
-    /// Returns a value for the field `granted`, with no labels, no policy and no decommissioned
-    /// hosts.
+    /// Returns empty site data for `SiteRequests::granted`: no labels, no policy and no
+    /// decommissioned hosts.
     fn granted() -> watch::Receiver<Arc<Site>> {
         watch::channel(Arc::default()).1
     }

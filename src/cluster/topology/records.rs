@@ -63,13 +63,14 @@ pub struct Records {
     pub quarantined: ByHost<QuarantineRecord>,
     /// The site settings of each host: its labels, and whether it is decommissioned.
     pub site: ByHost<SiteRecord>,
-    /// Members whose public keys are recorded.
+    /// The IDs of the members whose public key is recorded in the store, as a hash.
     pub noted: BTreeSet<u64>,
 }
 
 impl Records {
     /// The key prefixes of the records that the controller needs for its decisions. The list leaves
-    /// out [`keys::decision`], because the record under that key is large.
+    /// out the large record in which the controller explains its last decision
+    /// ([`keys::decision`]).
     pub fn for_decisions() -> Vec<String> {
         vec![
             keys::cluster(),

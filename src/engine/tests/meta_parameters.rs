@@ -188,9 +188,9 @@ fn refreshes_and_first_runs_need_no_token() {
     assert_eq!(world.commands(), "run:a refresh:b run:a refresh:b run:a refresh:b");
 }
 
-/// The test simulates repeated edits by another program. While the rate limit has tokens left, each
-/// edit triggers a run that undoes the edit. That run causes another watch event, which must not
-/// cost a token.
+/// The test simulates repeated edits by another program. The rate limit is a token bucket. While
+/// tokens are left, each edit costs one token and triggers a run that undoes the edit. That run
+/// causes another watch event, which must not cost a token.
 #[test]
 fn events_caused_by_a_run_itself_need_no_token() {
     let mut world = TestEngine::settled("a@limit/5000/5");
@@ -207,9 +207,9 @@ fn events_caused_by_a_run_itself_need_no_token() {
     assert_eq!(healed, 5);
 }
 
-/// After a run has changed a resource, the engine assumes that the next watch event reports that
-/// change. So the event is exempt from the rate limit. In this test, the assumption is wrong: each
-/// event comes from an edit by another program. These events must still use up the limit.
+/// After a run has changed a resource, the engine assumes that the run caused the next watch event.
+/// The engine normally does not count that event against the rate limit. In this test, however,
+/// each event comes from an edit by another program. The engine must count these events.
 #[test]
 fn foreign_event_mistaken_for_an_echo_costs_a_token() {
     let mut world = TestEngine::settled("a@limit/5000/4");

@@ -91,8 +91,8 @@ pub fn explain(input: Input<'_>) -> Vec<Explained> {
     input.exports.iter().map(one).collect()
 }
 
-/// Explains what happened to one export. If the export was turned into a resource, the parameter
-/// `became` is that resource's ID. Otherwise, the parameter `held` may give the reason.
+/// Explains what happened to one export. If a rule made a resource from the export, `became`
+/// contains the ID of that resource. If the export is not applied, `held` may contain the reason.
 fn explained(
     export: &Export,
     is_proved: bool,

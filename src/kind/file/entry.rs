@@ -346,9 +346,9 @@ fn is_ours_alone(rights: Rights) -> bool {
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)
 }
 
-/// Reports a change that the file system accepted but did not store. The parameter `same` says
-/// whether the stored value equals the wanted one. Without this check, the resource would repeat
-/// the change forever.
+/// Fails if the file system accepted a new owner or mode, but did not store it. The parameter
+/// `same` says whether the stored value equals the wanted one. Without this check, the resource
+/// would repeat the change forever.
 fn stuck(what: &str, same: bool) -> io::Result<()> {
     if same {
         return Ok(());

@@ -11,8 +11,8 @@
 //!
 //! A symbolic link at the end of the path, or inside a managed directory, is never followed. A link
 //! earlier in the path is followed only if it is trusted. A link is trusted if root or the agent's
-//! user owns it. A link is also trusted if its directory belongs to one of these two users, and
-//! only the owner can write there.
+//! user owns it. A link is also trusted if one of these two users owns the directory that contains
+//! the link. In that case, the directory must be writable only by its owner.
 
 mod content;
 mod effects;
@@ -153,8 +153,8 @@ fn inputs(fields: &Fields) -> &'static [&'static str] {
     }
 }
 
-/// Turns the fields of a `file` resource into fields that remove the file: the same path with
-/// `state: absent`. A directory is removed only if it is empty.
+/// Returns the fields for a `file` resource that removes the file. The result keeps the path and
+/// sets `state: absent`. A directory is removed only if it is empty.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let places = ["path", "dirname", "basename"];
     let mut inverse = fields.clone();
@@ -169,8 +169,8 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
 
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     let mut aspects = Vec::new();
-    // With `recurse`, different sources do not conflict, because several directories can be copied
-    // into the same destination.
+    // With `recurse`, several directories can be copied into the same destination. So two resources
+    // with the same path may have different values for `source`.
     let tree = flag(fields, "recurse");
     for (name, value) in fields {
         aspects.extend(match (name, value) {

@@ -9,8 +9,9 @@ use crate::spec::Fields;
 /// The path that a `file` resource manages, given its name and fields. A trailing slash means a
 /// directory.
 ///
-/// Starts with the field `path`, or with the resource name if that field is absent. If `dirname` is
-/// set, it replaces the directory part. If `basename` is set, it replaces the last part.
+/// The path comes from the field `path`, or from the resource name if that field is absent. If
+/// `dirname` is set, it replaces the directory part. If `basename` is set, it replaces the last
+/// part.
 pub fn result_path(name: &str, fields: &Fields) -> String {
     let path = text(fields, "path").unwrap_or(name);
     match (text(fields, "dirname"), text(fields, "basename")) {

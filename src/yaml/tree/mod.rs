@@ -1,4 +1,4 @@
-//! Parses a text to a tree of raw scalars with their positions.
+//! Parses YAML text into a tree. Each scalar stays raw text and has its position in the input.
 
 mod keys;
 mod mend;

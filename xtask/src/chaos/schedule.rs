@@ -213,8 +213,9 @@ struct World {
     /// distort that measurement.
     bad: bool,
     /// Whether the cluster might have a single voter. This field becomes true when the schedule
-    /// resizes the cluster to one voter. The schedule is planned in advance, and a later resize
-    /// might fail. So the field stays true from then on.
+    /// resizes the cluster to one voter. The field stays true even if the schedule later asks for
+    /// more voters. That request might fail, and the schedule is planned before the result is
+    /// known.
     alone: bool,
     /// Whether the cluster uses TLS and join tokens (`--tls`). If so, the schedule can contain
     /// deploys and rollbacks. Creating a join token needs a quorum. With TLS, a node therefore
@@ -247,12 +248,12 @@ impl World {
     }
 
     /// Lists the actions that can come next. Too many faults at once would stop the cluster, and
-    /// leave no responses to check. So new faults become less likely once two faults are active.
-    /// The list then includes single-node faults and network faults in only 1 of 4 calls, on
-    /// average.
+    /// leave no responses to check. So new faults become less likely once two faults are active. In
+    /// that state, there is only a 25% chance that the list includes single-node faults and network
+    /// faults.
     ///
-    /// A power failure of all nodes is meant to stop the cluster. It is chosen separately, and the
-    /// 1-in-4 rule does not apply to it.
+    /// A power failure of all nodes is meant to stop the cluster. It is chosen separately, so the
+    /// 25% chance does not apply to it.
     fn choices(&self, dice: &mut Dice, kinds: &[Kind]) -> Vec<Action> {
         let mut choices = Vec::new();
         let (up, down) = (self.of(Fate::Up), self.of(Fate::Down));

@@ -39,7 +39,7 @@ fn engine_cluster_recovers_from_a_schedule_of_faults() {
 
 /// With random seed 17, `chaos` kills all nodes after 3 s and then sends five deploy or rollback
 /// requests. There is no quorum, so each request waits 10 s for the store. These waits must not
-/// delay the repair of the cluster.
+/// delay the restart of the killed nodes.
 #[test]
 fn engine_requests_without_a_quorum_do_not_delay_the_repair() {
     if !engine_there("chaos") {

@@ -75,8 +75,8 @@ pub fn outcome(path: &Path, request: &str) -> Option<Outcome> {
 /// Runs the recovery. Returns one sentence about the result.
 ///
 /// # Errors
-/// The reason for the rejection, in one sentence. The data are unchanged, unless the error says
-/// otherwise.
+/// The error says in one sentence why the recovery failed. The etcd data is unchanged, unless the
+/// error says otherwise.
 pub async fn run(folder: &StateFolder, wanted: &Recovery) -> Result<String, Failure> {
     let found = process::find(None, true).await.and_then(process::Found::program);
     let etcd = found.map_err(|why| why.to_string())?;

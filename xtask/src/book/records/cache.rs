@@ -48,7 +48,7 @@ pub(crate) struct Known {
 pub(crate) struct Around {
     /// The text of the redaction rules.
     pub(crate) rules: String,
-    /// The digest of the inputs that the nodes' image was built from.
+    /// The digest of the inputs that were used to build the nodes' container image.
     pub(crate) image: String,
     /// The digest of the xtask binary. A chapter depends on this binary if it has a `host` block,
     /// because such a block calls `cargo xtask`.

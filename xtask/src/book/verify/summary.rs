@@ -1,4 +1,4 @@
-//! Prints the summary of all blocks' results at the end of `book verify`.
+//! Prints the summary at the end of `book verify`: how many code blocks passed and how many failed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

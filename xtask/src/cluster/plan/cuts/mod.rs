@@ -1,12 +1,12 @@
-//! Describes cuts: blocked connections between nodes. The toolkit records a cut in the labels of an
-//! empty volume, and applies the cut as a route. This module builds and parses these labels and
-//! routes.
+//! Describes cuts: blocked connections between nodes. The toolkit records each cut in the labels of
+//! an empty Docker volume. To block the connection, the toolkit adds an IP route. This module
+//! builds and parses these labels and routes.
 //!
-//! The route is on the sending node. Packets that are addressed to the peer go to the loopback
-//! device instead. The sender gets no answer, as with a broken link. A blackhole route would be
-//! less realistic, because the sender would get an error at once. The toolkit does not use packet
-//! filter rules for cuts. This keeps the cuts separate from the container engine's own filter
-//! rules.
+//! The route is on the sending node. In the mode `drop`, the route sends all packets for the peer
+//! to the loopback device. The sender gets no answer, as with a broken link. A blackhole route
+//! would be less realistic, because the sender would get an error at once. The toolkit does not use
+//! packet filter rules for cuts. This keeps the cuts separate from the container engine's own
+//! filter rules.
 
 use std::collections::BTreeSet;
 
