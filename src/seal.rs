@@ -127,8 +127,8 @@ impl PrivateKey {
         Ok(SealedData { keys, bytes })
     }
 
-    /// Opens data that was sealed for `host`. Returns `None` if it was sealed for another host or
-    /// context, or if it is damaged.
+    /// Opens data that was sealed for `host`. Returns `None` if the data is damaged, was sealed for
+    /// another host, or was sealed with a different `context`.
     pub fn open(
         &self,
         context: &[u8],

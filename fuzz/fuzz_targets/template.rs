@@ -2,7 +2,8 @@
 //! reason. Evaluation must stay within its limits, and a value inserted into a path must not add
 //! path segments.
 //!
-//! The input is the template, a line `%%`, and the text that another host exports.
+//! A line `%%` splits the fuzzer's input in two. The first part is the template. The second part is
+//! used as the text that another host exports.
 
 #![no_main]
 

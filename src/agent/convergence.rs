@@ -12,10 +12,10 @@ use crate::engine::{Event, State, VertexView};
 use crate::exchange::convergence::{ConvergenceRecord, DeployStatus, FAILED_MAX};
 use crate::ident::{counted, shown};
 
-/// The convergence state that the agent last sent to the engine and to the log.
+/// Remembers what the agent last reported about its convergence, to the engine and in the log.
 pub(super) struct Convergence {
-    /// Whether the agent has finished exchanging exports and writing to disk, as last reported to
-    /// the engine in `Event::Complete`.
+    /// The value that the agent last sent to the engine in `Event::Complete`. True means that the
+    /// agent had finished exchanging exports and writing to disk.
     is_complete: bool,
     /// Whether the agent has logged its convergence and has been idle since then.
     is_logged: bool,
@@ -51,8 +51,8 @@ impl Default for Convergence {
 }
 
 impl Agent {
-    /// Notifies the engine when the agent starts or stops waiting for exports or for writes to
-    /// disk. The engine starts its convergence timer only when the agent waits for neither.
+    /// Tells the engine whether the agent has finished exchanging exports and writing to disk. The
+    /// engine starts its convergence timer only after both are finished.
     pub(super) async fn report_completeness(&mut self) {
         let complete = self.has_exchanged() && self.is_on_disk() && self.is_deploy_saved();
         if complete != self.convergence.is_complete {
@@ -66,8 +66,9 @@ impl Agent {
         self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
     }
 
-    /// Reports whether all resources have run. The background task for deploys waits for this
-    /// report, and then checks that a new deploy has not broken the connection to the store.
+    /// Tells the deploy task whether all resources have run. After a new deploy, this background
+    /// task waits until they have all run. The task then checks that the deploy has not broken the
+    /// connection to the store.
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();
@@ -148,7 +149,7 @@ impl Agent {
         self.convergence.is_complete && quiet && !self.exchange.has_new_exports()
     }
 
-    /// Publishes whether this host has converged.
+    /// Publishes in the store whether this host has converged.
     pub(super) fn publish_convergence(&self) {
         // A restarted agent keeps its old status in the store until it knows which deploy to run.
         // But if the agent rejects a deploy, it publishes a new status immediately.

@@ -1,5 +1,5 @@
-//! Replaces the running graph. Vertices that are equal in both graphs keep their state and their
-//! current run.
+//! Replaces the running graph. If a vertex is unchanged in the new graph, it keeps its state and
+//! its current run.
 
 use std::sync::Arc;
 
@@ -35,7 +35,8 @@ impl Engine {
         self.recount_states();
     }
 
-    /// Records the unfinished run of a removed vertex. The run keeps its locks and its deadline.
+    /// If a vertex is removed while it is running, this function remembers the run. The run keeps
+    /// its locks and its deadline.
     pub(super) fn keep_removed_run(&mut self, slot: &VertexState) {
         let Phase::Running(run) = &slot.phase else { return };
         let resource = &slot.id.resource;
@@ -49,8 +50,8 @@ impl Engine {
     }
 
     /// Splits the engine's vertices into those to keep, and those to replace or remove. Both lists
-    /// are sorted by id. A vertex is kept if it is equal in both graphs. But a failed vertex with
-    /// the meta parameter `rewatch` is replaced whenever any part of the graph changes.
+    /// are sorted by id. A vertex is kept if it is unchanged in the new graph. But a failed vertex
+    /// with the meta parameter `rewatch` is replaced whenever any part of the graph changes.
     fn partition_slots(&mut self, new: &Graph) -> (Vec<VertexState>, Vec<VertexState>) {
         let slots = std::mem::take(&mut self.slots);
         let Some(old) = &self.graph else { return (slots, Vec::new()) };
@@ -62,7 +63,7 @@ impl Engine {
         })
     }
 
-    /// Creates the slots of the new graph, sorted by id.
+    /// Fills `self.slots` with the state of each vertex in the new graph, sorted by id.
     fn build_slots(
         &mut self,
         now: Timestamp,
@@ -93,8 +94,8 @@ impl Engine {
         }
     }
 
-    /// Rebuilds each vertex's predecessors and successors from the edges of the new graph. A
-    /// pending refresh is discarded if the edge that carried it is gone.
+    /// Rebuilds each vertex's predecessors and successors from the edges of the new graph. Discards
+    /// a pending refresh if its sender no longer notifies the receiving vertex.
     fn link(&mut self, new: &Graph) {
         for slot in &mut self.slots {
             slot.unlink();
@@ -151,8 +152,8 @@ impl Engine {
         }
     }
 
-    /// Counts the vertices in each state again, after the graph was replaced. Any vertex may have
-    /// different predecessors now, so this also queues all vertices for a state update.
+    /// Recounts how many vertices are in each state, after the graph was replaced. Also queues all
+    /// vertices for a state update, because their predecessors may have changed.
     fn recount_states(&mut self) {
         self.tally = Tally::default();
         for slot in &self.slots {

@@ -1,7 +1,7 @@
 //! The kind `print`: each run writes a message to the log, and prints it as a line on standard
 //! output.
 //!
-//! A message does not count as a change. It is not printed in a dry run.
+//! Printing the message does not count as a change. A dry run does not print the message.
 
 use std::io::Write;
 use std::sync::Arc;

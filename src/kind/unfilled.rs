@@ -1,7 +1,7 @@
 //! A substitute for a resource that is still waiting for a value from another resource.
 //!
 //! Without this substitute, the resource would run with incomplete settings. For instance, a `kv`
-//! without its value would remove its key.
+//! resource with no value would delete its key from the store.
 
 use std::sync::Arc;
 
@@ -27,9 +27,9 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
     Arc::new(Unfilled { why, planned })
 }
 
-/// Returns a placeholder for use when a resource cannot send a value. For example, a command's
-/// output may be too long to send. The placeholder runs instead of the receiving resource, and
-/// fails. The error message ends with the text `why`.
+/// Creates the substitute for a resource whose `recv` value cannot be sent. For example, a
+/// command's output may be too long to send. The substitute runs instead of the receiving resource,
+/// and fails. The error message ends with the text `why`.
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
     let why = format!("`{field}` comes from {from}, whose `{key}` {why}");
     Arc::new(Unfilled { planned: why.clone(), why })
@@ -38,7 +38,7 @@ pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn
 #[derive(Debug)]
 struct Unfilled {
     why: String,
-    /// The change that a dry run reports.
+    /// The text that a dry run reports as the planned change.
     planned: String,
 }
 
@@ -51,8 +51,8 @@ impl Resource for Unfilled {
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         match cx.apply {
             true => Err(self.why.clone()),
-            // A dry run accepts a missing value, because some senders produce their value only in a
-            // real run.
+            // Some resources send their value only in a real run. So in a dry run, a missing value
+            // is not an error.
             false => Ok(Outcome::WouldChange(self.planned.clone())),
         }
     }

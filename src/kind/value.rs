@@ -1,8 +1,8 @@
 //! The kind `value`: sends a value to other resources. The value comes from the graph file or from
 //! another resource.
 //!
-//! The resource has no watches. When it is refreshed, it reports a change, so its own `notify`
-//! edges fire too.
+//! The resource has no watches. A refresh makes it report a change. The resources that it notifies
+//! are then refreshed too.
 
 use std::sync::Arc;
 

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::{Agent, Etcd, LONG, wait_for};
 
-/// The secret that only the exporting host and its recipients may read.
+/// The secret in the sealed export. Only the exporting host, `lb1` and `lb2` may read it.
 const SECRET: &str = "correct-horse-battery-staple";
 
 /// A graph that exports a file whose content only `lb1` and `lb2` can decrypt.
@@ -81,8 +81,9 @@ fn holds(bytes: &[u8]) -> bool {
     bytes.windows(SECRET.len()).any(|window| window == SECRET.as_bytes())
 }
 
-/// Checks that the secret does not leak into the store, command output or files. Only the graph
-/// file of `web1` and the files collected by `lb1` and `lb2` may contain it.
+/// Checks that the secret does not leak into the store, command output or files. Only three files
+/// may contain the secret: the graph file of `web1`, and the two files that `lb1` and `lb2`
+/// collect.
 fn assert_hidden(folder: &Path, etcd: &Etcd) {
     for entry in stored(etcd) {
         assert!(!holds(&entry.value), "in the store: {}", entry.key);

@@ -30,7 +30,8 @@ const LOOK: Duration = Duration::from_millis(2);
 /// A longer polling interval. Use it if every check of the condition starts a program.
 const RARE_LOOK: Duration = Duration::from_millis(20);
 
-/// Waits until `condition` returns a value. Panics with `what` after `seconds`.
+/// Waits until `condition` returns a value. If that takes longer than `seconds`, panics with `what`
+/// in the message.
 pub(crate) fn wait_for<T>(seconds: u64, what: &str, condition: impl FnMut() -> Option<T>) -> T {
     let found = look_for(seconds, LOOK, condition);
     found.unwrap_or_else(|| panic!("not within {seconds} s: {what}"))
@@ -166,15 +167,15 @@ impl Agent {
         kill(Pid::from_raw(self.pid()), signal).expect("a signal");
     }
 
-    /// Waits for the end of the agent and returns its exit status.
+    /// Waits for the agent to exit, and returns its exit status.
     pub(crate) fn end(&mut self, seconds: u64) -> ExitStatus {
         let log = self.log.clone();
         let what = || format!("the agent ends; its log:\n{}", text(&log));
         wait_with(seconds, what, || self.child.try_wait().expect("a child"))
     }
 
-    /// Waits for the end of the agent and returns its exit code. The code is 128 or more if a
-    /// signal killed the agent.
+    /// Waits for the agent to exit, and returns its exit code. The code is 128 or more if a signal
+    /// killed the agent.
     pub(crate) fn exit_code(&mut self, seconds: u64) -> i32 {
         use std::os::unix::process::ExitStatusExt;
         let status = self.end(seconds);
@@ -199,7 +200,8 @@ impl Agent {
         state.unwrap_or_default().rsplit(") ").next().is_some_and(|rest| rest.starts_with('Z'))
     }
 
-    /// Checks that the agent's start was rejected with this exit code and exactly this message.
+    /// Checks that the agent fails to start and exits with `code`. It must print exactly one error,
+    /// which must match the pattern `sentence`.
     pub(crate) fn refused(&mut self, code: i32, sentence: &str) -> Duration {
         let since = Instant::now();
         let got = self.exit_code(LONG);
@@ -253,7 +255,7 @@ impl Agent {
     }
 
     /// Waits until the agent's status shows the role `blocked` and a reason that matches `reason`.
-    /// This role means that the agent has a problem that a person must solve.
+    /// A blocked agent needs a person to solve its problem.
     pub(crate) fn blocked(&self, seconds: u64, reason: &str) {
         self.until(seconds, |status| {
             let said = status["reason"].as_str().unwrap_or_default();

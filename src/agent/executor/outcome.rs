@@ -11,7 +11,8 @@ use crate::ident::ResourceId;
 use crate::kind::{self, Outcome, Withheld};
 use crate::spec::Fields;
 
-/// The verbs that can end the description of a step, such as `written` in `content written`.
+/// A run describes its steps in short phrases, such as `content written`. These are the verbs that
+/// can end such a phrase.
 const STEP_VERBS: [&str; 10] = [
     "added",
     "changed",
@@ -28,8 +29,9 @@ const STEP_VERBS: [&str; 10] = [
 /// Builds the log text for a run that skipped its change, for example because of `--noop`.
 ///
 /// If `what` is a list of steps, each step is reworded: `content written` becomes
-/// `content would be written`. Any other text only gets a prefix. A text of the form
-/// `problem; remedy` reports a missing prerequisite, such as an input file.
+/// `content would be written`. Any other text only gets a prefix. If `what` has the form
+/// `problem; remedy`, the prefix is `cannot be applied yet`. A resource uses this form when it
+/// lacks something, such as an input file.
 fn planned(what: &str) -> String {
     let steps: Option<Vec<String>> = what.split(", ").map(planned_step).collect();
     match steps.filter(|_| !what.contains("; ")) {
@@ -71,7 +73,7 @@ impl Executor {
         }
     }
 
-    /// Logs a warning if another program or host keeps changing the object that a resource manages.
+    /// Logs a warning if another program or host keeps changing a resource's file or key.
     fn note_flapping(&mut self, finished: &RunEnd) {
         let vertex = &finished.vertex;
         let changed = matches!(finished.result, Ok(Outcome::Changed(_))) && !finished.refreshed;
@@ -133,8 +135,9 @@ impl Executor {
         self.feed(Event::Finished { vertex, run, result, sent }).await;
     }
 
-    /// Records a completed removal in `news.removed`. The agent can remove a collected resource
-    /// after its export is withdrawn. The removal is complete when a run of the resource succeeds.
+    /// When an export is withdrawn, the agent may run the collected resource again to remove it
+    /// from this host. If such a run has succeeded, this function adds the resource to
+    /// `news.removed`.
     fn note_removal(&mut self, vertex: &VertexId, result: &Result<Outcome, String>) {
         let done = matches!(result, Ok(Outcome::Unchanged | Outcome::Changed(_)));
         let now = done && !self.awaited.removals.is_empty() && self.engine.vertex(vertex).is_some();

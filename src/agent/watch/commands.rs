@@ -3,7 +3,7 @@
 //!
 //! Each command has one task, which restarts the command when it ends. If the command exits soon
 //! after its start, the pause before the next start grows. A failure is reported in the `error`
-//! field of a [`WatchEvent`]. The failure itself does not count as a change.
+//! field of a [`WatchEvent`]. The failure alone does not trigger a run of the resource.
 //!
 //! Lines that arrive within [`REPORT_PAUSE`] are merged into one event. Until the agent's loop
 //! receives that event, later lines are merged into it too.
@@ -22,8 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::WatchEvent;
 use crate::kind::process::{Ended, Line, Running, Tail};
 
-/// The shortest time between two events for a command's output. The number of printed lines makes
-/// no difference.
+/// While a command keeps printing lines, its task waits at least this long between two events.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The shortest pause before a command is restarted. The pause doubles each time the command ends
@@ -37,10 +36,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long a restarted command must run before its last error is cleared. If the command prints a
 /// line, the error is cleared sooner.
 ///
-/// The pause before the restart may have been longer than `SETTLED`. The command must then run for
-/// as long as that pause. So the error stays visible while the command keeps failing. For example,
-/// after a pause of 4 s, the command must run for 4 s to clear its error. If it fails again after 3
-/// s, the error stays.
+/// If the pause before the restart was longer than `SETTLED`, the command must run as long as that
+/// pause. This keeps the error visible while the command fails repeatedly. For example, after a
+/// pause of 4 s, the command must run for 4 s to clear its error. If it fails again after 3 s, the
+/// error stays.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long to keep reading output after the command has ended. The time is limited, because a
@@ -86,7 +85,8 @@ impl Commands {
         self.tokens.remove(&id).inspect(CancellationToken::cancel);
     }
 
-    /// Stops all commands. They get SIGTERM first, unless `at_once` asks for an immediate SIGKILL.
+    /// Stops all commands. If `at_once` is true, they get SIGKILL immediately. Otherwise they get
+    /// SIGTERM first.
     pub(in crate::agent) async fn stop(&mut self, at_once: bool) {
         if at_once {
             self.tasks.shutdown().await;
@@ -96,7 +96,7 @@ impl Commands {
     }
 }
 
-/// Events that the agent's loop has not received yet, at most one for each ID.
+/// Events that the agent's loop has not received yet, at most one for each command.
 #[derive(Debug, Default)]
 struct PendingEvents {
     events: Mutex<BTreeMap<u64, WatchEvent>>,
@@ -189,8 +189,8 @@ impl Watcher {
         }
     }
 
-    /// Sends an event, which carries `error` if the command has failed. The parameter `happened`
-    /// says whether the event should also trigger the resource that has this `watchcmd`.
+    /// Sends an event to the agent's loop. `error` is set if the command has failed. If `happened`
+    /// is true, the event triggers a run of the resource that has this `watchcmd`.
     fn report(&mut self, happened: bool, error: Option<String>) {
         self.has_reported = true;
         self.error.clone_from(&error);
@@ -199,8 +199,8 @@ impl Watcher {
     }
 
     /// Reads the command's output and sends events for its lines, until the command ends. Returns
-    /// how the command ended, and a flag. The flag is true if a printed line still has to be
-    /// reported.
+    /// how the command ended, and a flag. The flag is true if the command printed a line after the
+    /// last event was sent.
     async fn follow(
         &mut self,
         mut running: Running,

@@ -1,6 +1,6 @@
-//! Command-line flags of the etcd process, and the etcd versions that support them. Some defaults
-//! differ between etcd versions. Other defaults could make etcd create a new cluster by accident.
-//! The agent does not rely on any of these defaults.
+//! Command-line flags of the etcd process, and the etcd versions that support them. Some flags have
+//! different defaults in different etcd versions. The defaults of other flags could make etcd
+//! create a new cluster by accident. The agent therefore sets both groups of flags explicitly.
 
 use std::path::Path;
 
@@ -219,8 +219,8 @@ pub fn arguments(child: &Child<'_>) -> Vec<String> {
     arguments
 }
 
-/// Returns the TLS flags for the client side or the peer side. Both ends of a connection must have
-/// a certificate.
+/// Returns the TLS flags for etcd's client port or peer port. With these flags, both ends of a
+/// connection must have a certificate.
 fn certificates(side: &str, files: &Files) -> [String; 4] {
     [
         format!("--{side}cert-file={}", files.cert.display()),

@@ -52,7 +52,7 @@ fn tell(one: &mut Membership, at: u64, events: &[Event]) -> Vec<Command> {
     events.iter().map(|event| one.step(seconds(at), *event)).last().unwrap_or_default()
 }
 
-/// A host that has written its offer to run etcd.
+/// A host that has offered to run etcd. The offer is already in the store.
 fn volunteer() -> Membership {
     let (mut one, _) = begun(Start::Seek, Phase::None);
     tell(&mut one, 0, &[Done, Done]);
@@ -197,8 +197,8 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         assert_eq!(one.step(seconds(62), Unlisted), [], "archiving is under way");
         assert_eq!(one.step(seconds(62), Done), [Seek], "the agent keeps running");
         assert_eq!(one.step(seconds(63), Unlisted), [], "it has no member any more");
-        // The agent also handles `Unlisted` during the pause before etcd restarts, and while it
-        // corrects the member's URLs.
+        // The agent also handles `Unlisted` in two other situations: while waiting to restart etcd,
+        // and while correcting the member's URLs.
         let mut one = starting(phase);
         tell(&mut one, 5, &[ended(Cause::Unknown)]);
         assert_eq!(one.step(seconds(5), Unlisted), [removed, Archive("removed")]);
@@ -255,8 +255,8 @@ fn member_without_a_leader_waits_for_quorum() {
     for (phase, event, said) in [
         (Phase::Member, look(true, false, false), waits(few)),
         (Phase::Joining, look(true, false, true), waits(few)),
-        // If etcd does not answer at all, the status depends on whether the other members have a
-        // quorum.
+        // Here the local etcd does not answer at all. If the other members have no quorum, a member
+        // reports that it is waiting. If they have a quorum, it reports nothing.
         (Phase::Member, mute(false), waits(few)),
         (Phase::Member, mute(true), vec![]),
         (Phase::Joining, mute(false), vec![]),
@@ -351,7 +351,7 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // Above, the join timed out, but the host could not cancel it because the store did not answer.
+    // Above, the join timed out. The store did not answer, so the host could not cancel the join.
     // The host restarted etcd and continued the same join, so no failure was counted. Now let the
     // join time out again, and let the cancellation succeed. This counts as the first failure, so
     // the host has to wait only 5 s.
@@ -435,7 +435,7 @@ fn removed_member_stays_out_with_no_rejoin() {
         assert_eq!(next, in_hand, "{said:?}");
         assert_eq!(matches!(said[..], [Say(Role::Removed, Text(_))]), no_rejoin, "{said:?}");
     }
-    // A host that was removed during its join tries again, even with `--no-rejoin`.
+    // If a host was removed while it was joining, it tries to join again, even with `--no-rejoin`.
     let joiner = Event::Begin { start: Start::Archive, phase: Phase::Joining, member: Some(70) };
     assert_eq!(said_of(Membership::new(true, true), joiner).1, Some(Seek));
 }
@@ -552,7 +552,8 @@ impl Walk {
         matches!(command, Found | Follow | Spawn(_) | Accept { .. } | Clear(_) | Archive(_))
     }
 
-    /// Processes an event, and checks that the commands are possible in the present state.
+    /// Sends an event to the state machine. Checks that each returned command is valid in the
+    /// current state.
     fn happen(&mut self, now: Duration, event: Event) {
         let before = self.one.in_hand();
         match (event, before) {
@@ -583,8 +584,8 @@ impl Walk {
                 _ => {}
             }
         }
-        // The state machine must never get stuck. Unless the machine has stopped on purpose, it
-        // must be waiting for some event.
+        // The state machine must never get stuck. Either it has stopped on purpose, or it is
+        // waiting for some event.
         let one = &self.one;
         let waits = one.in_hand().is_some() || one.until().is_some() || one.looks().is_some();
         assert!(waits || one.awaits_order() || self.killed || self.rests, "stuck: {one:?}");

@@ -1,4 +1,4 @@
-//! The keys of the cluster in the store, and the JSON records stored under them.
+//! The store keys that describe the cluster, and the JSON records under these keys.
 //! [`crate::cluster::leader::writes`] shows which host writes which record.
 //!
 //! Hosts may run different quorate versions. Parsing returns `None` for a record that this version
@@ -327,8 +327,9 @@ pub struct ChangeRecord {
     pub by: String,
     /// When the change began, in seconds since 1970; for display only.
     pub started: u64,
-    /// The reason for the change, as text. To recognise a removal after a failed join, the
-    /// controller compares this field with the texts of `RemovalReason::FAILURES`.
+    /// The reason for the change, as text. The controller compares this text with the texts of
+    /// `RemovalReason::FAILURES`. A match means that the member is being removed because its join
+    /// failed.
     pub why: String,
     /// After this number of seconds, a controller cancels the change.
     #[serde(default = "change_deadline")]
@@ -345,7 +346,7 @@ pub fn change_deadline() -> u64 {
 pub struct NominateRecord {
     /// The format version of this record ([`VERSION`]).
     pub v: u32,
-    /// The sequence number of the change that added the member.
+    /// The sequence number of the membership change that added the new member.
     pub seq: i64,
     /// The member's id.
     #[serde(with = "hex")]
@@ -356,9 +357,9 @@ pub struct NominateRecord {
     pub token: String,
     /// `name=url` of every member, from etcd's response to the `MemberAdd` request.
     pub initial_cluster: Vec<String>,
-    /// Whether the new member's etcd accepts only peers that present a member certificate. Such a
+    /// Whether the new member's etcd accepts only peers that present a member certificate. A member
     /// certificate marks its owner as a cluster member. The field is true only if every member has
-    /// such a certificate.
+    /// a member certificate.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
 }

@@ -13,19 +13,20 @@ const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const IDENTITY: &str = ".host.quorate";
 
 /// The extra name that the CA puts into the certificates of etcd members. Members require this name
-/// in each other's certificates. Each host has a name of the same form, such as `h1.host.quorate`.
-/// A host's name never equals this name, because `_member` is not a valid host name.
+/// in each other's certificates. The identity names of hosts have the same form, such as
+/// `h1.host.quorate`. They cannot clash with `_member.host.quorate`, because `_member` is not a
+/// valid host name.
 pub const MEMBER: &str = "_member.host.quorate";
 
-/// A deployer is a person or program that may deploy. Its certificate identifies it by a name with
-/// this suffix, as in `ann.deployer.quorate`.
+/// A deployer is a person or program that may deploy. The name in a deployer's certificate ends
+/// with this suffix, as in `ann.deployer.quorate`.
 const DEPLOYER_IDENTITY: &str = ".deployer.quorate";
 /// The prefix that distinguishes a deployer's name from host names. No host name can have this
 /// prefix.
 const DEPLOYER: &str = "deployer:";
 
-/// Returns the name that identifies a host in its certificate. Also accepts the prefixed name of a
-/// deployer (see [`deployer`]).
+/// Returns the name that identifies a host in its certificate: `h1` gives `h1.host.quorate`. Also
+/// works for a [`deployer`]: `deployer:ann` gives `ann.deployer.quorate`.
 pub fn identity(host: &str) -> String {
     match host.strip_prefix(DEPLOYER) {
         Some(name) => format!("{name}{DEPLOYER_IDENTITY}"),

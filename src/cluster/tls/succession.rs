@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::PREFIX;
 
-/// The DNS name in the certificate that approves a new CA. During a CA replacement, the old CA
-/// issues that certificate for the new CA's key. No host can request a certificate with this name.
+/// During a CA replacement, the old CA approves the new CA by issuing a certificate for the new
+/// CA's key. This is the DNS name in that certificate. No host can request a certificate with this
+/// name.
 pub const CONFIRMED: &str = "_authority.host.quorate";
 
 /// The store key of the [`AuthorityRecord`].
@@ -57,9 +58,9 @@ pub struct Trust {
     pub issuer: String,
 }
 
-/// Returns the hosts that have not completed a stage yet. `new` is the SHA-256 of the new CA. The
-/// result always includes hosts with an older quorate version, because they do not report which CAs
-/// they trust.
+/// Returns the hosts that have not yet completed the given `stage`. `new` is the SHA-256 of the new
+/// CA. The result always includes hosts with an older quorate version, because they do not report
+/// which CAs they trust.
 pub fn waiting(stage: Stage, new: &str, hosts: &BTreeMap<String, Option<Trust>>) -> Vec<String> {
     let done = |trust: &Trust| match stage {
         Stage::Trust => trust.trusted.iter().any(|one| one == new),

@@ -27,7 +27,7 @@ use crate::yaml::tree::node::{Data, Node};
 use crate::yaml::tree::parser;
 use crate::yaml::tree::parser::{Document, VALUES_MAX};
 
-/// A part of a text, from the start of a list entry to the start of a later entry.
+/// A slice of a graph file's text. Each cut between two pieces lies at the start of a list entry.
 #[derive(Clone, Debug)]
 pub struct Piece<'a> {
     text: &'a str,
@@ -46,11 +46,11 @@ pub struct Piece<'a> {
 pub struct Part {
     program: Program,
     seams: Seams,
-    /// The top-level YAML keys, such as `resources`, in this part of the graph file. Does not
-    /// include the parent keys that [`KeyPath::heading`] prepends for parsing.
+    /// The top-level YAML keys in this part of the graph file, such as `resources`. Keys that
+    /// [`KeyPath::heading`] added only for parsing are left out.
     keys: Vec<String>,
-    /// The keys below `resources`, such as `file`. Does not include the parent keys that
-    /// [`KeyPath::heading`] prepends for parsing.
+    /// The keys below `resources`, such as `file`. Keys that [`KeyPath::heading`] added only for
+    /// parsing are left out.
     kinds: Vec<String>,
     /// Whether this part of the graph file starts in the middle of a list of resources.
     goes_on: bool,
@@ -108,8 +108,8 @@ impl<'a> KeyPath<'a> {
         format!("{:1$}- ~\n", "", self.dash)
     }
 
-    /// Checks that the document starts with the list that `self` describes. The first entry of that
-    /// list must be on the line that starts at the byte offset `at`.
+    /// Checks that the document starts with the list at this key path. The first entry of that list
+    /// must be on the line that starts at the byte offset `at`.
     fn begins(self, text: &str, root: &Node, at: usize) -> Option<()> {
         let mut node = root;
         for (name, _) in self.keys() {
@@ -121,8 +121,8 @@ impl<'a> KeyPath<'a> {
     }
 
     /// Removes the dummy entry that [`KeyPath::ending`] appended. The dummy must be the last item
-    /// of the list that `self` describes, and its line must start at the byte offset `at`.
-    /// Otherwise returns `None`.
+    /// of the list at this key path. Its line must start at the byte offset `at`. Returns `None` if
+    /// either check fails.
     fn take_ending(self, text: &str, root: &mut Rc<Node>, at: usize) -> Option<()> {
         let mut node = root;
         for (name, indent) in self.keys() {
@@ -192,8 +192,8 @@ impl Piece<'_> {
         Some(Part { program, seams, keys, kinds: kinds_here, goes_on })
     }
 
-    /// Returns the top-level keys, and the keys below `resources`. Leaves out the parent keys that
-    /// [`KeyPath::heading`] has prepended to this piece.
+    /// Returns the top-level keys, and the keys below `resources`. Keys that [`KeyPath::heading`]
+    /// added only for parsing are left out.
     fn keys(&self, document: &Document) -> Option<(Vec<String>, Vec<String>)> {
         let all = seams::entries(&document.root)?;
         let resources = all.iter().filter(|entry| &*entry.key.text == "resources");

@@ -67,7 +67,7 @@ fn next(events: &Inotify, until: Instant) -> anyhow::Result<Vec<InotifyEvent>> {
     }
 }
 
-/// Files in different folders that should all receive the same content.
+/// A set of files, each in its own folder. A benchmark waits until they all contain a given text.
 pub(super) struct Files {
     events: Inotify,
     all: Vec<(WatchDescriptor, PathBuf)>,

@@ -150,12 +150,13 @@ fn unlike_record(library: &Library, out: &Path) -> anyhow::Result<Vec<String>> {
     Ok(wrong)
 }
 
-/// Searches the built pages for dead links and for requests to other machines.
+/// Searches the built pages for dead links and for content that loads from other machines.
 fn check(out: &Path) -> anyhow::Result<Vec<String>> {
     let files = files(out)?;
     let mut pages = BTreeMap::new();
     for name in &files {
-        // Skip `404.html`. A server shows it for any unknown URL, so its links are absolute.
+        // Skip `404.html`, because its links are absolute. Relative links would break, since a
+        // server shows this page at any unknown URL.
         let kinds = [".html", ".css"];
         if kinds.iter().any(|kind| name.ends_with(kind)) && name != "404.html" {
             pages.insert(name.clone(), fs::read_to_string(out.join(name))?);
@@ -209,8 +210,8 @@ fn plain(_library: &Library, _out: &Path) -> anyhow::Result<Vec<String>> {
     anyhow::bail!("this program was built without mdBook")
 }
 
-/// Checks that a plain `mdbook build` gives the same pages, and reports the files that differ. That
-/// build uses the preprocessor command from book.toml.
+/// Checks that a plain `mdbook build` gives the same pages, and reports the files that differ. The
+/// plain build uses the preprocessor command from book.toml.
 #[cfg(feature = "book")]
 fn plain(library: &Library, out: &Path) -> anyhow::Result<Vec<String>> {
     use mdbook_driver::MDBook;
@@ -269,15 +270,16 @@ mod with_mdbook {
     use mdbook_preprocessor::errors::Result;
     use mdbook_preprocessor::{Preprocessor, PreprocessorContext};
 
-    /// An mdBook preprocessor that adds the recorded output to the pages. It replaces each page
-    /// with its finished text. The field `texts` maps the source path of each page to that text.
+    /// An mdBook preprocessor that adds the recorded output to the pages. The field `texts` holds
+    /// the finished text of each page, by source path. The preprocessor replaces each page with
+    /// that text.
     pub(super) struct Recorded {
         pub(super) texts: BTreeMap<String, String>,
     }
 
     impl Preprocessor for Recorded {
-        // book.toml configures an external preprocessor named `quorate`. This preprocessor has the
-        // same name, so mdBook runs this code instead of the external command.
+        // book.toml configures an external preprocessor named `quorate`. `Recorded` uses the same
+        // name, so mdBook runs this code instead of the external command.
         fn name(&self) -> &str {
             "quorate"
         }

@@ -1,12 +1,13 @@
-//! Finds the container engine as the docker command does: with `DOCKER_HOST`, or in docker's
-//! current context. Rootless Docker, colima and Docker Desktop each set up such a context.
+//! Finds the address of the container engine in the same way as the docker command. The address
+//! comes from `DOCKER_HOST` or from docker's current context. Rootless Docker, colima and Docker
+//! Desktop each set up such a context.
 
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
-/// The name of docker's default context, which has no file.
+/// The name of docker's default context. Unlike other contexts, it has no `meta.json` file.
 const DEFAULT: &str = "default";
 /// The socket where Docker listens by default.
 const SOCKET: &str = "unix:///var/run/docker.sock";

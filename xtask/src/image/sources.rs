@@ -36,7 +36,7 @@ impl Given {
     }
 }
 
-/// The file that records which busybox binary last passed [`usable`]. With this record,
+/// A cache file that identifies the last busybox binary that [`usable`] accepted. With this cache,
 /// `cluster up` need not read the two megabytes of busybox each time.
 const BUSYBOX: &str = "busybox.json";
 

@@ -113,7 +113,7 @@ fn tarball(tree: &Path, folder: &Path) -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
-/// Runs a program to its end.
+/// Runs a program, waits for it to exit, and returns its standard output.
 ///
 /// # Errors
 /// The program does not start, or it fails. If it fails, the error contains its output.

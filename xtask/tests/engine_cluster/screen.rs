@@ -37,8 +37,8 @@ fn engine_watched_status_restores_the_terminal() {
         });
         let (mut text, start) = (String::new(), Instant::now());
         while !(text.contains("healthy") && text.contains("press q or Ctrl-C to exit")) {
-            // Limit the wait: the screen is redrawn endlessly, even if the expected text never
-            // appears.
+            // The command keeps redrawing the screen, so `recv_timeout` may never time out. Limit
+            // the total wait, in case the expected text never appears.
             assert!(start.elapsed() < Duration::from_secs(60), "{text}");
             text = shown.recv_timeout(Duration::from_secs(20)).unwrap_or_else(|_| {
                 panic!("the screen does not appear: {text}");

@@ -79,8 +79,9 @@ impl Rpc {
         }))
     }
 
-    /// Works out a member's status by reading a key, which every host is allowed to do. This is the
-    /// fallback if the member allows only `root` to request its status.
+    /// A fallback for members that accept status requests only from `root`. This function reads a
+    /// key that every host may read. It derives the member's status from the results of several
+    /// such reads.
     async fn probe_as_host(
         &self,
         url: &str,
@@ -113,13 +114,13 @@ impl Rpc {
         }))
     }
 
-    /// Returns the status of the member `id` through its peer port. etcd answers on this port even
-    /// if it has not had a leader yet. etcd 3.6 and later serve only the member list on this port.
-    /// For these versions, the function fills in only the cluster ID and the member ID.
+    /// Returns the status of the member `id` through its peer port. This port answers even before
+    /// etcd has found a leader. etcd 3.6 and later serve only the member list on this port. For
+    /// these versions, the function fills in only the cluster ID and the member ID.
     ///
-    /// Versions before 3.6 also serve the status on this port. But etcd 3.4 panics if a status
-    /// request arrives too early. etcd must first read its own member entry from its log. So the
-    /// function requests the status only after the member list contains `id`.
+    /// Versions before 3.6 also serve the status on this port. But etcd 3.4 panics if it gets a
+    /// status request before it has read its own member entry from its log. So the function
+    /// requests the status only after the member list contains `id`.
     pub(crate) async fn probe_early(&self, url: &str, id: u64) -> Option<MemberStatus> {
         let (cluster, members) = self.members_early(url).await?;
         if members.iter().all(|one| one.id != id) {
@@ -311,7 +312,7 @@ fn member(member: &etcd_client::Member) -> Member {
     }
 }
 
-/// Converts a size, which etcd reports as a signed number.
+/// Converts a size from etcd's `i64` to `u64`. A negative size becomes 0.
 fn bytes(count: i64) -> u64 {
     u64::try_from(count).unwrap_or_default()
 }

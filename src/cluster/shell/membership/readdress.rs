@@ -10,8 +10,8 @@ use crate::cluster::shell::etcd::rpc::Member;
 /// If this member's peer URLs have changed, asks another voter to correct them in the member list.
 ///
 /// To detect a change, the function compares the current URLs with the URLs in the state directory.
-/// Asking the other voters instead could delay every start, because they may have no quorum until
-/// this member runs.
+/// It does not fetch the old URLs from the other voters. Those voters may have no quorum until this
+/// member runs, so such a request could delay every start.
 pub(crate) async fn through_others(agent: &Context) {
     let identity = agent.folder.identity();
     if same(&identity.peer, &agent.addresses.peer) {
@@ -27,8 +27,8 @@ pub(crate) async fn through_others(agent: &Context) {
     }
 }
 
-/// Corrects this member's peer URLs through the local etcd, which must be serving. Returns whether
-/// the member list is now correct.
+/// Asks the local etcd to correct this member's peer URLs. That etcd must already accept client
+/// requests. Returns whether the member list is now correct.
 pub(crate) async fn through_own(agent: &Context) -> bool {
     let Some(own) = agent.folder.identity().member else { return true };
     let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { return false };

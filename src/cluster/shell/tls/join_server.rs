@@ -1,5 +1,5 @@
-//! The join port of a voter. It issues certificates to hosts that have a token or a valid
-//! certificate. It also sends the CA's key to members.
+//! The server on a voter's join port. It issues certificates to hosts that have a join token or a
+//! valid certificate. It also sends the CA's key to members.
 //!
 //! A slow or hostile client must not keep other hosts from joining. The server therefore limits the
 //! size and duration of each request. It also limits the number of connections. At that limit, the
@@ -240,7 +240,7 @@ async fn certificate(agent: &Context, asker: &Asker, body: &[u8]) -> Result<Gran
     Ok(Grant { certificate, authority: authority.certificate })
 }
 
-/// Checks the token, and records in the store that `host` has used it.
+/// Checks the join token. Then notes in the store that `host` has used this token.
 async fn admit(agent: &Context, text: &str, host: &str, key: &str) -> Result<(), Denied> {
     let (id, secret) = text.split_once('.').ok_or(JoinRefusal::Form)?;
     let (place, secret) = (keys::token(id), Secret::from(secret));

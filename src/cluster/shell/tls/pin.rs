@@ -1,5 +1,6 @@
-//! Verifies a server against the CA hash in a join token. A host uses this check until it has the
-//! CA's certificate.
+//! A join token contains the hash of the cluster's CA. This module checks that a server's
+//! certificate comes from that CA. A host uses this check until it has its own copy of the CA's
+//! certificate.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ use tokio_rustls::rustls::{
 use super::check;
 use crate::cluster::tls::token::digest;
 
-/// Returns the settings of a client that trusts the CA with this hash.
+/// Returns the TLS settings for a client that trusts only one CA. `authority` is the hash of that
+/// CA's certificate.
 pub(super) fn client(authority: &str) -> Result<ClientConfig, String> {
     let provider = check::provider();
     let pin = Pin { authority: authority.to_owned(), provider: Arc::clone(&provider) };

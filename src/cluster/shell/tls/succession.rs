@@ -58,7 +58,7 @@ async fn record(agent: &Context) -> Result<Option<AuthorityRecord>, String> {
     Ok(entry.and_then(|entry| keys::read(&entry.value)))
 }
 
-/// Brings this host up to the current stage of the CA replacement. The error says what is still
+/// Does this host's work for the current stage of the CA replacement. The error says what is still
 /// missing.
 async fn keep_up(agent: &Context) -> Result<(), String> {
     let tls = &agent.tls;
@@ -239,9 +239,9 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
     let found = record(agent).await?;
     let next = match (step, found) {
         (Step::Show, found) => return view(agent, found).await,
-        // Resume an unfinished replacement, as long as some member can supply the new CA's key. The
-        // key may have been lost with the host that created it. In that case, the next match arm
-        // starts over with another CA.
+        // Resume an unfinished replacement if some member can supply the new CA's key. The key can
+        // be lost if the host that created it fails. Without the key, the next match arm starts
+        // over with another CA.
         (Step::Begin, Some(found))
             if found.stage < Stage::Done && key_of(agent, &found).await.is_ok() =>
         {

@@ -1,4 +1,5 @@
-//! Tests for `allow` lists, for paths that leave their directory, and for the policy.
+//! Tests the limits on collected resources: `allow` lists, the directory that a collected file must
+//! stay in, and the export policy.
 
 use super::*;
 use crate::spec::FullRule;

@@ -11,7 +11,7 @@ use super::{Bench, rank};
 use crate::bench::table::{Row, ms, number};
 use crate::processes::agent::{Agent, PATIENCE};
 
-/// Number of operations per transaction, as in the agent.
+/// How many operations the baseline puts into one etcd transaction. The agent has the same limit.
 const OPERATIONS: usize = 126;
 /// How many keys the baseline fetches from etcd with one read request.
 const PAGE: usize = 1_000;
@@ -86,8 +86,8 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
         agent.graph(&graph(count, "first"))?;
         let mut publish = after(began)?;
         agent.until("all exports", |status| status["exports"] == count)?;
-        // The agent may publish in several steps. The time of each step arrives on the channel
-        // named `closed`. Use the last time, because only then are all exports published.
+        // The agent may publish in several steps. For each step, the channel `closed` delivers a
+        // timestamp. Use the last timestamp, because the last step completes the publication.
         while let Ok(published) = closed.try_recv() {
             publish = published.saturating_duration_since(began);
         }

@@ -49,7 +49,7 @@ fn simulated(members: &Members) -> anyhow::Result<Vec<Simulated>> {
     Ok(hosts)
 }
 
-/// The file that each agent creates from the collected export.
+/// Watches one file per agent: the file that the agent creates from the collected export.
 fn taken(all: &[Agent]) -> anyhow::Result<Files> {
     Files::new(all.iter().map(|one| one.path("in").join("f0-0")).collect())
 }

@@ -11,9 +11,9 @@ use crate::book::problem::At;
 /// A chapter, ready to run.
 #[derive(Clone, Debug)]
 pub(crate) struct Chapter {
-    /// The chapter's name, such as `a-intro` for the page `a/intro.md`. A page that starts with an
-    /// `{{#include}}` of `examples/NAME/README.md` is named `NAME`. The file with the recorded
-    /// output is named after the chapter.
+    /// The chapter's name, such as `a-intro` for the page `a/intro.md`. If the page starts with an
+    /// `{{#include}}` of `examples/NAME/README.md`, the chapter's name is `NAME`. The file with the
+    /// recorded output is named after the chapter.
     pub(crate) name: String,
     /// The settings from the chapter's header, such as its nodes and its time limit.
     pub(crate) header: Header,
@@ -81,8 +81,7 @@ pub(crate) enum Action {
         /// Text under the picture.
         caption: String,
     },
-    /// Draws a timeline of the resources on the nodes. It shows when each resource reached its
-    /// current state.
+    /// Draws a timeline that shows when each resource on each node reached its current state.
     Timeline {
         /// Text under the picture.
         caption: String,
@@ -149,15 +148,15 @@ impl Capture {
 pub(crate) enum Mode {
     /// The block waits until its commands end.
     Run,
-    /// Starts a background command with this name. The expected lines must match the start of its
-    /// output.
+    /// Starts a background command with this name. The command's output must begin with the lines
+    /// that the block expects.
     Start(String),
     /// Sends a signal to a background command and shows the rest of its output. The first part of
     /// the output appears in the block that started the command.
     Stop {
         /// The name that `bg=` gave to the background command.
         name: String,
-        /// `INT` or `TERM`.
+        /// The signal to send: `INT` or `TERM`.
         signal: String,
     },
 }

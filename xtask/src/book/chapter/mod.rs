@@ -65,7 +65,7 @@ pub(crate) fn chapter(name: &str, source: Source) -> Result<Chapter, Vec<Problem
     }
 }
 
-/// Runs the checks that involve the header or several blocks.
+/// Checks that the blocks are consistent with the chapter's header and with each other.
 fn whole(header: &header::Header, blocks: &[Block]) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut running: BTreeMap<&str, &At> = BTreeMap::new();
@@ -331,8 +331,8 @@ impl Reader<'_> {
         Action::File(Shown { path, to, lines })
     }
 
-    /// Reads the attributes `schema` and `graph`, which request a table or a picture from the
-    /// agent.
+    /// Reads the attributes `schema` and `graph`. With `schema`, the block shows a table of fields.
+    /// With `graph`, it shows a picture of a graph.
     fn made(&mut self) -> Option<Made> {
         match (self.text("schema"), self.text("graph")) {
             (Some(_), Some(_)) => {
