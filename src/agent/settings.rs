@@ -93,8 +93,8 @@ impl Settings {
 pub enum Input {
     /// A YAML file.
     Yaml(PathBuf),
-    /// No graph file. An agent in a cluster follows deploys; a standalone agent runs an empty
-    /// graph.
+    /// No graph file. An agent in a cluster gets its graph from `quorate deploy`. A standalone
+    /// agent runs an empty graph.
     Empty,
 }
 
@@ -134,7 +134,8 @@ impl Surroundings {
         }
     }
 
-    /// The directory that contains a state directory for each host name.
+    /// The parent of the default state directories. For example, the state directory
+    /// `/var/lib/quorate/web1` has the parent `/var/lib/quorate`.
     pub fn state_root(&self) -> PathBuf {
         if self.root {
             return PathBuf::from("/var/lib/quorate");

@@ -33,7 +33,7 @@ pub enum StartError {
         folder: PathBuf,
         /// The host that owns the directory.
         owner: String,
-        /// The host of this agent.
+        /// The host name that this agent uses.
         host: String,
     },
     /// The machine's name has changed since the last start.
@@ -262,7 +262,7 @@ pub enum StartError {
         /// The problem.
         why: &'static str,
     },
-    /// There is no usable etcd program on a host that must run one.
+    /// This host must run etcd, but has no usable etcd program.
     #[error(
         "{why}; install etcd 3.4 or later (on Debian 12+ or Ubuntu 24.04+: apt install \
          etcd-server) or set its path in QUORATE_ETCD"

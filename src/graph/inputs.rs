@@ -9,9 +9,9 @@ use crate::graph::ResourceSpec;
 use crate::kind::{self, Kind};
 use crate::spec::{Fields, Value};
 
-/// A function that turns the normalised relative path of an input file into an absolute path. The
-/// relative path keeps any trailing slash that it has in the graph file. The error says why the
-/// path cannot be resolved.
+/// A function that turns the normalised relative path of an input file into an absolute path. If
+/// the path ends with a slash in the graph file, the function's argument does too. The error says
+/// why the path cannot be resolved.
 pub type PathOf<'a> = &'a (dyn Fn(&str) -> Result<String, String> + Sync);
 
 impl ResourceSpec {
@@ -74,8 +74,8 @@ impl ResourceSpec {
     }
 }
 
-/// A placeholder directory that makes relative paths absolute during validation. No resource
-/// manages a path in this directory, so a placeholder path never collides with a real one.
+/// A placeholder directory. Validation puts it in front of relative paths to make them absolute. No
+/// resource manages a path in this directory, so a placeholder path never collides with a real one.
 pub(super) const SOMEWHERE: &str = "/.../";
 
 /// Prefixes each relative input path with [`SOMEWHERE`], and returns the resulting fields.

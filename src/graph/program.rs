@@ -27,8 +27,8 @@ impl Built {
         Built(Some((fields.clone(), resource)))
     }
 
-    /// Returns the cached resource. Returns `None` if the cache is empty or was filled for other
-    /// fields.
+    /// Returns the cached resource. Returns `None` if the cache is empty, or if the cached resource
+    /// was built from different fields.
     pub fn of(&self, fields: &Fields) -> Option<&Arc<dyn Resource>> {
         self.0.as_ref().filter(|(of, _)| of.is_copy_of(fields)).map(|(_, resource)| resource)
     }
@@ -247,7 +247,7 @@ impl Program {
 pub struct Collected {
     /// The resource's kind, and its name on this host.
     pub id: ResourceId,
-    /// The resource's fields, as the collect rule has rewritten them.
+    /// The resource's fields, including any changes that the collect rule made.
     pub fields: Fields,
     /// The resource's meta parameters. They come from the rule, never from the exporting host.
     pub meta: Arc<Meta>,
@@ -265,8 +265,8 @@ pub struct Collected {
 }
 
 impl Collected {
-    /// Returns the runnable [`Resource`]. If none is cached, builds it from the fields. The error
-    /// is an empty list if the kind is unknown.
+    /// Returns the runnable [`Resource`]. If none is cached, builds it from the fields. If the kind
+    /// is unknown, returns `Err` with an empty list.
     pub(super) fn built_with(&self, kinds: &[&Kind]) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
         match self.built.of(&self.fields) {
             Some(built) => Ok(Arc::clone(built)),

@@ -29,8 +29,8 @@ use thiserror::Error;
 use super::confine::ConfinedPath;
 use super::directory_turn::{DirectoryTurns, Ours};
 
-/// The prefix of every temporary name. It lets users recognize a leftover temporary file as
-/// quorate's.
+/// The prefix of every temporary name. If a temporary file is left behind, the prefix shows users
+/// that quorate created the file.
 pub(super) const TEMPORARY: &str = ".quorate-";
 
 /// The maximum number of attempts to find an unused random name for a temporary file.
@@ -76,8 +76,8 @@ pub(super) struct OpenDirectory<'a> {
     kept: bool,
 }
 
-/// Caches the most recently opened directory, so that later resource runs can reuse it. Clones
-/// share the cache. A resource with dependencies always opens its directory again, because a
+/// Caches the most recently opened directory, so that the next resource can reuse the handle.
+/// Clones share the cache. A resource with dependencies always opens its directory again, because a
 /// dependency may have replaced the directory.
 #[derive(Clone, Debug, Default)]
 pub struct OpenDirectories(Option<Arc<ThreadState>>);
@@ -106,8 +106,8 @@ struct Kept {
 #[derive(Debug)]
 enum Asked {
     Not,
-    /// The thread has requested the lock. `_ours` holds the lock while the directory stays open, or
-    /// is `None` if the wait timed out.
+    /// The thread has requested the lock. `_ours` holds the lock while the directory stays open. If
+    /// the request timed out, `_ours` is `None`.
     Given {
         _ours: Option<Ours>,
     },

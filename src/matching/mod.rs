@@ -43,7 +43,7 @@ impl ThisHost {
     }
 }
 
-/// An export, as seen by conditions and templates.
+/// Describes one export. A rule's conditions and templates read this data.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     /// The name that the export is published under.
@@ -92,7 +92,7 @@ impl Hosts {
         }
     }
 
-    /// Whether the selector includes a host with these labels.
+    /// Whether the selector matches the host that has this name and these labels.
     pub fn has(&self, host: &HostName, labels: &BTreeMap<String, String>) -> bool {
         match self {
             Hosts::All => true,

@@ -1,4 +1,4 @@
-//! A graph in the language of Graphviz.
+//! Renders a graph in Graphviz's DOT language.
 
 use std::fmt::Write;
 

@@ -1,4 +1,4 @@
-//! Tests deploys that are rejected by `quorate deploy` or by a host.
+//! Tests in which `quorate deploy` or a host rejects a deploy.
 
 use std::fs;
 

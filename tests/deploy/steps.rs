@@ -1,4 +1,5 @@
-//! With `--steps`, a deploy reaches more hosts in each step, and is rolled back when a host fails.
+//! Tests of `quorate deploy --steps`. Each step sends the deploy to more hosts. If a host fails,
+//! the deploy is rolled back.
 
 use std::fs;
 use std::process::Stdio;

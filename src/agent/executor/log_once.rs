@@ -25,8 +25,9 @@ pub(crate) struct ResultChange {
 impl LoggedResults {
     /// Records the result of a run, and returns whether to log it.
     ///
-    /// `refreshed` is true if another resource triggered the run through `notify`. With `--noop`,
-    /// each such run logs the change that it skipped, even if the message is the same as before.
+    /// `refreshed` is true if another resource triggered the run through `notify`. With `--noop`, a
+    /// run triggered by `notify` always logs its skipped change, even if the message is the same as
+    /// before.
     pub(crate) fn record(
         &mut self,
         vertex: &VertexId,
@@ -40,8 +41,8 @@ impl LoggedResults {
         let Some((generation, before)) = before else {
             return ResultChange { new: true, works_again: false };
         };
-        // A repeated error is never logged again. A repeated "would be changed" message is logged
-        // again if the resource was edited or refreshed in the meantime.
+        // If the previous run had the same error, do not log the error again. The same goes for a
+        // "would be changed" message, unless the resource has since been edited or refreshed.
         let same = result.is_err() || (generation == vertex.generation && !refreshed);
         ResultChange {
             new: !(same && before == *result),
@@ -49,7 +50,7 @@ impl LoggedResults {
         }
     }
 
-    /// Removes a resource that is no longer in the graph.
+    /// Forgets the last result of a resource that is no longer in the graph.
     pub(crate) fn forget(&mut self, resource: &ResourceId) {
         self.0.remove(resource);
     }

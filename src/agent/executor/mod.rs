@@ -49,7 +49,7 @@ pub(super) struct Executor {
     pub(super) runs: Runs,
     pub(super) clock: Clock,
     pub(super) counters: Counters,
-    /// Everything that a run needs in addition to the graph.
+    /// The data that resources need while they run, such as the host name and the store.
     pub(super) surroundings: RunSurroundings,
     sources: EventSources,
     received: ReceivedValues,
@@ -61,7 +61,7 @@ pub(super) struct Executor {
     awaited: Awaited,
 }
 
-/// The graph that runs.
+/// The graph that the agent is currently running.
 #[derive(Default)]
 pub(super) struct RunningGraph {
     pub(super) graph: Arc<Graph>,
@@ -92,8 +92,8 @@ pub(super) fn since_1970() -> Duration {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Everything that a run needs in addition to the graph. The other parts of the agent keep it up to
-/// date.
+/// The data that resources need while they run, such as the host name and the store. The other
+/// parts of the agent keep this data up to date.
 #[derive(Clone)]
 pub(super) struct RunSurroundings {
     pub(super) host: HostName,
@@ -104,8 +104,8 @@ pub(super) struct RunSurroundings {
     pub(super) store: Arc<dyn Store>,
     /// Whether the graph includes everything that this host collects from other hosts.
     pub(super) is_graph_whole: bool,
-    /// Whether `purge` can safely remove every file that is not in the graph. False if the graph
-    /// may lack resources that this host collected earlier.
+    /// Whether `purge` can safely remove every file that is not in the graph. False if previously
+    /// collected resources might be missing from the graph.
     pub(super) is_graph_sure: bool,
 }
 
@@ -128,7 +128,8 @@ struct EngineState {
     /// The engine has been idle for the convergence timeout.
     is_quiet: bool,
     has_stopped: bool,
-    /// The engine was asked to stop, so a cancelled run does not count as timed out.
+    /// Whether the engine was asked to stop. Stopping can cancel runs, and the executor must not
+    /// report those runs as timed out.
     is_ending: bool,
 }
 
@@ -249,9 +250,8 @@ impl Executor {
         std::mem::take(&mut self.awaited.turns)
     }
 
-    /// Asks the executor to report the removal of some collected resources. The given IDs replace
-    /// the IDs from the previous call. Each ID appears in [`ExecutorNews::removed`] once the
-    /// resource has been removed from this host.
+    /// Sets the list of collected resources that are being removed, and discards the previous list.
+    /// Once a listed resource is gone from this host, its ID appears in [`ExecutorNews::removed`].
     pub(super) fn report_removals(&mut self, of: BTreeSet<ResourceId>) {
         self.awaited.removals = of;
     }
@@ -421,8 +421,8 @@ impl Executor {
         }
     }
 
-    /// Sets the watches of these vertices in batches. All watches are set before these vertices
-    /// start to run. With ten thousand files, this order saves 9 MiB of memory.
+    /// Sets the watches of these vertices in batches. None of the vertices starts to run until the
+    /// last batch is done. With ten thousand files, delaying the runs saves 9 MiB of memory.
     async fn arm_all(&mut self, vertices: &[VertexId]) -> Vec<Event> {
         let mut events = Vec::with_capacity(vertices.len());
         for some in vertices.chunks(BATCH) {
@@ -490,8 +490,8 @@ impl Executor {
     /// Starts a run, after filling in the values that the resource receives through `recv`. If
     /// these values are invalid, returns an event that reports the run as failed.
     ///
-    /// If the resource receives a value such as a new path, this method may have to replace the
-    /// resource's watch. If either watch (old or new) has an error, the method returns an
+    /// A received value can change which path the resource must watch. This method then replaces
+    /// the resource's watch. If the old or the new watch has an error, the method returns an
     /// `Event::Watching` for the new watch.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, refresh, received } = queued;
@@ -512,7 +512,7 @@ impl Executor {
             let lost = self.watches.error_of(&vertex).is_some();
             self.watches.remove(&vertex).await;
             let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();
-            // Notify the engine only if either watch (old or new) has an error. A file may change
+            // Notify the engine only if the old or the new watch has an error. A file may change
             // while the watch is being replaced, but the engine does not need to know. The resource
             // is about to run and will see that change.
             let news = lost || self.watches.error_of(&vertex).is_some();
@@ -545,8 +545,8 @@ fn warn_unwatched(vertex: &VertexId, error: Option<&String>) {
     }
 }
 
-/// Waits for a path event, and returns it with a batch of queued events. Returns `None` when the
-/// watcher ends.
+/// Waits for an event from the file watcher. Returns that event, followed by up to [`BATCH`] events
+/// that are already in the queue. Returns `None` when the watcher ends.
 async fn touched_paths(paths: &mut Option<mpsc::Receiver<WatchEvent>>) -> Option<Vec<WatchEvent>> {
     let Some(queue) = paths else { return std::future::pending().await };
     let mut all = vec![queue.recv().await?];

@@ -19,8 +19,8 @@ const FRESH: Duration = Duration::from_secs(1);
 /// The file in which the kernel lists the mount points of this process.
 const LIST: &str = "/proc/self/mountinfo";
 
-/// Tracks the watched files that are mount points, since each needs its own inotify watch. Also
-/// caches the list of all mount points.
+/// Tracks which watched files are mount points. Each of these files needs its own inotify watch.
+/// Also caches the list of all mount points.
 #[derive(Debug, Default)]
 pub(super) struct Mounted {
     points: BTreeSet<PathBuf>,

@@ -74,8 +74,8 @@ struct Tick {
     epoch: u64,
 }
 
-/// A notification from the watches of one vertex. It reports a change to something that is watched,
-/// or the failure or recovery of the watches.
+/// A notification from the watches of one vertex. It reports that something has changed, such as a
+/// watched file. It can also report that the watches have failed, or that they work again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WatchNews {
     /// The vertex that this watch belongs to.
@@ -98,7 +98,7 @@ pub(crate) struct Watches {
     ticks: BinaryHeap<Reverse<Tick>>,
     /// How many entries in `ticks` belong to watches that were removed.
     stale: usize,
-    /// The errors of each vertex, keyed by watch ID.
+    /// For each vertex, a map from the ID of a failed watch to its error message.
     errors: HashMap<VertexId, BTreeMap<u64, String>>,
     /// For each vertex, the paths that are polled instead of watched.
     polled: HashMap<VertexId, BTreeSet<u64>>,
@@ -128,7 +128,8 @@ impl Watches {
         }
     }
 
-    /// Watches the graph file or the `--collect` file. Polls it if the kernel has no watch left.
+    /// Watches the graph file or the `--collect` file. If the limit on inotify watches has been
+    /// reached, the agent polls the file instead.
     pub(crate) async fn add_source(&mut self, path: Arc<Path>) -> Result<(), String> {
         let id = IDS_PER_SOURCE * self.sources.len() as u64;
         match self.file_watcher.add(id, path.clone(), Scope::Entry).await {
@@ -145,8 +146,8 @@ impl Watches {
         id < SOURCE_IDS
     }
 
-    /// If the graph file or the `--collect` file is reached through symbolic links, watches the
-    /// current targets of these links.
+    /// Watches the current target of each symbolic link on the way to the graph file or the
+    /// `--collect` file.
     pub(crate) async fn follow_links(&mut self) {
         for at in 0..self.sources.len() {
             let (path, known) = &self.sources[at];
@@ -419,8 +420,8 @@ impl Watches {
         }
     }
 
-    /// The vertices that watch this key or one of its prefixes. Only prefixes that end with a slash
-    /// count.
+    /// The vertices that watch this key or one of its prefixes. A prefix must end with a slash:
+    /// `a/` matches the key `a/b`, but `a` does not.
     pub(crate) fn of_key(&self, key: &str) -> BTreeSet<VertexId> {
         let parts = key.match_indices('/').map(|(slash, _)| &key[..=slash]);
         let watched = parts.chain([key]).filter_map(|part| self.keys.get(part));
@@ -432,7 +433,8 @@ impl Watches {
         self.keys.values().flatten().cloned().collect()
     }
 
-    /// When the next timer or check is due.
+    /// The time of the next timer or poll, whichever comes first. The polls check the graph file
+    /// and the `--collect` file.
     pub(crate) fn next_tick(&self) -> Option<Instant> {
         let tick = self.ticks.peek().map(|Reverse(tick)| tick.at);
         let sources = self.unwatched.values().map(|(_, at)| *at);

@@ -1,6 +1,7 @@
-//! A simple reference scheduler against which the engine is checked. It does not use counters or
-//! queues to decide which vertices may run. After each step, the reference scheduler computes the
-//! expected commands from scratch. The test fails if the engine returned different commands.
+//! The tests compare the engine with this simple reference scheduler. The reference scheduler does
+//! not use counters or queues to decide which vertices may run. After each step, the reference
+//! scheduler computes the expected commands from scratch. The test fails if the engine returned
+//! different commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,9 +50,9 @@ pub(super) struct ModelRun {
     timed_out: bool,
 }
 
-/// A token bucket for the rate limit. The field `level` measures the tokens as a time, in
-/// nanoseconds. For example, if the bucket gains one token per second, a level of 2 seconds means
-/// two tokens. The level is negative if a token was taken from an empty bucket.
+/// A token bucket for the rate limit. The field `level` says how full the bucket is. Its unit is
+/// nanoseconds of refill time. For example, if the bucket gains one token per second, a level of 2
+/// seconds means two tokens. The level is negative if a token was taken from an empty bucket.
 struct Tokens {
     limit: Limit,
     level: i128,
@@ -91,8 +92,8 @@ pub(super) struct ModelVertex {
     pub(super) spec: Vertex,
     pub(super) watch: Option<Result<(), String>>,
     running: Option<Running>,
-    /// When the vertex was last triggered. The vertex must run if it was triggered after the start
-    /// of its last completed run (`reason > checked`).
+    /// When the vertex was last triggered. The field `checked` says when the last completed run
+    /// began. If the trigger came later (`reason > checked`), the vertex must run again.
     pub(super) reason: u64,
     pub(super) checked: u64,
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
@@ -226,7 +227,7 @@ impl ModelVertex {
         self.equal_failures >= 3 && !self.is_dirty() && self.awaits_token.is_none()
     }
 
-    /// Whether the current or next run of the vertex is only a routine check.
+    /// Whether the current or next run of the vertex is only a routine check, such as a poll.
     pub(super) fn is_routine_check(&self) -> bool {
         self.routine_check
     }
@@ -261,7 +262,8 @@ pub(super) struct Model {
     pub(super) wake: Option<Timestamp>,
 }
 
-/// Commands that the current step must return, each exactly once.
+/// The commands that the engine must return for the current event. Each command must appear exactly
+/// once.
 #[derive(Default)]
 pub(super) struct ExpectedCommands {
     pub(super) unwatch: BTreeSet<VertexId>,
@@ -502,8 +504,8 @@ impl Model {
             (open_run.is_some(), open_run.is_some_and(|open_run| open_run.timed_out));
         let (clock, now) = (self.clock, self.now);
         if self.vertex_mut(vertex).is_none() {
-            // The vertex was removed or replaced during its run. If the run made a change, any
-            // replacement vertex must notify the successors.
+            // The vertex was removed or replaced during its run. Suppose it was replaced, and the
+            // run made a change. The new vertex must then notify the vertices that depend on it.
             let successor = self.vertices.get_mut(&vertex.resource).filter(|_| is_this);
             if let (Some(successor), Ok(Outcome::Changed(_))) = (successor, &result) {
                 successor.pending_change = true;

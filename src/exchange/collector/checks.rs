@@ -47,8 +47,8 @@ pub(super) fn rights(path: &str, within: &str, given: &Fields) -> Result<(), (Re
     }
 }
 
-/// Returns the directory to which file access is confined. Returns `None` if that directory is `/`,
-/// because no check is needed then.
+/// Normalises `within`, the directory that a collected resource must stay inside. Returns `None`
+/// for `/`, because no path can be outside `/`.
 pub(super) fn fence(within: &str) -> Option<Arc<Path>> {
     let clean = clean(within);
     (clean != "/").then(|| Path::new(&clean).into())

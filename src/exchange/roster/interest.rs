@@ -1,6 +1,6 @@
 //! Decides which exports a host needs, based on its collect rules. The host watches only the
-//! exports that these rules could select. A large export stores its fields outside its record. The
-//! host fetches such fields only if a rule may need them.
+//! exports that these rules could select. The fields of a large export are stored separately from
+//! the rest of the export. The host fetches these fields only if a rule may need them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -213,8 +213,8 @@ fn without(export: &WantedExport, names: &BTreeSet<String>) -> WantedExport {
     open
 }
 
-/// The associated data that the encryption authenticates: the export's address and its unencrypted
-/// content.
+/// Builds the associated data for the AEAD cipher. This data covers the export's address (channel,
+/// kind, host and name) and its unencrypted content.
 fn context(address: &Address, open: &WantedExport, names: &BTreeSet<String>) -> Vec<u8> {
     bound(address, &open.fields, names, About { labels: &open.labels, to: &open.to, seal: None })
 }

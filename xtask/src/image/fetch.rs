@@ -32,7 +32,8 @@ pub(crate) async fn programs() -> anyhow::Result<()> {
     unpack(&fetched(), &PACKAGES, None).await.map_err(missing)
 }
 
-/// The etcd of a Debian release. Downloads it only once.
+/// Returns the path of the etcd binary from the Debian release `suite`. Downloads the binary if it
+/// is not on disk yet.
 ///
 /// # Errors
 /// This machine does not use packages from Debian, or the download failed.
@@ -92,7 +93,8 @@ async fn unpack(home: &Path, packages: &[&str], lists: Option<&str>) -> Result<(
     Ok(())
 }
 
-/// This machine's architecture, as the Linux distribution and the container engine name it.
+/// This machine's architecture: `amd64` or `arm64`. The Linux distribution and the container engine
+/// both use these names.
 pub(crate) fn arch() -> &'static str {
     match std::env::consts::ARCH {
         "aarch64" => "arm64",

@@ -21,7 +21,7 @@ struct World {
     denied: BTreeSet<PathBuf>,
     limit: Option<usize>,
     arms: usize,
-    /// The directories that the registry asked to watch with `follow: false`.
+    /// The directories whose watches must not follow a symbolic link (`follow: false`).
     unfollowed: BTreeSet<PathBuf>,
 }
 
@@ -405,7 +405,8 @@ proptest! {
                 }
                 1 if there => world.take(name),
                 2 | 3 if !there && world.dirs.contains_key(Path::new(name).parent().unwrap()) => {
-                    // In step 3, give the new directory a subdirectory before the event arrives.
+                    // Action 3 also creates a subdirectory in the new directory, before the
+                    // registry receives the event for the new directory.
                     if step == 3 {
                         world.inodes += 1;
                         world.dirs.insert(format!("{name}/deep").into(), world.inodes);

@@ -33,7 +33,7 @@ use crate::cluster::tls::join;
 use crate::cluster::{ClusterStatus, Role, StartError, startup};
 use crate::store::etcd::{Endpoints, EtcdStore};
 
-/// How long a starting agent tries to reserve its host name in the store. If the store is slower,
+/// How long a starting agent tries to reserve its host name in the store. If this time runs out,
 /// the start continues and a background task reserves the name later.
 const CLAIM: Duration = Duration::from_secs(2);
 /// If a task fails after the agent has run this long, the agent restarts. If a task fails earlier,
@@ -64,7 +64,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     folder.note_options(options::render(&config.flags))?;
     // `server()` finds the etcd program and checks its version, usually at the lowest CPU priority.
     // Use normal priority if this host creates the cluster or is already a member, because other
-    // hosts may be waiting for it.
+    // hosts may be waiting for this host.
     let hurry = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
     let mut server = server(&config, hurry).await?;
     match &server {
@@ -118,8 +118,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let (orderer, ordered) = mpsc::channel(ORDERS);
     let agent = agent(&config, addresses, listen, server, folder, (endpoints, rpc, tls, orderer))?;
     // If the cluster has a leader, reserve this host's name in the store right away. Without a
-    // leader, the write would only time out. That would delay this host's etcd, which the other
-    // members may need for a quorum.
+    // leader, the write would time out. Waiting for that timeout would delay the start of this
+    // host's etcd. The other members may need this etcd for a quorum.
     if contact.led {
         claim_early(&agent).await?;
     }
@@ -137,7 +137,7 @@ fn store(agent: &Context) -> Result<(), StartError> {
     agent.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })
 }
 
-/// Returns an error if a wrongly resolved seed would make this host create a second cluster.
+/// Stops this host from creating a second cluster when a seed's name resolves to the wrong address.
 ///
 /// A host ignores seeds that point to its own address, and creates a cluster if no seed remains.
 /// Suppose the only seed of h2 is h1, but on h2 the name h1 resolves to 127.0.1.1. Without this
@@ -177,8 +177,9 @@ impl Server {
     /// Returns an error message if this etcd cannot use the existing data, because the upgrade
     /// would skip a version.
     ///
-    /// Downgrades are left for etcd to check. A downgrade works as long as some other member still
-    /// runs the older version, and this function does not know the other members' versions.
+    /// This function does not check downgrades; etcd does. A downgrade works as long as some other
+    /// member still runs the older version. This function does not know the other members'
+    /// versions.
     fn cannot_follow(&self, folder: &state_folder::StateFolder) -> Option<String> {
         let last = Version::parse(&folder.identity().etcd?)?;
         let Server::Etcd(program) = self else { return None };

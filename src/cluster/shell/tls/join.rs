@@ -12,8 +12,9 @@ use crate::cluster::shell::{Context, now_seconds};
 use crate::cluster::tls::join::{self, Grant, Request};
 use crate::cluster::tls::{TlsError, names};
 
-/// A joining host trusts only the CA that its join token specifies. If a seed uses another CA, this
-/// text completes the error message: "URL uses a different CA than the join token".
+/// A joining host trusts only the CA that its join token specifies. If a seed uses another CA, the
+/// host reports an error. This constant is part of the message: "URL uses a different CA than the
+/// join token".
 const TRUSTED: &str = "the join token";
 /// The pause before this host asks all seeds again.
 const AGAIN: Duration = Duration::from_millis(250);
@@ -60,8 +61,8 @@ impl Credentials {
     pub(super) fn accept(&self, grant: Grant) -> Result<(), String> {
         let Some(asking) = &self.asking else { return Ok(()) };
         let own = Some((grant.certificate, asking.key.clone()));
-        // Keep the current list of trusted CAs if one of them issued the new certificate.
-        // Otherwise, trust the CA in the response.
+        // If this host already trusts the CA that issued the new certificate, keep the list of
+        // trusted CAs. Otherwise, trust the CA in the response.
         let known = self.material().map(|known| Material { own: own.clone(), ..known });
         let holds = |one: &Material| one.check(&names::identity(&self.host), now_seconds()).is_ok();
         let material = known.filter(holds).unwrap_or(Material { authority: grant.authority, own });

@@ -1,5 +1,5 @@
-//! Tests the changes that are planned for a directory tree. Some tests use fixed cases, others use
-//! random trees on a simulated file system.
+//! Tests of the function `plan`, which decides how to change a directory tree. Some tests use fixed
+//! cases, others use random trees on a simulated file system.
 
 use proptest::prelude::*;
 
@@ -327,7 +327,8 @@ proptest! {
         prop_assert_eq!(plan(&survey(&model, &source), &wants, &terms), Ok(vec![]));
     }
 
-    /// Without `force` and `purge`, a plan is either rejected or removes nothing.
+    /// If both `force` and `purge` are off, a plan never removes anything. Planning may fail
+    /// instead.
     #[test]
     fn without_force_and_purge_nothing_is_removed(before in trees(true), source in trees(false)) {
         let steps = plan(&survey(&before, &source), &wants(&source), &Terms::default());

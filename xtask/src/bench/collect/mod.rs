@@ -118,7 +118,7 @@ fn rank(all: &[Duration], percent: usize) -> anyhow::Result<f64> {
     table::rank(all, percent).map(ms).context("nothing was measured")
 }
 
-/// Several percentiles as text.
+/// Formats several percentiles of these durations as one line of text.
 fn percentiles(all: &[Duration]) -> anyhow::Result<String> {
     let ranks = [0, 10, 25, 50, 75, 90, 99, 100];
     let all_of: anyhow::Result<Vec<String>> =
@@ -149,8 +149,8 @@ impl Bench {
     }
 
     /// Adds latency rows to the table. The first two rows are p50 and p99 over all hosts and
-    /// rounds. If there are several hosts (`n` > 1), there is a third row. It shows the median of
-    /// the slowest times, one from each round.
+    /// rounds. If there are several hosts (`n` > 1), there is a third row. It takes the time of the
+    /// slowest host in each round, and shows the median of these times.
     ///
     /// The parameter `limit` holds the times of the baseline measurement. That measurement replaces
     /// each agent with an etcd client. The client only watches a key and writes each change to a

@@ -78,9 +78,9 @@ struct Run<'a> {
 /// Creates the missing parts of the wanted cluster. The caller holds the cluster's lock.
 ///
 /// # Errors
-/// Existing objects conflict with the request, the engine fails, the agents are not ready in time,
-/// or the user interrupts the command. After an error, the newly created objects are removed,
-/// unless `keep_on_failure` is set.
+/// Existing objects conflict with the request, the container engine fails, the agents are not ready
+/// in time, or the user interrupts the command. After an error, the newly created objects are
+/// removed, unless `keep_on_failure` is set.
 pub(crate) async fn up(
     engine: &Engine,
     wanted: &Wanted,
@@ -253,7 +253,8 @@ impl<'a> Run<'a> {
         made.push(object);
     }
 
-    /// Creates the network in the first free subnet. The engine decides whether a subnet is free.
+    /// Creates the network in the first free subnet. The container engine decides whether a subnet
+    /// is free.
     async fn network(&self) -> anyhow::Result<Place> {
         let _turn = lock::turn().await?;
         let listed = find::all(self.engine).await?;
@@ -439,7 +440,7 @@ impl<'a> Run<'a> {
         Exit::error(Exit::TIMED_OUT, text)
     }
 
-    /// Writes the log of each node into a file of the folder. Ignores errors, so that they do not
+    /// Saves the log of each node as `NODE.log` in `folder`. Ignores errors, so that they do not
     /// hide why `up` failed.
     async fn keep_logs(&self, folder: &Path) {
         let Ok(ours) = find::cluster(self.engine, &self.wanted.cluster).await else { return };
@@ -542,7 +543,7 @@ fn no_subnet(site: &Site) -> anyhow::Error {
 }
 
 /// Whether a port can be published on this machine's loopback address. This is only a hint, because
-/// the engine may run on another machine.
+/// the container engine may run on another machine.
 fn port_free(port: u16) -> bool {
     TcpListener::bind(("127.0.0.1", port)).is_ok()
 }
