@@ -2,8 +2,8 @@
 //! break, requests and answers get lost, events arrive late, and files are edited and destroyed.
 //! The simulation runs only the agent's decision code, which does no I/O.
 //!
-//! One number, the seed, determines a whole simulation. `QUORATE_SEEDS=N` tries N seeds, and
-//! `QUORATE_SEED=S` repeats the seed that a failure names.
+//! One number, the seed, determines a whole simulation. `QUORATE_SEEDS=N` tries N seeds. A failed
+//! simulation prints its seed. To repeat that simulation, set `QUORATE_SEED` to the printed seed.
 
 #[path = "simulation/agent.rs"]
 mod agent;
@@ -14,7 +14,7 @@ mod world;
 
 use world::World;
 
-/// How many random seeds the test tries if `QUORATE_SEEDS` is not set.
+/// How many seeds the test tries if `QUORATE_SEEDS` is not set.
 const SEEDS: u64 = 100;
 
 fn asked(name: &str) -> Option<u64> {

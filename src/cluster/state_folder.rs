@@ -1,6 +1,6 @@
-//! Format of `identity.json`. The file names the host that a state directory belongs to, and the
-//! phase of that host's etcd membership. The agent saves each phase before it begins that phase. So
-//! after a crash, the next start knows which step was interrupted.
+//! Format of `identity.json`. This file says which host a state directory belongs to. It also
+//! stores the phase of that host's etcd membership. The agent saves each phase before it begins
+//! that phase. So after a crash, the next start knows which step was interrupted.
 
 use serde::{Deserialize, Serialize};
 
@@ -161,8 +161,8 @@ impl StateIdentity {
     }
 
     /// Whether the etcd data on disk belongs to a different member or cluster. The parameters
-    /// `member` and `cluster` are the IDs found in that data. They are compared with the IDs in
-    /// `identity.json`. A missing ID in that file counts as a match.
+    /// `member` and `cluster` are the IDs found in that data. The function compares each ID with
+    /// its counterpart in `identity.json`, if that file has one.
     pub fn disowns(&self, member: u64, cluster: u64) -> bool {
         self.member.is_some_and(|own| own != member)
             || self.cluster_id.is_some_and(|own| own != cluster)

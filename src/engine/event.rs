@@ -46,9 +46,9 @@ pub struct RunId(pub u64);
 pub enum Event {
     /// Replaces the graph.
     Graph(Arc<Graph>),
-    /// Answers [`Command::Watch`]. If `error` is `None`, the watch is active and misses nothing
-    /// from now on. If the agent later loses the watch, it sends this event again with an error. If
-    /// it replaces the watch, it sends the event again without an error.
+    /// The agent's answer to [`Command::Watch`]. If `error` is `None`, the watch is active and
+    /// reports every later change. If the agent later loses the watch, it sends this event again
+    /// with an error. If the agent replaces the watch, it sends the event again without an error.
     Watching {
         /// The watched vertex.
         vertex: VertexId,
@@ -61,7 +61,8 @@ pub enum Event {
     /// file. The engine runs the resource as a routine check. Such a run delays convergence only if
     /// it makes a change or ends in a new error.
     Written(VertexId),
-    /// Answers [`Command::Run`], exactly once for each run, even for a cancelled one.
+    /// The agent's answer to [`Command::Run`]. The agent sends this event exactly once for each
+    /// run, even if the run was cancelled.
     Finished {
         /// The vertex that ran.
         vertex: VertexId,
@@ -84,7 +85,7 @@ pub enum Event {
     Pause,
     /// Ends the pause that began with [`Event::Pause`].
     Resume,
-    /// Starts no more runs, and waits for those that are under way.
+    /// Stops the engine: no new run starts, and the engine waits for the current runs to end.
     Stop,
     /// Does the same as [`Event::Stop`], and cancels the runs that are under way.
     Hurry,

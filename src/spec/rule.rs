@@ -15,7 +15,7 @@ use crate::ident::ResourceId;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FullRule {
     /// The name by which messages and other rules refer to this rule. It is set with the key
-    /// `rule`. The default name gives the rule's position, such as `collect[2]`.
+    /// `rule`. By default, a rule is named after its position, such as `collect[2]`.
     pub id: Arc<str>,
     /// The hosts that use the rule. `None` means all hosts.
     pub hosts: Option<HostSelector>,
@@ -122,8 +122,8 @@ impl FullRule {
     }
 }
 
-/// Formats a rule ID for messages. The name is in backticks, because a name such as `files` would
-/// otherwise read as part of the sentence.
+/// Formats a rule ID for messages. The name is put in backticks, so that a name such as `files` is
+/// not mistaken for an ordinary word.
 pub fn mention(id: &str) -> String {
     if id.starts_with("collect[") { id.to_owned() } else { format!("rule `{id}`") }
 }
@@ -153,7 +153,7 @@ pub enum Where {
     Any(Vec<Where>),
     /// The inner condition is false.
     Not(Box<Where>),
-    /// The name under which the export was published satisfies the matcher.
+    /// The export's published name satisfies the matcher.
     Name(Matcher),
     /// The name of the exporting host satisfies the matcher.
     Host(Matcher),
@@ -201,7 +201,7 @@ pub enum HostSelector {
     Labels(BTreeMap<String, LabelTest>),
 }
 
-/// One rule of the site's export policy.
+/// One rule of the export policy, which decides what each host may export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyRule {
     /// Whether the rule allows the matching exports. Otherwise it denies them.
@@ -290,7 +290,7 @@ pub enum Gone {
     Remove,
 }
 
-/// How long a rule waits for more changes before it applies them.
+/// How long a rule waits before it applies changed exports, in case more changes arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wait {
     /// The rule applies the changes after this much time without a further change.
@@ -339,7 +339,7 @@ impl fmt::Display for Reference {
     }
 }
 
-/// One resource that is made from many exports.
+/// Describes how a collect rule combines many exports into one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gather {
     /// The kind and name of the combined resource.

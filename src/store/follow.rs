@@ -51,8 +51,9 @@ pub fn follow(store: Arc<dyn Store>, prefix: &str) -> mpsc::Receiver<FollowEvent
     messages
 }
 
-/// Records which keys the reader has received, and up to which revision. After an interruption, the
-/// follower compares this record with the store to find the missed changes.
+/// A record of the keys that the reader has received, and of the revision that it has reached.
+/// After an interruption, the follower compares this record with the store to find the missed
+/// changes.
 struct ReportedEntries {
     store: Option<u64>,
     revision: i64,
@@ -214,7 +215,8 @@ mod tests {
         watches: Mutex<Vec<StoreError>>,
         /// If set, each watch ends with this error after its first batch.
         ends_early: Option<StoreError>,
-        /// Number of full reads.
+        /// Counts the calls to `range`, which reads all entries below a prefix. Calls with an
+        /// injected error are not counted.
         reads: AtomicUsize,
         /// Pretend that the store was reset to an earlier revision.
         reset: AtomicBool,

@@ -1,4 +1,4 @@
-//! Commands that a new user may type in a first attempt to create a cluster. Each command must
+//! Tests the commands that a new user may type when first creating a cluster. Each command must
 //! either work or explain what to type instead.
 
 use std::fs;

@@ -1,6 +1,6 @@
-//! Keeps a file in the state directory that lists the resources collected by rules with
-//! `gone: remove`. An export can be withdrawn while the agent is stopped. From this list, the
-//! restarted agent knows which resources it still has to remove.
+//! Saves a list of resources in the state directory. The list holds each resource that was
+//! collected with `gone: remove`. An export can be withdrawn while the agent is stopped. After a
+//! restart, the agent uses the list to find the resources that it must remove.
 //!
 //! The file is not written with `--noop`, or if the store is only in memory.
 

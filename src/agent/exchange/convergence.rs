@@ -10,7 +10,7 @@ use crate::exchange::records::keys;
 use crate::ident::HostName;
 use crate::store::{Store, StoreError};
 
-/// Reads the record of each host. Records in an unknown format are skipped.
+/// Reads the convergence record of each host. Records in an unknown format are skipped.
 pub(in crate::agent) async fn read_records(
     store: &dyn Store,
 ) -> Result<BTreeMap<HostName, ConvergenceRecord>, StoreError> {

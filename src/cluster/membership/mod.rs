@@ -94,7 +94,7 @@ pub enum Event {
     Time,
 }
 
-/// Selects the text to show in this host's status or in the log.
+/// Which text the agent shows in this host's status or in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wording {
     /// No text.
@@ -103,10 +103,10 @@ pub enum Wording {
     Text(&'static str),
     /// The message that came with the [`Event`] that the state machine has just handled.
     Heard,
-    /// Show why this host has no usable etcd program. A host that is configured never to run etcd
-    /// shows no reason.
+    /// The reason why this host has no usable etcd program. There is no text if the host is
+    /// configured as a client.
     NoEtcd,
-    /// The message that came with the event, plus a note that asks an operator to solve the
+    /// The same message as [`Wording::Heard`], plus a note that asks an operator to solve the
     /// problem.
     Mend {
         /// The version of etcd is not compatible with the cluster.

@@ -231,9 +231,9 @@ async fn revoke(agent: &Context) -> bool {
     }
 }
 
-/// Asks another member to remove this member, but only if the remaining voters have a quorum. The
-/// agent normally turns off etcd's own check (`--strict-reconfig-check`). So this function checks
-/// the quorum itself.
+/// Asks another member to remove this member, but only if the remaining voters have a quorum. etcd
+/// can check this too (`--strict-reconfig-check`), but the agent normally turns that option off. So
+/// this function checks the quorum itself.
 async fn remove_self(agent: &Context, serving: &Serving) -> bool {
     let Some(members) = topology::members(agent, serving.cluster).await else { return false };
     let others: Vec<_> = members.iter().filter(|m| !m.learner && m.id != serving.member).collect();

@@ -33,7 +33,8 @@ struct Hold {
     /// The rule that this state belongs to.
     rule: Arc<FullRule>,
     drop: SuddenDrop,
-    /// For a rule with `wait`: the exports that the rule keeps using while it delays a change.
+    /// The exports that a rule with `wait` is currently using. If the exports in the store change,
+    /// the rule keeps using these old exports until the wait is over.
     ///
     /// `None` means that the rule applies changes immediately. The field stays `None` until all
     /// exports have been read. The field is also reset to `None` when the graph file or other
@@ -45,7 +46,7 @@ struct Hold {
 /// deliberate withdrawal.
 #[derive(Clone, Default)]
 struct SuddenDrop {
-    /// The baseline for detecting a drop: the most recent number of exports that was accepted.
+    /// The number of exports that the rule last accepted. A drop is measured from this baseline.
     good: usize,
     /// Set when the number of exports has suddenly dropped. The rule leaves its resources unchanged
     /// until this time. Afterwards, the lower number of exports becomes the new baseline.
@@ -213,8 +214,8 @@ impl SuddenDrop {
 }
 
 impl Settled {
-    /// Records the current exports. Returns true if the rule must still wait before it applies
-    /// them.
+    /// Remembers the current exports. Returns true if the rule must still wait before it applies
+    /// these exports.
     fn waits(&mut self, exports: &[Judged], now: Duration, wait: Wait) -> bool {
         let apply = |settled: &mut Settled| {
             *settled = Settled { exports: exports.to_vec(), change: None };
@@ -256,8 +257,8 @@ fn violated(expect: Expect, count: usize) -> Option<String> {
 }
 
 /// Returns the rule's current resources as candidates for the next graph. This lets a rule keep its
-/// resources, for example after their exports have disappeared. Resources that are being removed or
-/// are no longer permitted are left out.
+/// resources, for example after their exports have disappeared. The result omits a resource if the
+/// agent is removing it, or if it is no longer permitted.
 pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<Candidate> {
     let its = |one: &&Collected| !one.gone && one.rule.as_ref() == Some(&rule.declared.id);
     let again = |one: &Collected| {
@@ -323,8 +324,8 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
 
 /// Keeps the resources whose exports have disappeared, for rules with `gone: freeze`.
 ///
-/// A rejected export is missing from `candidates` too, although it has not disappeared. This host
-/// stops managing the resource if the export was rejected for one of these reasons:
+/// A resource is also missing from `candidates` if this host rejected its export. The function does
+/// not keep that resource if the rejection had one of these reasons:
 /// - The path is forbidden (XC04).
 /// - The rule lacks an `allow` entry (XC06).
 /// - The export is excluded, for example by the export policy (XC14).

@@ -32,8 +32,8 @@ pub(super) const SLOW: usize = 4;
 
 /// The maximum size of a field value or of JSON output, in bytes.
 pub(super) const RESULT_BYTES_MAX: usize = 1 << 20;
-/// The approximate memory overhead of one list or map item, in bytes. It counts towards the size
-/// limit of a result.
+/// The approximate number of extra bytes that each item of a list or map needs. These bytes count
+/// towards the size limit of a result.
 const ITEM_BYTES: usize = 64;
 const TOO_MUCH: &str = "the result is larger than 1 MiB";
 

@@ -18,9 +18,9 @@ use crate::store::{Batch, Change, StoreError, WATCH_QUEUE, WatchReceiver};
 /// How long etcd may take to confirm a watch.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this time without events, the watch sends a progress request to check that etcd still
-/// answers. The response names a revision. In etcd 3.4.24 and older, the response can arrive before
-/// the events of that revision (etcd-io/etcd#15220). So the watch does not pass the response on to
-/// the caller.
+/// answers. The response contains a revision. In etcd 3.4.24 and older, the response can arrive
+/// before the events of that revision (etcd-io/etcd#15220). The caller could then wrongly assume
+/// that it has seen those events. So the watch does not pass the response on to the caller.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Opens a watch and forwards its events to a bounded queue.
@@ -104,10 +104,10 @@ async fn forward(
             }
             Ok(Ok(None)) => return Failure::Switch("the watch ended".into()),
             Ok(Err(error)) => return classify(&error),
-            // A progress request got no answer, but the watch may still be healthy. Many watches
-            // start at a future revision. Until that revision exists, etcd ignores the watch's
-            // progress requests (since 3.4.38, 3.5.22 and 3.6.2). So test the member with a read,
-            // and keep the watch if the member answers.
+            // A progress request got no answer, but the watch may still be healthy. A watch often
+            // starts at a revision that does not exist yet. Until that revision exists, etcd
+            // ignores the watch's progress requests (since 3.4.38, 3.5.22 and 3.6.2). So test the
+            // member with a read, and keep the watch if the member answers.
             Err(_) if asked => match bound.answers().await {
                 true => asked = false,
                 false => return Failure::Switch("timed out while watching for changes".into()),

@@ -1,5 +1,5 @@
-//! Reads host selectors, and the `where` conditions of collect rules. Reports an invalid pattern at
-//! its position.
+//! Reads host selectors, and the `where` conditions of collect rules. If a pattern is invalid, the
+//! error shows its position in the file.
 
 use std::collections::BTreeMap;
 
@@ -25,8 +25,8 @@ pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<Hos
             if let Some(why) = wrong.first().filter(|_| wrong.len() == names.len()) {
                 return refuse(lead, why, value, sink);
             }
-            // A list of only invalid names was rejected above. In any other list, an invalid name
-            // is just a warning.
+            // The code above rejects the list if all its names are invalid. If only some names are
+            // invalid, each of them gets a warning.
             for why in wrong {
                 sink.add(Diagnostic::warning(value.span, format!("{lead}: {why}")));
             }

@@ -1,5 +1,5 @@
-//! Formats the results of many schedules as a Markdown report, for readers who do not know the
-//! code.
+//! Formats the results of chaos tests as a Markdown report, for readers who do not know the code.
+//! Each test runs one schedule, which is a timed list of faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

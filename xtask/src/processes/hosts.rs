@@ -57,7 +57,8 @@ pub(crate) struct Host {
     peer: u16,
     name: String,
     folder: PathBuf,
-    /// The UNIX socket of the host's etcd. Clients need no certificate for it.
+    /// The UNIX socket of the host's etcd. A client can connect to this socket without a
+    /// certificate.
     socket: PathBuf,
     process: Option<Process>,
 }

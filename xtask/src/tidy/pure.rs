@@ -1,5 +1,5 @@
-//! Checks that pure modules use no clock, randomness, async code, files, processes, sockets or
-//! threads.
+//! Checks the modules that must be free of I/O. These "pure" modules may not use clocks,
+//! randomness, async code, files, processes, sockets or threads.
 
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};

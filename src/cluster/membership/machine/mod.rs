@@ -34,9 +34,9 @@ pub(super) const REFUSED: Duration = Duration::from_secs(10);
 /// restarts etcd. The two values are the initial delay, and how many times the delay can double.
 ///
 /// The agent keeps trying because the problem may go away: disk space may be freed, or the other
-/// members may regain a quorum. The controller replaces a failing member only after a long,
-/// uninterrupted downtime. Frequent restarts could keep interrupting that downtime, so the delay
-/// between restarts grows.
+/// members may regain a quorum. The controller replaces a failing member only after that member has
+/// stayed down for a long time. With frequent restarts, the member might never stay down long
+/// enough. So the delay between restarts grows.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
 /// How many seconds a host waits after a failed join before it may try again, as `(initial,
 /// maximum)`. The time doubles with each failure.
@@ -181,9 +181,9 @@ impl Membership {
         }
     }
 
-    /// Whether the state machine needs to know this host's nomination: the record with which the
-    /// controller asks the host to start etcd. If so, the caller must report the current record and
-    /// each later change as [`Event::Order`].
+    /// Whether the state machine needs to know this host's nomination. A nomination is the
+    /// controller's request to start etcd. While this function returns true, the caller must send
+    /// [`Event::Order`] for the current nomination and for each change to it.
     pub fn awaits_order(&self) -> bool {
         match self.stage {
             Stage::Offered { .. } => true,
@@ -356,8 +356,8 @@ impl Membership {
         match self.stage {
             Stage::Starting { .. } => self.cut(Wording::Text(LATE)),
             Stage::Pausing { .. } => self.run(now),
-            // The update of this host's URLs in the member list has timed out. Start etcd anyway:
-            // it can connect to the other members even while the list contains its old URLs.
+            // The update of this host's URLs in the member list has timed out. Start etcd anyway.
+            // Even if the list still has the old URLs, etcd can connect to the other members.
             Stage::Readdressing { .. } => self.spawn(now),
             _ => Vec::new(),
         }

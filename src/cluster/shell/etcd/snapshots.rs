@@ -1,4 +1,4 @@
-//! Saves snapshots of the store through a member, checks them, and keeps a few in the state
+//! Fetches snapshots of the store from an etcd member, checks them, and keeps a few in the state
 //! directory. On a nearly full disk, snapshots are removed to leave space for etcd.
 
 use std::fs::{self, File, Permissions};

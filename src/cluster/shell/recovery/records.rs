@@ -42,8 +42,8 @@ pub(crate) async fn renew(
     Ok(former)
 }
 
-/// The key prefixes that a recovery deletes. The hosts of the old cluster may never return. So the
-/// recovery also deletes the keys that mark their agents as running.
+/// The key prefixes that a recovery deletes. The list includes the keys that mark agents as
+/// running, because the hosts of the old cluster may never return.
 fn gone() -> Vec<String> {
     let mut prefixes =
         vec![keys::controller(), keys::change(), keys::decision(), keys::endpoints()];

@@ -76,7 +76,7 @@ pub(super) struct Credentials {
     material: watch::Sender<Option<Material>>,
     /// The CA's key in PEM form, if this host has it.
     key: Mutex<Option<Secret>>,
-    /// The key of the next CA, if this host has it.
+    /// The key of the CA that will replace the current CA, if this host has that key.
     next: Mutex<Option<Secret>>,
     /// The data for a certificate request to the CA.
     asking: Option<Asking>,
@@ -191,7 +191,7 @@ impl Credentials {
         self.next.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Stores the key of the next CA.
+    /// Stores the key of the CA that will replace the current CA.
     fn set_next(&self, key: Secret) -> io::Result<()> {
         write_atomically(&self.folder.join(NEXT_KEY), key.expose().as_bytes())?;
         *self.next.lock().unwrap_or_else(PoisonError::into_inner) = Some(key);
@@ -299,7 +299,8 @@ fn folder(state: &Path) -> PathBuf {
     state.join("tls")
 }
 
-/// Returns the paths of the files that the cluster's CA issued. The files may not exist.
+/// Returns three paths in `STATE/tls`: this host's certificate, this host's key, and the CA's
+/// certificate. The files may not exist.
 pub(super) fn given(state: &Path) -> Files {
     own_files(&folder(state))
 }

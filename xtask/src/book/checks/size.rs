@@ -42,8 +42,8 @@ pub(crate) const ANY: Bounds = Bounds {
     hidden_percent: 100,
 };
 
-/// Checks a book's numbers of chapters and blocks against `bounds`. Returns a message for each
-/// number that is too low or too high.
+/// Counts a book's chapters and code blocks, and compares the numbers with `bounds`. Returns a
+/// message for each number that is too low or too high.
 pub(crate) fn missed(chapters: &[&Chapter], bounds: &Bounds) -> Vec<String> {
     let blocks = || chapters.iter().flat_map(|chapter| &chapter.blocks);
     let consoles = || {

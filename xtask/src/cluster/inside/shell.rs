@@ -15,8 +15,8 @@ use crate::cluster::plan::names;
 use crate::engine::{Engine, ExecRequest, Terminal};
 use crate::paths::Exit;
 
-/// Maximum number of input chunks that wait to be sent to the node. When the queue is full, reading
-/// the terminal pauses.
+/// Maximum number of input chunks that wait to be sent to the node. While the queue is full, the
+/// command does not read from the terminal.
 const TYPED: usize = 64;
 
 /// A guard that keeps the terminal in raw mode. Dropping the guard restores the previous mode.

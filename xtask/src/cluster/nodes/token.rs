@@ -20,10 +20,11 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 /// How long the token is valid. `cluster up` never takes this long.
 const GOOD: &str = "1h";
 
-/// Asks the nodes at these addresses until one of them creates a token for all new nodes.
+/// Gets one join token for all new nodes. Keeps asking the nodes in `seeds` until one of them
+/// creates the token.
 ///
 /// # Errors
-/// No node creates a token in time. The error contains the last answer of a node.
+/// Fails if no node creates a token in time. The error includes the message from the last attempt.
 pub(crate) async fn from(
     engine: &Engine,
     wanted: &Wanted,
