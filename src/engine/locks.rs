@@ -1,8 +1,9 @@
-//! The locks (`sema`) held by runs, and the queues of vertices that wait for these locks.
+//! Tracks the locks (`sema`) that running vertices hold. Each lock also has a queue of waiting
+//! vertices.
 //!
-//! A run gets all of its locks at once or none of them. No vertex overtakes an earlier vertex that
-//! waits for the same lock. So no vertex starves: the first one in line only has to wait until the
-//! current runs end.
+//! A vertex gets all of its locks at once or none of them. No vertex overtakes an earlier vertex
+//! that waits for the same lock. So no vertex starves: the first one in line only has to wait until
+//! the running vertices finish.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
 //! Writes whole files. The new content goes to a temporary file, and that file then replaces the
-//! original. This module also decides where a kind stores data that must survive a restart.
+//! original. This module also chooses the path of a resource's state file, which holds data that
+//! must survive a restart.
 //!
 //! Only regular files are replaced. If the path is a symbolic link, neither the link nor its target
 //! is changed.
@@ -211,8 +212,8 @@ pub(super) fn converge<'a>(
     Ok(Outcome::Changed(words))
 }
 
-/// A writer that fails as soon as the run is cancelled. This lets a cancellation stop a long write
-/// that runs on the blocking pool.
+/// A writer that fails as soon as the token `cancel` is cancelled. So the agent can interrupt a
+/// long write, even though the write runs on the blocking thread pool.
 struct Guarded<'a, W> {
     to: W,
     cancel: &'a CancellationToken,

@@ -131,7 +131,8 @@ fn by_auth(host: &Host, auth: &str) -> usize {
     listed.lines().filter(|line| line.trim_end().ends_with(&format!(" {auth}"))).count()
 }
 
-/// Three voters that exchange files, and a token for a fourth host.
+/// Starts three voters that export files to each other. Returns these hosts, and a join token for a
+/// fourth host.
 fn three() -> (Vec<Host>, String) {
     let mut hosts = ["h1", "h2", "h3"].map(prepared);
     let seed = hosts[0].secured_url();
@@ -184,7 +185,7 @@ fn host_cannot_write_records_of_another_with_auth() {
         n => Err(format!("{n} of 3: {}", hosts[1].ask(&["exports", "list"]).all())),
     });
 
-    // Each host also republishes its public key for sealed fields.
+    // Each host also republishes its public key, which other hosts use to encrypt fields for it.
     wait("all keys count again", || {
         let listed = hosts[1].ask(&["host", "list"]).all();
         if listed.matches(" key ").count() == 3 { Ok(()) } else { Err(listed) }
@@ -381,7 +382,7 @@ fn policy_applies_at_once_and_invalid_one_is_rejected() {
 /// string means that the export has no label.
 const ROLES: [&str; 4] = ["web", "db", "cache", ""];
 
-/// Two hundred exports, and rules that select some of them.
+/// Returns a graph with 200 exports. Its collect rules select some of these exports.
 fn many() -> String {
     let mut text = "resources:\n  file:\n".to_owned();
     for n in 0..200 {

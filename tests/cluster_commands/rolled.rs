@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use super::hosts::{hosts, of, up, writer};
 
-/// The longest allowed pause between two writes. The pause usually lasts about 0.2 s.
+/// A client keeps writing while the agents restart. This is the longest allowed pause between two
+/// of its writes. The pause usually lasts about 0.2 s.
 const GAP: Duration = Duration::from_secs(3);
 
 #[test]

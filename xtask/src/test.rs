@@ -118,9 +118,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 /// Runs the given kinds of tests one after another. With `live`, their output is printed
 /// immediately. Otherwise, each kind's output is printed after all tests of that kind have ended.
 ///
-/// Returns one result for each kind. If a kind cannot run, for example because there is no
-/// container engine, its result is an `Err`. That `Err` holds the kind's row for the table of
-/// results.
+/// Returns one `Result` for each [`Kind`]. Some tests may be unable to start, for example because
+/// there is no container engine. The `Result` is then an `Err` with the row to print in the table
+/// of results.
 fn run_lane<'a>(
     kinds: &[&'a Kind],
     means: &TestEnvironment,
@@ -438,7 +438,7 @@ fn commands(runner: &Runner, built: &Built) -> anyhow::Result<Vec<Command>> {
     programs.iter().map(command).collect()
 }
 
-/// Counts results while the tests run.
+/// The numbers of tests that have passed and failed so far.
 #[derive(Default)]
 struct Tally {
     names: BTreeSet<String>,
@@ -451,11 +451,11 @@ struct Tally {
 
 /// The variable that sets how many tests of a program run at once.
 const THREADS: &str = "RUST_TEST_THREADS";
-/// Some tests spend most of their time waiting. These tests get at least this many threads, even on
-/// a machine with few processors.
+/// The minimum number of threads for tests that spend most of their time waiting. This minimum
+/// applies even on a machine with few processors.
 const MIN_WAITING: usize = 4;
 
-/// Failed tests are run a second time only if there are at most this many.
+/// The maximum number of failed tests to run again. If more tests fail, none is run again.
 const MAX_REPEATED: usize = 3;
 
 impl Tally {

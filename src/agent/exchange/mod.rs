@@ -50,7 +50,8 @@ pub enum StoreState {
     Syncing,
     /// This host is connected to the store, and receives every change of the exports.
     Live,
-    /// The store is unavailable or not trusted. This host keeps the last exports.
+    /// The store does not answer, or it seems to have been replaced or restored. This host keeps
+    /// using the exports that it read last.
     Stale,
 }
 
@@ -76,11 +77,13 @@ pub struct ExportsView {
     pub exports: Exports,
     /// All hosts that are online, sorted by name.
     pub hosts: Arc<Vec<HostName>>,
-    /// The topics (channel and kind) for which this view has all exports.
+    /// A topic is a channel plus a resource kind. For each topic in this set, the view contains all
+    /// exports.
     pub slots: BTreeSet<ExportTopic>,
-    /// A digest of the version of each host's exports. Two hosts have the same digest if they have
-    /// seen the same versions. The digest does not cover the content of the exports. So two hosts
-    /// can compare digests even if they read different channels or kinds.
+    /// Each host's set of exports has a version. This field is a digest of all these versions. Two
+    /// hosts have the same digest if they have seen the same versions. The digest does not cover
+    /// the content of the exports. So two hosts can compare digests even if they read different
+    /// channels or kinds.
     pub digest: String,
     /// When the view became stale, in seconds since 1970.
     pub since: Option<u64>,
@@ -116,8 +119,8 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many delayed exports still have an earlier version in the store. If a resource has
-    /// `export: true`, its export is delayed until the resource starts to run on this host.
+    /// How many delayed exports still have an earlier version in the store. With `export: true`,
+    /// the agent delays publishing a resource until that resource starts to run on this host.
     pub stays: usize,
     /// Messages for the user. Each describes a problem with publishing, or a write that `--noop`
     /// has prevented.
@@ -128,9 +131,9 @@ pub struct PublishView {
 }
 
 impl PublishView {
-    /// Counts the exports that are published or deliberately delayed. If a resource has
-    /// `export: true`, its export is delayed until the resource starts to run on this host. The
-    /// parameter `awaited` is the number of delayed exports.
+    /// Returns the number of published exports plus the number of delayed exports (`awaited`). With
+    /// `export: true`, the agent delays publishing a resource until that resource starts to run on
+    /// this host.
     ///
     /// A delayed export whose older version is still in the store is counted only once.
     pub fn settled(&self, awaited: usize) -> usize {
@@ -154,16 +157,18 @@ pub struct ExchangeTasks {
     /// not be an empty list during that time, because an empty list withdraws all exports of this
     /// host.
     pub publish: watch::Sender<Option<Vec<WantedExport>>>,
-    /// Settings of the follower.
+    /// Settings of the task that watches the exports of all hosts.
     pub follower: FollowerSettings,
-    /// The exports of all hosts. The receiver is notified only when the view has changed.
+    /// The exports of all hosts. The receiver is notified only when the [`ExportsView`] has
+    /// changed.
     pub exports: watch::Receiver<ExportsView>,
     /// The record that shows other hosts whether this host has converged. `None` until the agent
     /// sends the first record.
     pub convergence: watch::Sender<Option<ConvergenceRecord>>,
     /// The state of this host's own exports.
     pub published: watch::Receiver<PublishView>,
-    /// Decrypts the fields that other hosts seal for this host.
+    /// This host's private key. It decrypts the export fields that other hosts have encrypted for
+    /// this host.
     pub key: Option<Arc<PrivateKey>>,
     cancel: CancellationToken,
     withdraw: Arc<AtomicBool>,
@@ -180,8 +185,8 @@ pub struct ExchangeTasks {
 /// keeps the record. So the host never appears offline.
 ///
 /// The channel `granted` delivers host labels, the policy, and the revision at which etcd
-/// authentication was enabled. Before that revision, any client could have forged this host's data.
-/// So the tasks rewrite this host's data if it is older than that revision.
+/// authentication was enabled. Without authentication, any client could have forged this host's
+/// data. So the tasks rewrite this host's data if it is older than that revision.
 ///
 /// `name_claim` is set while the cluster reserves the host name for this agent. The tasks may then
 /// replace the presence record of an earlier agent with the same name.

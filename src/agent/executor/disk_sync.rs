@@ -58,8 +58,8 @@ impl Unsynced {
         }
     }
 
-    /// Returns the directories to sync. Returns `None` while a resource or another sync is running,
-    /// so that one later sync can cover all changes.
+    /// Returns the directories to sync. Returns `None` while a resource or another sync is running.
+    /// Waiting allows a single later sync to cover all changes.
     fn begin(&mut self, at_rest: bool) -> Option<BTreeSet<PathBuf>> {
         if !at_rest || self.busy || self.failure.is_some() || self.folders.is_empty() {
             return None;

@@ -34,7 +34,7 @@ pub(crate) struct ResourceForRun {
 }
 
 impl ReceivedValues {
-    /// Returns the resource of a vertex, built with these received values.
+    /// Returns the resource of a vertex, with the values from `received` filled into its fields.
     pub(crate) fn resource(
         &mut self,
         id: &VertexId,

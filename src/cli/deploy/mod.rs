@@ -1,5 +1,6 @@
-//! `quorate deploy` sends a directory to all hosts that take their graph from deploys. Its
-//! subcommands show, preview and roll back deploys.
+//! `quorate deploy` sends a directory with graph files to the hosts. This is called a deploy. A
+//! host applies the deploy only if it is configured to follow deploys. The subcommands show,
+//! preview and roll back deploys.
 
 mod certificate;
 mod check;
@@ -334,7 +335,8 @@ fn failed(why: impl std::fmt::Display) -> CommandError {
     CommandError::failed(why.to_string())
 }
 
-/// Checks the patterns of `--on`. `None` means all hosts.
+/// Checks the host patterns given with `--on`, and returns them. Without `--on`, the function
+/// returns `None`, which means all hosts.
 fn chosen(on: &[String], known: &Known) -> Result<Option<Vec<String>>, CommandError> {
     if on.is_empty() {
         return Ok(None);
@@ -389,7 +391,8 @@ fn some_host_follows(known: &Known, connected: &Connected) -> Result<(), Command
     )))
 }
 
-/// If there are mistakes, prints all of them and fails. Also fails if no host has a graph file.
+/// If the files to deploy contain mistakes, this function prints all mistakes and fails. It also
+/// fails if the directory has no graph file for any target host.
 fn accept(checked: &Checked, directory: &Directory, json: bool) -> Result<(), CommandError> {
     if !checked.mistakes.is_empty() {
         let count = counted(checked.mistakes.len(), "error");

@@ -109,8 +109,8 @@ pub fn due_in(names: &[String], now: u64) -> u64 {
 /// The voters take turns, so that they are not all busy or out of disk space at the same time. The
 /// turn depends on `rank`, the voter's position in the list of voters.
 ///
-/// The first snapshot is due [`FIRST`] seconds after the agent's start, plus an offset for the
-/// rank. The parameter `age` is the number of seconds since that start.
+/// The first snapshot is due [`FIRST`] seconds after the agent's start, plus a delay that grows
+/// with `rank`. The parameter `age` says how many seconds ago the agent started.
 ///
 /// Snapshots with a date in the future are ignored, so that a temporarily wrong clock cannot stop
 /// the schedule.
@@ -135,7 +135,7 @@ pub struct Check {
 }
 
 impl Check {
-    /// Adds the next piece.
+    /// Adds the next piece of the snapshot to the check.
     pub fn take(&mut self, piece: &[u8]) {
         self.bytes += piece.len() as u64;
         self.tail.extend_from_slice(piece);
@@ -149,7 +149,7 @@ impl Check {
         self.bytes
     }
 
-    /// Whether the snapshot is complete and its hash correct.
+    /// Whether the snapshot is complete and has the correct hash.
     pub fn whole(self) -> bool {
         // A complete file consists of the database and then the hash. The database's size is a
         // multiple of 512 bytes. So the file size modulo 512 must equal the size of the hash.

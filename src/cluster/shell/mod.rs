@@ -89,7 +89,7 @@ pub struct ClusterSettings {
     pub allow_even: bool,
     /// `--zone`: hosts in one zone can fail together, so voters are spread over zones.
     pub zone: Option<String>,
-    /// `--etcd-strict`: etcd itself also checks membership changes.
+    /// `--etcd-strict`: makes etcd itself reject unsafe membership changes.
     pub etcd_strict: bool,
     /// `--etcd-quota`: how many bytes the store may use; the default is [`QUOTA`].
     pub quota_bytes: Option<u64>,
@@ -99,7 +99,7 @@ pub struct ClusterSettings {
     pub timers: Option<Timers>,
     /// `--no-server`: never run etcd here.
     pub no_server: bool,
-    /// `--no-rejoin`: this host does not join again after its member was removed.
+    /// `--no-rejoin`: if this host is removed from the cluster, it does not join again.
     pub no_rejoin: bool,
     /// `--insecure-network`: allow `http://` URLs even if other machines can reach them.
     pub insecure_network: bool,
@@ -163,7 +163,8 @@ pub struct ClusterHandle {
     pub store: Arc<dyn Store>,
     /// The status of this host, and of the cluster as this host sees it.
     pub status: watch::Receiver<ClusterStatus>,
-    /// This agent's claim to its host name, while it has one.
+    /// The agent reserves its host name in the store. This channel holds the reservation, or `None`
+    /// while there is no reservation.
     pub name_claim: watch::Receiver<Option<writes::NameClaim>>,
     /// The state directory, locked for as long as the handle lives.
     pub state: Arc<state_folder::StateFolder>,
@@ -269,13 +270,13 @@ struct LocalEtcd {
 
 /// Channels through which the agent's cluster tasks notify each other.
 struct Signals {
-    /// The agent has found its cluster, and has checked that the state directory belongs to that
-    /// cluster.
+    /// True once the agent has found its cluster, and has checked that the state directory belongs
+    /// to that cluster.
     settled: watch::Sender<bool>,
     /// This agent's reservation of its host name in the store; `None` while it has none.
     claim: watch::Sender<Option<writes::NameClaim>>,
     /// True once the agent has tried to reserve its host name in the store, even if the attempt
-    /// failed. The host needs this reservation to become a member.
+    /// failed. A host must reserve its name before it can become a member.
     named: watch::Sender<bool>,
     /// True once the rest of the agent may use the store. Until then, only the cluster tasks use
     /// it.

@@ -139,7 +139,8 @@ impl ClusterView {
         view
     }
 
-    /// Adds facts from the records in the store.
+    /// Copies the cluster's desired size and UUID from the store's records into this view. Also
+    /// fills in the leader if it is still unknown.
     pub fn add_records(&mut self, records: &Records) {
         if let Some(size) = &records.size {
             self.desired = Some(size.record.n);
@@ -169,8 +170,8 @@ impl ClusterView {
         Votes { voters: self.voters().count(), up }
     }
 
-    /// Whether the cluster is fully healthy: it has a quorum, and every member is a voter with `up`
-    /// set. The field `note`, which reports problems, must also be `None`.
+    /// Whether the cluster is fully healthy: it has a quorum, and all members are voters that are
+    /// up. The field `note`, which reports problems, must also be `None`.
     pub fn is_well(&self) -> bool {
         let well = |one: &MemberView| one.role == Role::Voter && one.up;
         self.quorum && self.note.is_none() && self.members.iter().all(well)
@@ -253,7 +254,7 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
-    /// The status before anything is known.
+    /// Creates the initial status, which has no information about etcd or the cluster yet.
     pub fn new(role: Role, instance: &str) -> Self {
         ClusterStatus { role, reason: None, instance: instance.into(), etcd: None, cluster: None }
     }

@@ -70,11 +70,11 @@ pub struct Input<'a> {
     /// conflicts. Suppose two hosts export different versions of a resource. If the collect rule
     /// picks no winner, the version in this list wins.
     pub applied: &'a [Collected],
-    /// Resources that the agent has removed since the previous step, after their exports were
-    /// withdrawn.
+    /// The collected resources that the agent has removed since the previous call of
+    /// [`Collector::step`]. They were removed because their exports had been withdrawn.
     pub removed: &'a [ResourceId],
-    /// The rules that may exceed `max_drop` in this step, because an operator ran
-    /// `quorate collect accept`.
+    /// The rules for which an operator ran `quorate collect accept`. In this step, these rules may
+    /// lose more exports than their `max_drop` setting allows.
     pub accepted: &'a [Arc<str>],
 }
 
@@ -116,8 +116,7 @@ impl Default for KnownExports {
 pub struct Collector {
     /// The parsed graph file from the previous call of [`Collector::step`].
     program: Weak<Program>,
-    /// This host's identity and the site settings (host labels and export policy), from the
-    /// previous call of [`Collector::step`].
+    /// The values of [`Input::me`] and [`Input::site`] in the previous call of [`Collector::step`].
     place: Option<(ThisHost, Arc<Site>)>,
     /// The part of the graph file that applies on this host. `None` if the whole file applies.
     program_here: Option<Arc<Program>>,
@@ -127,8 +126,8 @@ pub struct Collector {
     /// Everything that the local graph file manages, such as paths and store keys. Computed on
     /// first use.
     occupied: Arc<OnceLock<Occupied>>,
-    /// A list that the agent saved before it restarted. Each entry says how to remove a collected
-    /// resource. The entry is applied when no host exports that resource any more.
+    /// The removals that the agent saved before it restarted. Each entry says how to remove one
+    /// collected resource. The collector applies the entry once no host exports that resource.
     pending_removals: Vec<Collected>,
 }
 
@@ -265,7 +264,7 @@ enum Rule {
 }
 
 impl Rules {
-    /// Compiles these rules, but reuses those that `before` already contains.
+    /// Compiles `rules`. If `before` already has a compiled copy of a rule, that copy is reused.
     fn new(rules: &[CollectRule], policy: Arc<Result<Judge, String>>, before: &Rules) -> Self {
         let mut messages = Vec::new();
         let mut legacy = legacy_rule::one_per_kind(rules, &mut messages);
@@ -385,10 +384,9 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // `removal::remove` has just marked the resources of withdrawn exports for removal. An
-        // entry in `held` can prevent such a removal. The exports in `sealed_for_others` are
-        // encrypted for other hosts, and must not prevent a removal. So add these exports to `held`
-        // only now.
+        // `held` lists the exports that this host does not apply. An entry in `held` can stop
+        // `removal::remove` from removing a resource. An export that is encrypted for other hosts
+        // must not have that effect. So add such exports to `held` only after the call above.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

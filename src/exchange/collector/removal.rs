@@ -167,8 +167,8 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
-    // Perhaps the export still exists, and this host has only rejected it. Rejected exports are
-    // listed in `held`. Search that list by kind and exporting host, not by name. The name is
+    // The resource's export may still exist, but this host may have rejected it. Rejected exports
+    // are listed in `held`. Search that list by kind and exporting host, not by name. The name is
     // unreliable: a rule can rename exports, and the rule may have been edited.
     let its = |held: &&HeldExport| {
         held.id.kind() == one.id.kind() && held.from.iter().any(|host| one.from.contains(host))

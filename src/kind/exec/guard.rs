@@ -31,12 +31,12 @@ impl Equals {
     }
 }
 
-/// Whether `ifcmd` allows the command.
+/// Whether the result of `ifcmd` allows the main command to run.
 pub(super) fn allows(line: &Line, ended: &Ended, equals: &Equals) -> Result<bool, String> {
     Ok(code(line, ended)? == 0 && !equals.matches(ended))
 }
 
-/// Whether `nifcmd` allows the command.
+/// Whether the result of `nifcmd` allows the main command to run.
 pub(super) fn allows_not(line: &Line, ended: &Ended) -> Result<bool, String> {
     Ok(code(line, ended)? != 0)
 }

@@ -451,7 +451,8 @@ fn classify_status(code: i32, message: &str) -> Failure {
         UNAUTHENTICATED if message.contains("invalid auth token") => {
             Failure::Switch(message.to_owned())
         }
-        // A user or a permission has changed since the login.
+        // An etcd user or permission has changed since this client logged in. So the client must
+        // log in again.
         INVALID_ARGUMENT if message.contains("revision of auth store is old") => {
             Failure::Switch(message.to_owned())
         }

@@ -31,14 +31,15 @@ collect:
     )
 }
 
-/// Each node exports a file. This function returns the file's content. The content includes the
-/// random seed of the test run. The parameter `when` says whether the export happens "before" or
-/// "after" the faults.
+/// Returns the content of the file that each node exports. The content includes the random seed of
+/// the test run. The parameter `when` says whether the export happens "before" or "after" the
+/// faults.
 pub(super) fn text(when: &str, seed: u64) -> String {
     format!("note {when} seed {seed}.")
 }
 
-/// Whether every node has the notes of all nodes. `printed` is the output of all nodes.
+/// Whether every node has the notes of all nodes. `printed` is the combined output of running
+/// [`READ`] on every node.
 pub(super) fn everywhere(printed: &str, text: &str, nodes: u8) -> bool {
     printed.matches(text).count() == usize::from(nodes) * usize::from(nodes)
 }

@@ -262,7 +262,7 @@ pub(crate) struct Up {
 }
 
 impl Up {
-    /// With `--example`, sets the numbers of nodes and voters to the values in that example.
+    /// If `--example` is given, copies the node count and the voter count from that example.
     ///
     /// # Errors
     /// There is no such example.

@@ -37,8 +37,9 @@ pub(crate) fn is_forgetful(agent: &Context) -> bool {
         && agent.folder.data() != DataOwner::Ours
 }
 
-/// Called when this member's etcd data is lost. Waits until the other voters have a quorum, which
-/// they need in order to remove this member. Returns a description of the data loss.
+/// Called when this host has lost its etcd data. The other voters need a quorum to remove this
+/// host's member from the cluster. So this function waits until they have a quorum. Returns a
+/// description of the data loss.
 pub(crate) async fn forgotten(agent: &Context, tell: &Tell) -> String {
     let found = agent.folder.data().found_instead();
     let mut status = agent.status.subscribe();
@@ -98,8 +99,8 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks the local etcd for its status. If `after` is set, the function sleeps first. The
-/// [`ProbeTiming`] in `after` sets the length of the sleep.
+/// Asks the local etcd for its status. If `after` is set, the function first sleeps for the poll
+/// interval that `after` selects.
 pub(crate) fn look(
     agent: &Context,
     after: Option<ProbeTiming>,
@@ -185,8 +186,9 @@ pub(crate) async fn accept(
     Ok(())
 }
 
-/// Writes the records that other hosts need in order to join. This function runs only on the host
-/// that creates the cluster, so no other host can have written the records.
+/// Writes the cluster's identity and desired size to the store. Other hosts need these records in
+/// order to join. This function runs only on the host that creates the cluster, so no other host
+/// can have written the records.
 async fn record_cluster(agent: &Context) {
     let identity = agent.folder.identity();
     let cluster = ClusterRecord {

@@ -1,4 +1,5 @@
-//! The result of an edit must be equal to the result of reading the whole new text.
+//! Tests how an edited graph file is parsed. Parsing only the changed part must give the same
+//! result as parsing the whole file.
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};

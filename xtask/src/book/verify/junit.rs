@@ -1,10 +1,12 @@
-//! The results of a run as JUnit XML, with one case for each block.
+//! Formats the results of `book verify` as JUnit XML. The test cases are the code blocks of the
+//! book.
 
 use super::Played;
 use crate::book::chapter::block::Action;
 use crate::book::output::topology::escape;
 
-/// The JUnit message for a block that was skipped because its chapter has a cached result.
+/// The JUnit message for the code blocks of a book chapter that was skipped. A chapter is skipped
+/// if it has not changed since it last passed.
 const KNOWN: &str = "unchanged since it last passed";
 
 /// The result of a JUnit test case.
@@ -51,7 +53,7 @@ fn escaped(text: &str) -> String {
     escape(&text.replace(|c: char| c.is_control() && c != '\n' && c != '\t', "\u{fffd}"))
 }
 
-/// The report for all chapters.
+/// Returns the JUnit XML report for all chapters of the book.
 pub(crate) fn report(all: &[Played]) -> String {
     let mut text = String::new();
     let (mut tests, mut failures, mut skipped) = (0, 0, 0);
