@@ -87,7 +87,8 @@ fn read(bytes: &[u8]) {
     assert_eq!(decode_any("file", &encode("file", &record)), decoded);
 }
 
-/// Encodes a record whose fields are stored in a separate body. Checks that both parts decode.
+/// Encodes an export in two parts: a record, and a separate body that holds the fields. Checks that
+/// both parts can be decoded.
 fn apart(fields: &Fields) {
     let record = Record {
         generation: 1,

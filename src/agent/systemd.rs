@@ -11,8 +11,9 @@ use sd_notify::NotifyState;
 /// a boot or a package upgrade.
 const LONGEST_START: Duration = Duration::from_secs(20);
 
-/// Waits for the agent to start. Reports readiness to systemd once the start has succeeded or
-/// `LONGEST_START` has passed. A failed start is not reported, since systemd sees the exit code.
+/// Waits for the agent to start. Then notifies systemd that the agent is ready. If the agent is
+/// still starting after `LONGEST_START`, this function sends the notification anyway. A failed
+/// start needs no notification, since systemd sees the exit code.
 pub(super) async fn report_start<T, E>(start: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     let mut start = std::pin::pin!(start);
     let started = match tokio::time::timeout(LONGEST_START, &mut start).await {

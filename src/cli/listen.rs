@@ -1,4 +1,5 @@
-//! The optional value of `--prometheus-listen`.
+//! Parses the address after `--prometheus-listen`, and supplies a default if the address is
+//! omitted.
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

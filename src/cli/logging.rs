@@ -108,8 +108,9 @@ impl<'writer> FormatFields<'writer> for QuotedFields {
 
 struct QuotingVisitor<'a> {
     line: DefaultVisitor<'a>,
-    /// The log message, if it has not been written yet. The separator `|` is appended only if a
-    /// field follows. So the message is held back until the next field or the end of the line.
+    /// The log message, if it has not been written yet. The separator `|` is added to the message
+    /// only if a field follows. So the visitor keeps the message here until it sees a field or the
+    /// end of the line.
     message: Option<(Field, String)>,
 }
 

@@ -73,7 +73,7 @@ fn is_zero(count: &usize) -> bool {
 }
 
 impl RejectedDeploy {
-    /// Creates a rejection, and truncates `why` if it is very long.
+    /// Describes why the deploy `id` was rejected. Truncates the text `why` if it is very long.
     pub fn new(id: u64, why: &str) -> Self {
         RejectedDeploy { id, why: why.chars().take(WHY_MAX).collect() }
     }

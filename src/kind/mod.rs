@@ -1,8 +1,8 @@
 //! The resource kinds and their shared code. Each kind has its own file or directory.
 //!
-//! Each kind is described by a [`Kind`] value, which lists its fields and functions. The rest of
-//! its module plans the needed changes and makes them. To add a kind, write its module and list the
-//! kind in [`all`]. A kind knows neither the graph nor other resources.
+//! Each kind is described by a [`Kind`] value, which lists its fields and functions. The kind's
+//! module also contains the code that plans and makes changes. To add a kind, write its module and
+//! list the kind in [`all`]. A kind knows neither the graph nor other resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -203,9 +203,10 @@ impl Kind {
     /// `None` if the resource manages a whole file or directory. In that case, [`Resource::hints`]
     /// gives the path.
     ///
-    /// Used to detect that two resources manage the same thing. For example, suppose a host is
-    /// about to remove a key because the export was withdrawn. If another resource still manages
-    /// that key, the host must keep the key.
+    /// The result shows whether two resources manage the same thing. For example, suppose a
+    /// collected resource has written a key, and its export is then withdrawn. The collecting host
+    /// is about to remove the key. If another resource still manages that key, the host must keep
+    /// the key.
     pub fn subject(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.subject)(id, fields)
     }
@@ -217,21 +218,22 @@ impl Kind {
         (self.keeps)(id, fields)
     }
 
-    /// What the resource requires of the file or key that it manages, such as the content or mode.
-    /// Used to find conflicts between resources.
+    /// Returns the properties that the resource wants its file or key to have, such as the content
+    /// or mode. These properties are compared to find conflicts between resources.
     pub fn aspects(&self, id: &ResourceId, fields: &Fields) -> Vec<Aspect> {
         (self.aspects)(id, fields)
     }
 
-    /// The hint to show when a resource keeps repeating the same repair. It names the likely cause:
-    /// another program or host undoes the change. Returns `None` if frequent changes can be normal,
-    /// for example when the resource copies a file that is often updated.
+    /// Returns a hint for the user when a resource has to make the same change again and again. The
+    /// hint names the likely cause: another program or host undoes the change. Returns `None` if
+    /// frequent changes can be normal, for example when the resource copies a file that is often
+    /// updated.
     pub fn rival(&self, fields: &Fields) -> Option<&'static str> {
         (self.rival)(fields)
     }
 
-    /// Warnings about fields that probably do not mean what the user expects, each with a remedy.
-    /// The resource can still be built.
+    /// Returns a warning for each field that probably does not mean what the user expects. Each
+    /// warning suggests a fix. Warnings do not prevent the resource from being built.
     pub fn doubts(&self, id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         (self.doubts)(id, fields)
     }
@@ -292,7 +294,7 @@ pub enum Outcome {
     WouldChange(String),
 }
 
-/// The data and services for one run.
+/// The data and services that a resource can use while it runs.
 #[derive(Clone)]
 pub struct Context {
     /// The store: etcd, or memory in a standalone agent.
@@ -317,8 +319,8 @@ pub struct Context {
     /// ignore that rename. Use this field only if no other user can write to the temporary file.
     /// Otherwise, a change that another user made before the rename would go unnoticed.
     pub mover: MoveAnnouncer,
-    /// Caches an open directory handle, so that consecutive resource runs on one thread can share
-    /// it.
+    /// Caches the handle of an open directory. The next resource that runs on the same thread can
+    /// then reuse the handle.
     pub ways: OpenDirectories,
     /// If set, the resource's path must be inside this directory. The directory's path is absolute
     /// and normalized. A collect rule can set this directory, so that an exporting host cannot
@@ -344,9 +346,9 @@ impl SentValues {
         self.lock().0.insert(key.to_owned(), value);
     }
 
-    /// Marks the value named `key` as impossible to send. The error message shows `key`, directly
-    /// followed by the text `why`. An example for `why` is
-    /// `is longer than 64 KiB; write it to a file`.
+    /// Records that the value named `key` cannot be sent to other resources. The parameter `why`
+    /// gives the reason, such as `is longer than 64 KiB; write it to a file`. The error message
+    /// shows this reason directly after `key`.
     pub fn withhold(&self, key: &'static str, why: &'static str) {
         self.lock().1.insert(key, why);
     }
@@ -458,8 +460,8 @@ pub trait Resource: Send + Sync + Debug {
     fn hints(&self) -> Hints {
         Hints::default()
     }
-    /// Whether each watch event counts as a change of the resource. This is true for timers, where
-    /// each tick is a change.
+    /// Whether the engine treats the resource as changed whenever the resource receives an event.
+    /// For example, a timer counts as changed on every tick.
     fn event_is_change(&self) -> bool {
         false
     }
@@ -490,13 +492,14 @@ pub trait Resource: Send + Sync + Debug {
         None
     }
     /// Checks the resource, and corrects it if `cx.apply` is set. Two runs of the same resource
-    /// never overlap. The error is one lower-case sentence that names the problem and the next
-    /// step.
+    /// never overlap. If the run fails, the error must be one lower-case sentence that names the
+    /// problem and the next step.
     async fn run(&self, cx: &Context) -> Result<Outcome, String>;
 }
 
-/// The outcome of a run that had nothing to change. Normally this is `Unchanged`. A refresh is
-/// reported as a change, so that the resource passes the notification on to its dependents.
+/// Returns the outcome for a run that had nothing to change. Normally the outcome is `Unchanged`.
+/// But if another resource has notified this resource (a refresh), the outcome reports a change.
+/// This resource then passes the notification on to its own dependents.
 fn passed_on(cx: &Context) -> Outcome {
     match (cx.refresh, cx.apply) {
         (false, _) => Outcome::Unchanged,

@@ -35,7 +35,8 @@ impl MemoryStore {
         Self::with_history(HISTORY)
     }
 
-    /// Creates an empty store that keeps only this many changes.
+    /// Creates an empty store. The parameter `changes` limits how many past changes the store
+    /// keeps.
     pub fn with_history(changes: usize) -> Self {
         Self::with(changes, true)
     }

@@ -15,8 +15,8 @@ fn position(hosts: &[Host], name: &str) -> usize {
     hosts.iter().position(|host| host.name == name).expect("one of the hosts")
 }
 
-/// Checks only that writes pause for less than 3 seconds after the leader fails. To measure the
-/// pause, run `cargo xtask bench cluster --rows A7 --rounds 100`.
+/// After the leader fails, writes must resume within 3 seconds. This test checks only that limit.
+/// To measure the actual delay, run `cargo xtask bench cluster --rows A7 --rounds 100`.
 #[test]
 fn writes_resume_within_3_seconds_after_leader_fails() {
     for freezes in [false, true] {

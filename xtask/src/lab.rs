@@ -1,8 +1,8 @@
-//! A lab is a temporary cluster for a test, an example or a chapter. Dropping the [`Lab`] removes
-//! the cluster.
+//! A lab is a temporary cluster for a test, an example or a chapter of the book. Dropping the
+//! [`Lab`] removes the cluster.
 //!
-//! This module has blocking functions, because their callers work step by step. Several threads can
-//! call these functions at the same time.
+//! This module's functions are synchronous, because their callers run one step after another.
+//! Several threads can call these functions at the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -147,8 +147,9 @@ impl Lab {
         (1..=self.spec.nodes).map(names::node).collect()
     }
 
-    /// Runs a shell command in a node with `COLUMNS=80`, and merges stdout and stderr. After
-    /// `timeout`, it kills the command and all processes that the command started.
+    /// Runs a shell command in a node with `COLUMNS=80`, and merges stdout and stderr. When
+    /// `timeout` expires, this function kills the command and all processes that the command
+    /// started.
     pub(crate) fn exec(
         &self,
         node: &str,
@@ -157,7 +158,8 @@ impl Lab {
     ) -> anyhow::Result<Output> {
         runtime()?.block_on(async {
             // Use the container's name instead of asking the engine for its id. This saves one
-            // request per command, and an example runs many commands.
+            // request per command. The savings add up, because each of the project's examples runs
+            // many commands.
             let id = self.container(node)?;
             Ok(command::shell(&self.engine, &id, command, timeout).await?)
         })
@@ -175,7 +177,8 @@ impl Lab {
         runtime()?.block_on(async {
             let id = self.container(node)?;
             let seconds = timeout.as_secs().max(1).to_string();
-            // Set the size before the command starts, because the command may read it only once.
+            // Set the terminal size before the command starts, because the command might read the
+            // size only once.
             let script = format!("stty cols {width} rows {height}; {command}");
             let words = ["timeout", "-s", "KILL", &seconds, "sh", "-c", &script];
             let request = ExecRequest {
@@ -208,7 +211,7 @@ impl Lab {
     }
 
     /// Returns the lines that the node's main process has printed. Standard output and standard
-    /// error are mixed in the order in which the engine received them.
+    /// error are mixed in the order in which the container engine received them.
     pub(crate) fn logs(&self, node: &str) -> anyhow::Result<Vec<String>> {
         runtime()?.block_on(async {
             let lines = logs::all(&self.engine, &self.container(node)?).await?;
@@ -318,8 +321,8 @@ pub(crate) fn image_key() -> anyhow::Result<String> {
     })
 }
 
-/// Runs the nodes' agent binary directly on this machine and returns its output. Builds the binary
-/// first if needed.
+/// Runs the agent directly on this machine and returns its output. Uses the same binary as the
+/// nodes, and builds that binary first if needed.
 ///
 /// # Errors
 /// Fails if the agent cannot be built, or if it ends with an error.

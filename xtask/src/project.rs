@@ -36,7 +36,7 @@ pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";
 /// with copies of the programs that the nodes run.
 pub(crate) const LOCAL_IMAGE: &str = "local/quorate-node";
 
-/// The text that starts the header of a chapter.
+/// In the book, the header of a chapter begins with this text.
 pub(crate) const CHAPTER_HEADER: &str = "<!-- quorate:";
 /// The default redaction rules, used if a book defines none.
 pub(crate) const REDACTIONS: &str = include_str!("../../book/redactions.toml");

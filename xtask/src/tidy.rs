@@ -152,7 +152,7 @@ fn check_sources(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
     found
 }
 
-/// Compares the packages that cargo builds for Linux with the permitted ones.
+/// Checks the packages of a Linux build against the list of permitted licences and packages.
 fn check_packages(root: &Path) -> anyhow::Result<Vec<Finding>> {
     let mut cargo = paths::cargo();
     cargo.args(["metadata", "--format-version", "1", "--locked", "--all-features"]);

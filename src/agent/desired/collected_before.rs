@@ -16,10 +16,9 @@ use crate::state_file::{Survives, write_from_task};
 
 /// The file in the state directory that records whether this host has ever collected exports.
 const FILE: &str = "heard";
-/// The line in [`FILE`] that means: this host has collected exports of other hosts.
+/// [`FILE`] contains this line if this host has collected exports of other hosts.
 const OTHERS: &str = "others";
-/// The line in [`FILE`] that means: this host has collected an export while running with
-/// `--collect`.
+/// [`FILE`] contains this line if this host has collected an export while running with `--collect`.
 const RULES: &str = "--collect";
 
 /// Records two facts: whether this host has collected exports of other hosts, and whether this host

@@ -1,7 +1,8 @@
 //! Watches the site data in the store: labels, decommissioned hosts, and the policy.
 //!
-//! Nothing is reported until all of the data has been read, from the store or from the cache file.
-//! While the store is unavailable, the last known data stays in use.
+//! This module first reads all of the data, and only then passes it to the agent. The data can come
+//! from the store or from a cache file. While the store is unavailable, the last known data stays
+//! in use.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,8 +29,8 @@ use crate::store::{Change, Entry, PREFIX, Store};
 const FILE: &str = "site.json";
 /// How long to wait before asking etcd again whether authentication is enabled.
 const AUTH_RETRY: Duration = Duration::from_secs(2);
-/// How long to wait before updating etcd permissions after a change of the hosts, their labels or
-/// the policy. One update can then cover several changes.
+/// When the hosts, their labels or the policy change, the agent waits this long before it updates
+/// the etcd permissions. One update can then cover several changes.
 const CHANGE_DELAY: Duration = Duration::from_millis(500);
 
 /// Starts a task that watches the store for the host labels, the policy, and the list of
@@ -159,9 +160,9 @@ pub(crate) fn keep_permissions(requests: SiteRequests) {
     let mut granted = requests.granted.clone();
     granted.mark_changed();
     tokio::spawn(async move {
-        // etcd permissions matter only if authentication is enabled, so watch the list of hosts
-        // only in that case. The watch is costly: each new host causes an event on every watching
-        // agent.
+        // Watch the list of hosts only if authentication is enabled. Without authentication, etcd
+        // permissions have no effect. Watching is costly, because every agent that watches receives
+        // an event for each new host.
         let (mut hosts, mut before) = (None, None);
         loop {
             tokio::select! {
@@ -190,7 +191,8 @@ pub(crate) fn keep_permissions(requests: SiteRequests) {
     });
 }
 
-/// Whether the program uses host labels, either in a `hosts` selector or through a template.
+/// Whether the parsed graph file uses host labels, either in a `hosts` selector or through a
+/// template.
 pub(crate) fn depends_on_labels(program: &Program) -> bool {
     let by_label = |hosts: &HostSelector| matches!(hosts, HostSelector::Labels(_));
     let rule = |one: &CollectRule| match one {

@@ -24,7 +24,7 @@ use crate::store::{Committed, LeaseId, Op, Snapshot, StoreError, Txn, WatchRecei
 /// record.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A store that can become unavailable for all its users.
+/// A store that a test can switch off. The store is then unavailable to all hosts.
 #[derive(Default)]
 struct Switched {
     inner: MemoryStore,
@@ -33,7 +33,8 @@ struct Switched {
     refused: Mutex<Option<String>>,
     /// All attempted transactions.
     tried: Mutex<Vec<Txn>>,
-    /// All prefixes that were read. A prefix is marked with `*` if it was read without values.
+    /// All prefixes that were read. A `*` after a prefix means that only the keys were read, not
+    /// their values.
     read: Mutex<Vec<String>>,
     /// One entry for each batch that a watch has delivered: the watched prefix, and the number of
     /// changes in the batch.
@@ -134,7 +135,7 @@ fn published(name: &str, content: &str) -> WantedExport {
     WantedExport::plain("default", "file", name, fields)
 }
 
-/// The subscriptions of a host that has a collect rule for each of these kinds.
+/// Builds the collect rules for the host `name`, with one rule for each of these kinds.
 fn interest(name: &str, kinds: &[&str]) -> Interest {
     let rule = |kind: &&str| CollectRule::Legacy {
         kind: (*kind).to_owned(),
@@ -263,8 +264,8 @@ async fn each_host_sees_the_exports_of_all_hosts() {
     assert_eq!(one.published.borrow().exports, 1);
 }
 
-/// The publisher wakes up for another reason while a second thread is changing the exports. This
-/// test needs real threads, so it uses the real clock.
+/// While one thread is changing the exports, an unrelated event wakes up the publisher. The
+/// publisher must not miss the change. This test needs real threads, so it uses the real clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn export_changed_during_a_wake_up_is_published() {
     let site = Site::new();
@@ -805,7 +806,8 @@ async fn forged_record_with_too_much_data_is_not_fetched() {
         };
         view.exports.iter().any(broken)
     };
-    // An unreadable record is ignored unless its host is online, so write a presence key too.
+    // Agents ignore an unreadable record from an offline host. So write a presence key, which marks
+    // the host as online.
     let lives = Op::Put {
         key: keys::presence(&host("evil")),
         value: crate::exchange::records::host::Presence::new("i", "s").encode(),
@@ -935,7 +937,7 @@ async fn emptied_store_is_ignored_until_it_is_accepted() {
     is(&two, StoreState::Live).await;
 }
 
-/// An export whose content is sealed for these hosts.
+/// An export whose content is to be encrypted (sealed) for these hosts.
 fn sealed_for(hosts: &[&str], content: &str) -> WantedExport {
     let names = BTreeSet::from(["content".to_owned()]);
     WantedExport {

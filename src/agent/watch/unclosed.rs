@@ -1,16 +1,17 @@
-//! Files that were written or truncated, but have not been closed. Such a file is checked once the
-//! writes have paused. An immediate check could read incomplete content. The watcher cannot simply
-//! wait for a close event, because truncate(2) causes none.
+//! Tracks files that were written or truncated, but have not been closed. The agent waits for a
+//! pause in the writes before it checks such a file. An immediate check could read incomplete
+//! content. The watcher cannot simply wait for a close event, because truncate(2) causes none.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// An unclosed file is checked once nothing has been written to it for this long.
+/// How long the agent waits after the last write before it checks an unclosed file.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The watch IDs of files that were written but not closed, with the time of the last write.
+/// The files that were written but not closed. Maps each file's watch ID to the time of the last
+/// write.
 #[derive(Debug, Default)]
 pub(super) struct Unclosed {
     written: HashMap<u64, Instant>,

@@ -76,7 +76,7 @@ impl Connection {
         Ok(Connected { store: connect(access), by, state_dir })
     }
 
-    /// Returns the URLs and credentials for a machine without an agent.
+    /// Returns the URLs and credentials for reaching the store from a machine that runs no agent.
     async fn outside(&self) -> Result<StoreAccess, CommandError> {
         let host = nix::unistd::gethostname().ok();
         let host = host.and_then(|name| name.into_string().ok()).unwrap_or_default();

@@ -10,7 +10,7 @@ use crate::cluster::time::date_to_minute;
 /// Why certificates, tokens or requests were rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum TlsError {
-    /// A flag needs another one.
+    /// A flag was given without another flag that it requires.
     #[error("{given} needs {missing}")]
     Needs {
         /// The flag.
@@ -89,7 +89,7 @@ pub enum TlsError {
     /// The cluster rejected this host's certificate request.
     #[error("{url} rejects the certificate request of this host: {why}")]
     JoinRefused {
-        /// The URL of the join port.
+        /// The URL to which this host sent its certificate request.
         url: String,
         /// The reason for the rejection.
         why: String,

@@ -1,5 +1,5 @@
-//! Compares the engine with the reference model. Each command and the state after each step must
-//! match the model's prediction.
+//! Compares the engine with the reference model. The engine must issue the commands that the model
+//! predicts. After each step, the engine's state must also match the model.
 
 use std::collections::BTreeMap;
 
@@ -75,9 +75,9 @@ impl Model {
         Ok(())
     }
 
-    /// Returns a lock that this vertex needs but cannot get now. Suppose a lock allows two holders.
-    /// One run holds the lock, and another vertex is ahead in the queue. Then no place is left for
-    /// this vertex. The closure `before` says whether a waiting vertex is ahead of this vertex.
+    /// Returns a lock that this vertex needs but cannot get now. Each lock has a limited number of
+    /// places. Every current holder takes one place, and so does every vertex that is ahead in the
+    /// queue. The closure `before` says whether a waiting vertex is ahead of this vertex.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {
@@ -90,7 +90,8 @@ impl Model {
         })
     }
 
-    /// Returns why a vertex cannot run now, or `None` if it must run. Ignores pauses and locks.
+    /// Returns why a vertex cannot run now. `None` means that the engine must start the vertex.
+    /// Ignores pauses and locks.
     pub(super) fn obstacle(&self, id: &ResourceId, states: &States<'_>) -> Option<String> {
         let life = &self.vertices[id];
         if life.watch != Some(Ok(())) {
@@ -111,7 +112,8 @@ impl Model {
         Some(format!("{bad} is {}", states[bad]))
     }
 
-    /// Whether a chain of notifying edges leads from an unfinished vertex to this vertex.
+    /// Whether this vertex may still receive a refresh from a pending or running vertex. The
+    /// refresh can arrive directly, or through a chain in which each vertex notifies the next.
     fn may_be_refreshed(&self, id: &ResourceId, states: &States<'_>) -> bool {
         let edges = self.graph.iter().flat_map(|graph| &graph.edges);
         let mut notifiers = edges.filter(|((from, to), edge)| {
@@ -249,7 +251,7 @@ impl Model {
         open_runs.map(|open_run| open_run.deadline).chain(lives).flatten().min()
     }
 
-    /// The vertices of the graph, and whether their watches are active.
+    /// Returns each vertex of the graph with a flag that says whether the vertex's watch is active.
     pub(super) fn vertices(&self) -> Vec<(VertexId, bool)> {
         let lives = self.vertices.values();
         lives.map(|life| (life.vertex.clone(), life.watch == Some(Ok(())))).collect()

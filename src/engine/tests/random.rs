@@ -1,5 +1,6 @@
-//! Random schedules of graph changes, failures, pauses, events and shutdowns. The model checks each
-//! step.
+//! Tests the engine with random sequences of steps, called schedules. The steps include graph
+//! changes, failures, pauses, events and shutdowns. After each step, the engine is compared with a
+//! reference model.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::spec::{Fields, Limit, Meta, Receive, Retry, Semaphore};
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 /// The vertex `NAMES[NOOP]` always has the meta parameter `noop`.
 const NOOP: usize = 2;
-/// The index in `NAMES` of the vertex that acts like a timer: each of its events is a change.
+/// The vertex `NAMES[TICKS]` acts like a timer: it counts as changed whenever it receives an event.
 const TICKS: usize = 1;
 
 /// Each vertex of a random graph comes in this many variants, called versions. The version number
@@ -320,7 +321,8 @@ impl Schedule {
         self.send(Event::Finished { vertex, run, result, sent })
     }
 
-    /// Sends events about old vertices and unknown runs. They must have no effect.
+    /// Sends events that refer to a removed vertex or to an unknown run. These events must have no
+    /// effect.
     fn send_outdated_events(&mut self, pick: usize) -> Result<(), String> {
         self.send(Event::Due)?;
         let here = self.model.vertices();

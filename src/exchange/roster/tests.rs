@@ -205,8 +205,8 @@ fn play(histories: &[History], mix: &[usize], batch: usize) -> (Roster, Snapshot
         let (key, values) = &histories[at];
         let Some(value) = values.get(next[at]) else { continue };
         next[at] += 1;
-        // Count the revisions separately for each key. A change then gets the same revision in
-        // every interleaving.
+        // Count the revisions separately for each key. The revision of a change then does not
+        // depend on how the keys are interleaved.
         changes.push(match value.clone() {
             Some(value) => {
                 let entry = entry(key.clone(), value, next[at] as i64);

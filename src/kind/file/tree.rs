@@ -15,7 +15,8 @@ use super::plan::{Attributes, Ids, Rights, differences, kept};
 /// are never copied.
 pub(super) const COPIED_BITS: u32 = 0o777;
 
-/// The maximum number of changes that [`describe`] lists one by one. Beyond that, it gives counts.
+/// [`describe`] lists up to this many steps one by one. If there are more steps, it only counts
+/// them.
 const NAMED_STEPS: usize = 4;
 
 /// The wanted type of an entry.
@@ -36,7 +37,7 @@ pub(super) struct Want {
     pub(super) bytes: u64,
 }
 
-/// The type of an existing entry.
+/// The type of an entry that exists in the directory tree, such as a file or a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Thing {
     Directory {
@@ -65,7 +66,7 @@ pub(super) struct Terms {
     pub(super) purge: bool,
     /// Whether an entry of the wrong type is replaced, such as a directory where a file is wanted.
     pub(super) force: bool,
-    /// The user ID and group ID that each wanted entry gets.
+    /// The user and group that should own the copied files, directories and links.
     pub(super) ids: Ids,
     /// The paths that other resources manage.
     pub(super) others: BTreeSet<PathBuf>,
@@ -85,7 +86,7 @@ impl Terms {
     }
 }
 
-/// One step. The steps are performed in order.
+/// One change to the directory tree. A plan is a list of such steps, which are performed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Removes an entry that is not a directory.
@@ -123,7 +124,8 @@ impl Step {
     }
 }
 
-/// Why an entry cannot be changed safely. In messages, this text follows the path.
+/// Why an entry cannot be changed safely. An error message consists of the entry's path, followed
+/// by one of the texts below.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Problem {
     #[error(
@@ -166,7 +168,7 @@ pub(super) fn plan(
 ) -> Result<Vec<Step>, Problem> {
     let mut steps = Vec::new();
     let mut left: Option<&Path> = None;
-    // Paths are sorted by their parts, so a directory comes before its content.
+    // `wants` is sorted by path components, so a directory comes before its content.
     for (path, want) in wants {
         if left.is_some_and(|above| path.starts_with(above)) {
             continue;

@@ -77,7 +77,8 @@ fn text<'g>(given: &'g Option<Val<'_>>) -> Result<Option<Cow<'g, str>>, Template
     given.as_ref().map(|one| scalar(one).map(written)).transpose()
 }
 
-/// Converts a text with `make`.
+/// Applies the function `make` to a filter's input text, and returns the new text. Used by filters
+/// such as `lower`.
 fn remade<'v>(run: &mut Run<'v>, of: &Val<'v>, make: impl FnOnce(&str) -> String) -> Found<'v> {
     let text = written(scalar(of)?);
     run.pay(STEP + text.len().saturating_mul(3 * SLOW))?;

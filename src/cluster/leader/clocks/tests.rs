@@ -1,4 +1,5 @@
-//! Uses simulated time to test when the controller counts a member as dead, overdue or ready.
+//! Tests how long the controller waits before it treats a member as dead, overdue or ready. The
+//! tests use simulated time.
 
 use super::*;
 use crate::cluster::records::keys::{
@@ -288,8 +289,8 @@ fn learner_without_order_or_agent_is_removed_at_once() {
 fn learner_may_vote_at_once_only_while_all_voters_are_up() {
     let stable = |seen: &Topology, from: u64, until: u64| {
         let mut clocks = clocks();
-        // Start the controller at second 0, long before the learner appears. A controller that is
-        // less than 10 s old would treat a ready learner as stable at once.
+        // Start the controller at second 0, long before the learner appears. In its first 10 s, a
+        // controller would immediately treat a ready learner as stable (fit to become a voter).
         clocks.observe(&look(), seconds(0));
         (from..until).find(|n| clocks.observe(seen, seconds(*n)).learners[0].stable)
     };

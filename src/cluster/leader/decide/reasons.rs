@@ -17,8 +17,8 @@ pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String
     }
     let acts_on = |member: u64| match action {
         Some(Action::Promote { id } | Action::Remove { id, .. }) => *id == member,
-        // The leadership is moved in order to remove the current leader. So treat the leader as the
-        // member that this action is about.
+        // The controller moves the leadership so that it can remove the current leader. The current
+        // leader is therefore the target of this action.
         Some(Action::MoveLeader { .. }) => member == seen.leader,
         _ => false,
     };
@@ -62,7 +62,7 @@ pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
     groups.into_iter().map(line).collect()
 }
 
-/// Returns the reason if no membership change is possible at all.
+/// Returns why all membership changes are blocked, or `None` if changes are possible.
 fn nothing_goes(seen: &DecisionInput) -> Option<String> {
     if !seen.has_quorum() {
         let voters = counted(seen.voters.len(), "voter");
@@ -100,8 +100,8 @@ fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
     }
 }
 
-/// Returns the message for a spare that is not added because the number of voters would then be
-/// even.
+/// Returns a message that explains why a host stays a spare: adding the host would make the number
+/// of voters even.
 fn odd_one(n: usize, desired: usize) -> String {
     let gain = match desired > n + 1 {
         true => format!("; with one more host, the cluster grows to {} voters", n + 2),

@@ -10,13 +10,13 @@ use crate::cluster::state_folder::StateIdentity;
 use crate::ident::HostName;
 
 /// The files in the state directory that tie this host to a cluster. A reset moves them into the
-/// archive. `identity.json` is copied instead of moved, because the original still has to say which
-/// host owns the directory.
+/// archive. `identity.json` is only copied. That file must stay in place, because it names the host
+/// that owns the directory.
 const MOVED: [&str; 6] =
     ["etcd", "endpoints.json", "members.json", "etcd.log", "etcd.log.1", "recovery.json"];
-/// The files with data from or about other hosts, such as their exports. The list includes `tls`,
-/// which holds this host's certificate and the CA certificates that it trusts. If a reset left
-/// these files in place, this host would still trust all hosts of the old cluster.
+/// The files that hold data about other hosts, such as their exports. The list includes `tls`,
+/// which holds this host's certificate and the trusted CA certificates. If a reset left these files
+/// in place, this host would still trust all hosts of the old cluster.
 const OTHERS: [&str; 7] =
     ["collected.json", "deploy", "exchange.json", "heard", "removes.json", "site.json", "tls"];
 /// The files with this host's own secrets: the key for sealed fields, and generated passwords.
