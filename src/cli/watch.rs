@@ -18,7 +18,7 @@ use crate::agent::requests::socket;
 use crate::agent::requests::socket::Topic;
 use crate::agent::tell;
 
-/// The size limit for one status in bytes. The agent sends each status as one line of JSON. The
+/// The maximum number of bytes in one status. The agent sends each status as one line of JSON. The
 /// limit is enough for several hundred thousand resources.
 const LINE_BYTES_MAX: u64 = 64 << 20;
 /// How often the SINCE and RETRY columns are redrawn on a terminal. A redraw reuses the last status

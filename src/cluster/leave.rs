@@ -13,8 +13,8 @@ const LOOK: Duration = Duration::from_secs(3);
 const NOTE: Duration = Duration::from_secs(1);
 /// The time limit for moving the leadership. The move usually takes 0.1 s.
 const HAND_OVER: Duration = Duration::from_secs(2);
-/// The time limit for each of two steps: writing the request to leave, and waiting for the
-/// controller to remove the member.
+/// How long the agent waits for the controller to remove this member. The same time limit applies
+/// to the step before, in which the agent writes its request to leave.
 const REMOVAL: Duration = Duration::from_secs(10);
 /// How long the last voter waits for another host to take its place. That host may have to copy the
 /// data first.
@@ -84,7 +84,7 @@ pub enum Command {
     Exit,
 }
 
-/// A message for the log that says how far this host got with leaving the cluster.
+/// A log message about this host's progress in leaving the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaveReport {
     /// The member stays in the cluster, because it is the only voter or because the cluster has no

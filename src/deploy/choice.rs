@@ -49,7 +49,7 @@ pub enum Submission {
     Store,
 }
 
-/// Why a directory is not deployed.
+/// Why a request to deploy a directory is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Refused {
     /// The newest deploy is not the deploy given in `--after`.
@@ -87,7 +87,7 @@ pub enum Refused {
 /// Why nothing is rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RollbackRefused {
-    /// No deploy is active.
+    /// The store has no deploys, or all of them were already rolled back.
     #[error("there is no deploy to roll back")]
     Nothing,
     /// The target deploy does not exist.
@@ -100,7 +100,7 @@ pub enum RollbackRefused {
          list`"
     )]
     RolledBack(u64),
-    /// The target deploy is already the newest active deploy.
+    /// The target deploy is the newest deploy that has not been rolled back.
     #[error("cannot return to deploy {0}: it is already the current deploy")]
     Newest(u64),
 }
@@ -180,9 +180,10 @@ impl Deploys {
 
     /// Decides which deploy a host runs next.
     ///
-    /// If the host's current deploy is missing from the store, the host keeps running it. The host
-    /// switches when it gets a deploy with a higher number. It also gives up the missing deploy if
-    /// `accepted` is true, which means that an operator has accepted the loss.
+    /// If the host's current deploy is missing from the store, the host keeps running it. There are
+    /// two exceptions. First, the host switches if a deploy with a higher number targets it.
+    /// Second, the host stops running the missing deploy if `accepted` is true. That flag means
+    /// that an operator has accepted the loss of the deploy.
     pub fn next_for(
         &self,
         host: &HostName,
@@ -216,7 +217,7 @@ impl Deploys {
     ///
     /// The parameter `after` guards against concurrent deploys. With `Some(7)`, the call fails
     /// unless the newest active deploy is deploy 7. With `Some(0)`, the call fails if any deploy is
-    /// active.
+    /// active. A deploy is active until it is rolled back.
     ///
     /// # Errors
     /// See [`Refused`].
@@ -255,9 +256,9 @@ impl Deploys {
         }
     }
 
-    /// Returns the deploys to roll back. If `to` is `Some(5)`, returns all active deploys after
-    /// deploy 5. If `to` is `None`, returns only the newest active deploy, whose hosts then go back
-    /// to their previous deploy.
+    /// Returns the deploys to roll back. If `to` is `Some(5)`, returns all deploys after deploy 5.
+    /// If `to` is `None`, returns only the newest deploy, whose hosts then go back to their
+    /// previous deploy. Both cases ignore deploys that were already rolled back.
     ///
     /// # Errors
     /// See [`RollbackRefused`].
@@ -312,8 +313,8 @@ mod tests {
         HostName::parse(name).unwrap()
     }
 
-    /// Builds a list of deploys, numbered from 1. Each tuple has the content, the hosts, and a
-    /// rollback flag.
+    /// Builds a list of deploys, numbered from 1. Each tuple describes one deploy: its hash, its
+    /// target hosts, and whether it was rolled back.
     fn deploys(all: &[(&str, &[&str], bool)]) -> Deploys {
         let one = |(at, (sha256, on, gone)): (usize, &(&str, &[&str], bool))| {
             let mut record = DeployRecord::new(sha256, 1 << 20, 1, "ann@h1", 7);

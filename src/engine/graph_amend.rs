@@ -21,9 +21,10 @@ impl Engine {
                 return None;
             }
             if old.1 != new.1 {
-                // Some resources, such as timers, count each watch event as a change. All outgoing
-                // edges of such a resource act as `notify` edges. So if `event_is_change` differs
-                // in the new version, the edges must be rebuilt. Return `None` in that case.
+                // For some resources, such as timers, every event from the resource's watch is a
+                // change. All outgoing edges of such a resource act as `notify` edges. So if
+                // `event_is_change` differs in the new version, the edges must be rebuilt. Return
+                // `None` in that case.
                 (new.1.resource.event_is_change() == self.slots[at].events_are_changes)
                     .then_some(())?;
                 changed.push(at);
@@ -49,7 +50,8 @@ impl Engine {
         }
     }
 
-    /// Replaces the vertex in one slot, and removes the old one from all queues and counts.
+    /// Replaces the vertex at index `at` with its version from the graph `new`. Removes the old
+    /// vertex from the engine's queues, and updates the engine's counters.
     fn replace_slot(&mut self, now: Timestamp, new: &Graph, at: usize) {
         let resource = self.slots[at].id.resource.clone();
         let Some(vertex) = new.vertices.get(&resource) else { return };

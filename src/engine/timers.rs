@@ -1,4 +1,5 @@
-//! Timers of the engine: one for each vertex, and one for each run whose vertex left the graph.
+//! The engine's timers. Each vertex has one timer. A new graph may remove or replace a vertex that
+//! is still running. The unfinished run then gets a separate timer for its deadline.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use crate::ident::ResourceId;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Timers {
     slots: BTreeSet<(Timestamp, usize)>,
-    /// Deadlines of runs whose vertices left the graph.
+    /// The deadlines of vertices that are still running, although they were removed or replaced.
     removed_runs: BTreeSet<(Timestamp, ResourceId)>,
     /// The requested wake-up time; `None` once the wake-up has arrived.
     requested: Option<Timestamp>,
@@ -69,8 +70,8 @@ impl Timers {
         })
     }
 
-    /// Looks for an expired deadline among the runs of removed or replaced vertices. Removes that
-    /// deadline, and returns the resource that was being run.
+    /// Finds a removed or replaced vertex that is still running past its deadline. Deletes the
+    /// timer for that deadline, and returns the vertex's resource ID.
     pub(super) fn next_removed_run(&mut self, now: Timestamp) -> Option<ResourceId> {
         let due = self.removed_runs.first().is_some_and(|(due, _)| *due <= now);
         due.then(|| self.removed_runs.pop_first())?.map(|(_, resource)| resource)

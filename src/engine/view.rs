@@ -1,4 +1,5 @@
-//! States of vertices and a summary of the graph, for status output and exit codes.
+//! Provides the state of each vertex and a summary of the graph. The status output and the exit
+//! codes are based on this data.
 
 use std::fmt;
 
@@ -140,7 +141,8 @@ pub struct Blockage {
 pub struct Summary {
     /// Vertices that have to run and are not blocked.
     pub pending: usize,
-    /// Runs under way, including those of vertices that left the graph.
+    /// Vertices that are running. This includes vertices that were removed or replaced during their
+    /// run.
     pub running: usize,
     /// Vertices that are in the desired state.
     pub ok: usize,

@@ -6,7 +6,8 @@
 /// of any other vertex is 1 more than the highest rank among its predecessors. Each edge is a pair
 /// `(from, to)`.
 ///
-/// A cycle does not cause an endless loop. The ranks in and after the cycle are then unreliable.
+/// A cycle does not cause an endless loop. However, the ranks are then unreliable for the vertices
+/// in the cycle and for all vertices after it.
 pub fn ranks(n: usize, edges: impl Iterator<Item = (usize, usize)> + Clone) -> Vec<usize> {
     let (mut first, mut waits_for) = (vec![0; n + 1], vec![0_usize; n]);
     for (from, to) in edges.clone() {

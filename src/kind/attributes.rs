@@ -64,7 +64,8 @@ pub(super) fn carry(old: &File, new: &File) -> io::Result<()> {
         });
         copied.map_err(|error| refusal(shown, io::Error::from(error)))?;
         if name == ACCESS {
-            // Setting the ACL has changed the mode, so restrict the mode again.
+            // Setting an ACL also changes the file's mode. Reset the mode, so that only the owner
+            // can access the file.
             new.set_permissions(Permissions::from_mode(0o600))?;
         }
     }

@@ -9,12 +9,13 @@ use std::sync::{Arc, LazyLock};
 
 use super::Value;
 
-/// A field's name and value. The name is usually borrowed from the kind's static field table.
+/// A field's name and value. The name is usually borrowed from the static table that lists the
+/// fields of the resource kind.
 type Field = (Cow<'static, str>, Value);
 
 /// The fields of a resource, sorted by name. Absent fields, and those that are null in the file,
-/// are not included. Clones are copy-on-write. Sharing saves memory: the program and the graph hold
-/// the same fields, and there can be up to ten thousand resources.
+/// are not included. Clones share their data until one of them is modified. This saves memory,
+/// because the parsed program and the graph both hold the fields of up to ten thousand resources.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fields(Arc<Vec<Field>>);
 

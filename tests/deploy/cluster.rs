@@ -283,8 +283,8 @@ impl Cluster {
     }
 
     /// Returns the numbers of the deploys in the store, as two lists. Each deploy is stored as a
-    /// metadata record and, under separate keys, its data. The first list comes from the record
-    /// keys, and the second from the data keys.
+    /// metadata record and, under separate keys, its data. The first list has the deploys whose
+    /// metadata record exists. The second list has the deploys whose data exists.
     pub(crate) fn stored(&self) -> [Vec<u64>; 2] {
         self.with_store(|store| async move {
             let records = store.keys(&deploy::prefix()).await.expect("etcd answers").entries;

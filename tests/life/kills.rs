@@ -22,7 +22,8 @@ enum During {
     Leaving,
 }
 
-/// The host to kill, the operation to interrupt, and the delay after the operation starts.
+/// Describes one kill: which agent is killed, during which operation, and how long after the start
+/// of that operation.
 #[derive(Clone, Copy, Debug)]
 struct Moment {
     during: During,
@@ -106,7 +107,8 @@ impl Site {
             kill(&self.hosts[victim], &mut self.agents[victim]);
         }
         if moment.during == During::Leaving {
-            // If the test killed the controller, h3 may still be leaving. Wait until h3 exits.
+            // If the test killed the controller instead of h3, then h3 may still be leaving the
+            // cluster. Wait until h3 exits.
             if victim != 2 {
                 let code = self.agents[2].exit_code(LONG);
                 assert_eq!(code, 0, "{}", self.agents[2].log());

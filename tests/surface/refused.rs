@@ -1,10 +1,10 @@
-//! mgmt examples that use unsupported kinds or syntax. The agent rejects each example and names the
-//! unsupported feature.
+//! Some of mgmt's examples use resource kinds or syntax that quorate does not support. These tests
+//! check that the agent rejects each such example and names the unsupported feature.
 
 use super::{answer, refused};
 
-/// A test case for one mgmt example: its name, YAML that imitates its resources, and the expected
-/// error messages.
+/// A test case for one mgmt example. It holds the example's name, a YAML version of the example's
+/// resources, and the expected error messages.
 struct Row {
     file: &'static str,
     resources: &'static str,

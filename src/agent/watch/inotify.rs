@@ -132,8 +132,9 @@ impl FileWatcherHandle {
         FileWatcherHandle { commands, moves: OwnMoves::default() }
     }
 
-    /// Returns a handle that a resource uses to announce a rename in advance. The watcher does not
-    /// report an announced rename to `id`. So the resource is not triggered by its own change.
+    /// Returns a handle that a resource uses to announce a rename in advance. The parameter `id` is
+    /// the resource's watch ID. When the rename happens, the watcher sends no event for this ID. So
+    /// the resource is not triggered by its own change.
     pub fn mover(&self, id: u64) -> MoveAnnouncer {
         MoveAnnouncer::new(self.moves.clone(), id)
     }
@@ -162,8 +163,9 @@ pub struct FileWatcher {
     registry: PathRegistry,
     pending: Pending,
     moves: OwnMoves,
-    /// Tracks the files that the agent is renaming. An entry is added on `MOVED_FROM` and removed
-    /// on `MOVED_TO`. Maps the inotify cookie to the watch ID. See [`FileWatcherHandle::mover`].
+    /// The renames that the agent has begun. For each rename, inotify sends `MOVED_FROM` and then
+    /// `MOVED_TO`, both with the same cookie. Between these two events, this map holds the cookie
+    /// and the watch ID. See [`FileWatcherHandle::mover`].
     moves_begun: HashMap<u32, u64>,
     mounted: Mounted,
     unclosed: Unclosed,
@@ -258,8 +260,8 @@ impl FileWatcher {
         }
         self.run_commands();
         let errors = ids.into_iter().map(|id| self.error(id)).collect();
-        // Sending fails if the caller has stopped waiting. No cleanup is needed here, since the
-        // caller removes its own IDs.
+        // Sending fails if the caller has stopped waiting. The new watches can stay, because the
+        // caller is responsible for removing them.
         done.send(errors).ok();
     }
 
@@ -294,8 +296,8 @@ impl FileWatcher {
         self.pending.extend(retried);
     }
 
-    /// Removes all watches, so that closing the inotify file descriptor is fast. With watches left,
-    /// `close` takes 8 to 16 ms, about ten times longer.
+    /// Removes all watches, so that closing the inotify file descriptor is fast. If any watches
+    /// remain, `close` takes 8 to 16 ms, which is about ten times longer.
     async fn end(mut self) {
         for descriptor in self.descriptors.drain().map(|(_, one)| one) {
             // An error means that the directory and its watch are already gone.
@@ -349,9 +351,9 @@ impl FileWatcher {
                 continue;
             }
             ids.iter().for_each(|id| self.unclosed.forget(*id));
-            // Set new watches first, for example on a directory that was just created. Then report
-            // the event. The receiver inspects the path after the report, and any later change
-            // causes a new event.
+            // Add new watches first, for example on a directory that was just created. Then report
+            // the event. This order ensures that no change is missed. The receiver sees earlier
+            // changes when it inspects the path, and the new watches catch later changes.
             self.run_commands();
             relevant |= !ids.is_empty();
             self.pending.extend(ids);
@@ -359,10 +361,9 @@ impl FileWatcher {
         self.queue.note_relevance(relevant, Instant::now());
     }
 
-    /// Records that a watched file was modified and is still open. This applies only to watches on
-    /// the file itself. A watch on a whole directory reports the write only when the file is
-    /// closed. So a log file that stays open for days does not keep triggering the directory's
-    /// watch.
+    /// Remembers that a watched file was modified and is still open. This function skips watches on
+    /// whole directories. Such a watch reports a write only when the file is closed. That way, a
+    /// log file that stays open for days does not keep triggering the directory's watch.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {
@@ -435,7 +436,7 @@ fn directories(dir: &Path, follow: bool) -> Vec<OsString> {
     let named = entries.iter().filter(|entry| ![c".", c".."].contains(&entry.file_name()));
     let directory = named.filter(|entry| match entry.file_type() {
         Some(kind) => kind == Type::Directory,
-        // Some file systems do not include the type in the listing.
+        // On some file systems, a directory listing does not include the file type of each entry.
         None => fstatat(&opened, entry.file_name(), AtFlags::AT_SYMLINK_NOFOLLOW)
             .is_ok_and(|about| about.st_mode & SFlag::S_IFMT.bits() == SFlag::S_IFDIR.bits()),
     });
@@ -483,8 +484,8 @@ async fn until(at: Option<Instant>) {
     }
 }
 
-/// The watch IDs with unreported events, oldest first. Each ID appears once. The queue cannot grow
-/// beyond the number of IDs.
+/// A queue of the watches whose events have not been reported yet, oldest first. The queue holds
+/// each watch ID at most once, so its length is limited by the number of watches.
 #[derive(Debug, Default)]
 struct Pending {
     order: VecDeque<u64>,

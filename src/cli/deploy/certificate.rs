@@ -63,7 +63,7 @@ pub(super) fn save(seeds: &[String], deployer: &Deployer) -> Result<(), CommandE
     save_in(&folder, seeds, deployer)
 }
 
-/// Saves a certificate in `folder`, the directory for the cluster that issued it.
+/// Saves a certificate in `folder`. Each cluster has a separate folder for its certificate.
 pub(super) fn save_in(
     folder: &Path,
     seeds: &[String],

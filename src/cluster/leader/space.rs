@@ -16,7 +16,7 @@ const ROOM_PERCENT: u64 = 97;
 /// The minimum number of bytes that a defragmentation must free. Smaller gains are not worth it,
 /// because a member does not answer during defragmentation.
 const WORTH: u64 = 128 << 20;
-/// How often to check members for free space.
+/// How often the controller looks for a member whose database is worth defragmenting.
 const LOOK: Duration = Duration::from_secs(30);
 /// A cleanup counts as a success if the store does not fill up again within this time.
 ///
@@ -60,7 +60,7 @@ impl Usage {
 /// The state of the cluster's storage. The controller uses these facts to plan how to free space.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpaceUsage {
-    /// The size limit of a member's data in bytes.
+    /// How many bytes of data each member may hold.
     pub quota: u64,
     /// The disk usage of each reachable member.
     pub members: Vec<Usage>,
@@ -136,10 +136,10 @@ impl SpaceHistory {
         care
     }
 
-    /// Reports that a step of the last [`SpacePlan`] failed, and that the later ones were skipped.
+    /// Call this if a step of the last [`SpacePlan`] failed and the remaining steps were skipped.
     ///
-    /// The controller gives up if the store keeps filling up after two cleanups. A failed cleanup
-    /// must not count towards that limit, so this function forgets the attempt.
+    /// If the store keeps filling up, the controller gives up after two cleanups. A failed cleanup
+    /// must not count as one of the two, so this function forgets the failed cleanup.
     pub fn failed(&mut self, now: Duration) {
         (self.cured, self.drained) = self.before;
         self.failed = Some(now);
@@ -164,8 +164,8 @@ impl SpaceHistory {
                 and delete unneeded data";
             return SpacePlan { steps: Vec::new(), warning: Some(warning.into()) };
         }
-        // If the store is full again soon after a cleanup, compact all old revisions. They may be
-        // what fills the store.
+        // If the store is full again soon after a cleanup, old revisions may be the cause. In that
+        // case, compact all of them.
         let kept = if again { 0 } else { KEPT.min(sight.revision / 2) };
         (self.cured, self.drained) = (Some(now), again);
         let mut steps = vec![Step::Compact(sight.revision - kept)];
@@ -369,8 +369,9 @@ mod tests {
     fn defragmentation_needs_tolerance_and_enough_free_space() {
         for (members, tolerance) in [
             ([usage(1, 300, 100), usage(2, 300, 100)], 0),
-            // In the next two cases, defragmenting would free too little space. It must free more
-            // than 128 MiB (first case), and more than half of the database (second case).
+            // In the next two cases, defragmenting would free too little space. In the first case,
+            // the gain is below 128 MiB. In the second case, the gain is at most half of the
+            // database.
             ([usage(1, 128, 1), usage(2, 128, 1)], 1),
             ([usage(1, 1_000, 500), usage(2, 1_000, 600)], 1),
         ] {

@@ -250,8 +250,8 @@ pub enum JoinRefusal {
 pub enum Judged {
     /// Issue a certificate after storing this updated token record.
     Admit(TokenRecord),
-    /// Issue a certificate again. The requesting host has already used the token with the same key,
-    /// and the response may have been lost.
+    /// Issue a certificate again. The requesting host has already used the token with the same key.
+    /// The host may be retrying because the first response was lost.
     Again,
     /// Reject the request.
     Refuse(JoinRefusal),

@@ -1,6 +1,6 @@
 //! Adds the graph edges that are declared in `collect` rules. These edges make the collected
-//! resources run before or after other resources. If a rule's edges would create a cycle, the
-//! rule's resources are dropped. All other resources still run.
+//! resources run before or after other resources. If a rule's edges would create a cycle, the agent
+//! does not apply the resources that this rule collected. All other resources still run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +15,8 @@ use crate::spec::rule::Reference;
 /// The maximum number of edges that one rule may add.
 const EDGES_MAX: usize = 100_000;
 
-/// Adds the edges of all rules. If the edges of a rule would create a cycle, the rule's resources
-/// are dropped.
+/// Adds the edges of all rules. If the edges of a rule would create a cycle, the result omits the
+/// resources that this rule collected.
 pub(super) fn apply(
     rules: &Rules,
     mut resources: Vec<Collected>,
@@ -108,7 +108,8 @@ fn made_by<'a>(id: &str, resources: &'a [Collected]) -> Vec<&'a ResourceId> {
     resources.iter().filter(mine).map(|one| &one.id).collect()
 }
 
-/// The resources named by a reference: either one resource, or all resources of a rule.
+/// Returns the resources that `reference` stands for. A reference names either one resource or a
+/// collect rule. A rule stands for all resources that it has collected.
 fn behind<'a>(reference: &'a Reference, resources: &'a [Collected]) -> Vec<&'a ResourceId> {
     match reference {
         Reference::Resource(id) => vec![id],
@@ -122,8 +123,8 @@ fn add(after: &mut Followers, edge: &EdgeSpec) {
     after.entry(edge.from.clone()).or_default().insert(edge.to.clone());
 }
 
-/// Finds a path along the edges that starts at `from` and ends at `to`. The result includes both
-/// ends.
+/// Follows the edges to find a path that starts at `from` and ends at `to`. The result includes
+/// both ends.
 fn way(after: &Followers, from: &ResourceId, to: &ResourceId) -> Option<Vec<ResourceId>> {
     let mut came: BTreeMap<&ResourceId, &ResourceId> = BTreeMap::new();
     let mut open = vec![from];

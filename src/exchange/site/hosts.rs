@@ -1,5 +1,6 @@
-//! The settings that operators give each host (`h/HOST`): its labels, and whether it is
-//! decommissioned. If a host's record cannot be read, the host has no labels.
+//! Operators can attach labels to a host, and can mark the host as decommissioned. The store keeps
+//! these settings in one record per host, under the key `h/HOST`. If a host's record cannot be
+//! read, the host has no labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,7 @@ pub fn hosts_prefix() -> String {
     format!("{PREFIX}h/")
 }
 
-/// The key of the settings that operators have given a host, such as its labels.
+/// Returns the store key that holds a host's settings, such as its labels.
 pub fn host_key(host: &HostName) -> String {
     format!("{PREFIX}h/{}", encode_segment(host.as_str()))
 }
@@ -185,8 +186,8 @@ impl SiteRecords {
         serde_json::to_vec(&kept).ok()
     }
 
-    /// Restores the records from bytes that [`Self::keep`] encoded for saving on disk. If the bytes
-    /// cannot be decoded, the result has no records.
+    /// Decodes the records that were saved on disk. This is the inverse of [`Self::keep`]. If the
+    /// bytes cannot be decoded, the result has no records.
     pub fn of_kept(bytes: &[u8]) -> Self {
         match serde_json::from_slice::<CachedSite>(bytes) {
             Ok(kept) if kept.v == VERSION => {

@@ -1,4 +1,5 @@
-//! Adjusts source positions after an edit. Also converts positions in a separately parsed piece to
+//! Adjusts source positions after an edit. When a piece of the text is parsed separately, its
+//! positions are relative to the start of the piece. This module also converts such positions to
 //! positions in the whole text.
 
 use std::sync::Arc;

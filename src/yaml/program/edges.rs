@@ -67,7 +67,8 @@ impl Reader<'_> {
         Some(EdgeSpec { name, from, to, notify, from_span, to_span })
     }
 
-    /// Reads `from` or `to` of an edge. Returns the resource ID and the position of the name.
+    /// Reads one end of an edge (`from` or `to`). Returns the ID of the resource at that end, and
+    /// the source position of the resource's name.
     fn end(&self, which: &str, value: &Node, sink: &mut Findings) -> Option<(ResourceId, Span)> {
         let subject = format!("`{which}`");
         let entries = expect::map(value, &subject, "with `kind` and `name`", sink)?;

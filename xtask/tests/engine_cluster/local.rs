@@ -1,5 +1,6 @@
-//! Clusters of plain processes support most of the commands that clusters of containers support.
-//! The exceptions are commands that need a separate network stack for each node.
+//! The nodes of a cluster can run as plain processes instead of containers. Most commands still
+//! work on such a cluster. The exceptions are commands that need a separate network stack for each
+//! node.
 
 use std::path::Path;
 use std::process::{Command, Output};

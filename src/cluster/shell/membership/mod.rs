@@ -1,5 +1,5 @@
-//! Runs the state machine of [`crate::cluster::membership`]: starts its commands, and reports
-//! events to it.
+//! Runs the state machine of [`crate::cluster::membership`]. This module carries out the commands
+//! that the state machine returns, and passes events back to the state machine.
 
 mod adopt;
 mod etcd;
@@ -49,8 +49,8 @@ impl EventWithWords {
     }
 }
 
-/// A channel to the state machine. A running [`Command`] uses it to explain why the command has not
-/// finished yet.
+/// A channel through which a running [`Command`] tells the state machine what the command is
+/// waiting for.
 #[derive(Clone)]
 pub(super) struct Tell(mpsc::UnboundedSender<EventWithWords>);
 
@@ -120,7 +120,7 @@ struct MembershipRunner<'a> {
     /// determines how often such a request is sent.
     look: Option<BoxFuture<'a, Option<MemberStatus>>>,
     pace: Option<ProbeTiming>,
-    /// The last answer of this host's etcd to a probe.
+    /// The status that this host's etcd last returned to a probe.
     probe: Option<MemberStatus>,
     /// Completes when this host's nomination changes. A nomination is a record in which the
     /// controller asks a host to start etcd. The future ignores any change up to the store revision
@@ -128,9 +128,9 @@ struct MembershipRunner<'a> {
     order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     revision: Option<i64>,
     nomination: Option<NominateRecord>,
-    /// When the agent offers to run etcd, it stores the current claim to its host name here. The
-    /// offer expires together with this claim. The future in the field `lost` completes when the
-    /// claim expires or is replaced.
+    /// The agent's reservation of its host name. This field is set when the agent offers to run
+    /// etcd. The offer expires together with the reservation. The future `lost` completes when the
+    /// reservation expires or is replaced.
     held: Option<NameClaim>,
     lost: Option<BoxFuture<'a, ()>>,
 }

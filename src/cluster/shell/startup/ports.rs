@@ -107,8 +107,8 @@ fn tables() -> impl Iterator<Item = String> {
     ["/proc/net/tcp", "/proc/net/tcp6"].iter().filter_map(|table| fs::read_to_string(table).ok())
 }
 
-/// Returns the user whose process listens on the port. Returns `None` if that is the agent's own
-/// user.
+/// Returns the name of the user whose process listens on the port. Processes of the agent's own
+/// user are ignored.
 fn other_user(at: SocketAddr) -> Option<String> {
     let users = tables().flat_map(|table| {
         listeners(&table, at.port()).iter().map(|row| row.user).collect::<Vec<_>>()

@@ -1,5 +1,5 @@
-//! Reading a text in pieces and joining the results must give the same result as reading the whole
-//! text.
+//! These tests read a text in pieces, and then join the parsed pieces. The result must be the same
+//! as when the text is read as a whole.
 
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -145,7 +145,8 @@ fn places_can_be_forgotten_piece_by_piece() {
     assert!(program.resources.iter().all(|one| one.field_spans.is_empty()));
 }
 
-/// Adds edges at the end of a text, if possible.
+/// Generates random YAML texts. If a text contains `edges: []`, that empty list is replaced with
+/// some edges.
 fn with_edges() -> impl Strategy<Value = String> {
     let edges = "edges:\n- name: a\n  from: {kind: exec, name: x}\n  to:\n    kind: exec\n    \
                  name: x\n- {name: b, from: {kind: exec, name: x}, to: {kind: noop, name: x}}\n";

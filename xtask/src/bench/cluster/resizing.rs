@@ -22,9 +22,9 @@ const SPARES: &str = "/quorate/1/volunteer/";
 /// Time between two signals. Without a pause, the agent could receive them as one.
 const SIGNALS_APART: Duration = Duration::from_millis(100);
 
-/// Measures how long a follower, the leader and the last remaining host need to stop after SIGINT.
-/// While the follower and the leader stop, a client writes to the store. The benchmark reports the
-/// longest gap between two writes.
+/// Measures how long an agent takes to stop after SIGINT. The benchmark stops a follower, the
+/// leader and the last remaining host. While the follower and the leader stop, a client writes to
+/// the store. The benchmark reports the longest gap between two writes.
 ///
 /// Also measures a forced stop: the leader receives two or three SIGINTs while the other hosts are
 /// frozen.

@@ -12,7 +12,7 @@ pub(crate) const KEYS: [&str; 9] =
 /// The version of the syntax for chapter headers and block attributes. Adding a keyword does not
 /// need a new version.
 pub(crate) const LANGUAGE: u8 = 1;
-/// The values that the key `agent` accepts in a chapter's header, each with its meaning.
+/// The valid values for `agent` in a chapter's header. Each value is paired with its meaning.
 const AGENTS: [(&str, Agents); 3] =
     [("auto", Agents::Running), ("empty", Agents::Empty), ("manual", Agents::Manual)];
 /// Time limit for a whole chapter, unless its header sets another one.
@@ -26,7 +26,7 @@ pub(crate) enum Agents {
     /// Each node starts its agent without a graph file. Such an agent gets its graph from
     /// `quorate deploy`.
     Empty,
-    /// The chapter's blocks start the agents.
+    /// The chapter starts the agents itself, with commands in its code blocks.
     Manual,
 }
 
@@ -44,7 +44,7 @@ impl Agents {
 /// How the cluster is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Making {
-    /// The runner creates the cluster before the first block.
+    /// The runner creates the cluster before it runs the chapter's first code block.
     Fresh,
     /// The chapter creates the cluster itself, with `cargo xtask` commands in its `host` blocks.
     /// The runner still removes the cluster at the end.
@@ -53,7 +53,7 @@ pub(crate) enum Making {
     Nothing,
 }
 
-/// A feature that some machines lack.
+/// A feature that a chapter may need from the machine that runs it. Some machines lack the feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Need {
     /// A container engine, which is needed to run the nodes in containers.

@@ -5,12 +5,13 @@
 
 /// The width of the terminals on which help texts are recorded.
 const TERMINAL: usize = 80;
-/// The maximum width of a table row that fits on a desktop screen, in characters.
+/// How many characters of a table row fit on a desktop screen.
 const ROW: usize = 90;
-/// The maximum hanging indent of a wrapped line, in characters. If the indent would be larger, the
-/// line continues at the left margin instead.
+/// When a line wraps, the wrapped part is indented to align with the line's last column of text. If
+/// that takes more than this many spaces, the wrapped part starts at the left margin instead.
 const DEEPEST: usize = 60;
-/// The maximum hanging indent that fits on a phone's screen, in characters.
+/// On a phone's screen, the wrapped part of a line may be indented by up to this many spaces. A
+/// line that needs more gets the CSS class `far`, which reduces the indentation on narrow screens.
 const NEAR: usize = 18;
 
 /// Renders the lines as HTML. Calls the function `inline` to convert each piece of a line to HTML.
@@ -73,9 +74,9 @@ fn continues(first: &str, start: usize, line: &str, next: &str) -> bool {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let item = first.trim_start().starts_with("- ").then(|| indent(first) + 2);
     // In a list of example commands, all lines have the same indentation, so the indentation does
-    // not show where a new example begins. A line begins a new example if it starts with the same
-    // word as the paragraph, normally the program name. A line also begins a new example if it
-    // contains a double space, which separates a command from its description.
+    // not show where a new example begins. A line begins a new example if its first word equals the
+    // first word of the paragraph. That word is normally the program name. A line also begins a new
+    // example if it contains a double space, which separates a command from its description.
     let program = |line: &str| line.split_whitespace().next().map(str::to_owned);
     let entry = next.trim().contains("  ") || program(next) == program(first);
     let example = (!entry).then(|| indent(first));

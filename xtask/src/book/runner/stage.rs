@@ -19,7 +19,7 @@ use crate::book::output::colour;
 use crate::lab::{self, Acting, Lab, LabSpec, Lease, Output};
 use crate::paths;
 
-/// The address prefix that the book's text uses for all clusters.
+/// In the book, the addresses of every cluster are shown with this prefix.
 const BOOK_SUBNET: &str = "10.91.1.";
 /// The cluster's name in the book's text.
 const BOOK_NAME: &str = "demo";

@@ -129,8 +129,8 @@ pub(crate) async fn deploy(
 
 /// Creates an empty directory in a node, and returns its path.
 async fn create(engine: &Engine, id: &str) -> anyhow::Result<String> {
-    // Use the configuration directory, because each node has its own. When the nodes run as plain
-    // processes, they all share one `/tmp`.
+    // Do not use `/tmp`, because nodes that run as plain processes all share one `/tmp`. Each node
+    // has its own configuration directory, so create the new directory there.
     let words = ["mktemp", "-d", &format!("{CONFIGURATION}/deploy.XXXXXX")].map(str::to_owned);
     let output = command::program(engine, id, &words, MOVE).await?;
     match (output.exit, output.lines.as_slice()) {

@@ -27,8 +27,9 @@ const TRIED: usize = 3;
 /// with the nodes in `to`.
 ///
 /// # Errors
-/// Fails if the cluster or a node does not exist. If the kernel does not support the fault or the
-/// measured effect differs from the request, the function undoes the fault and fails.
+/// Fails if the cluster or a node does not exist. Also fails if the kernel does not support the
+/// fault, or if the measured effect differs from the request. In these last two cases, the function
+/// undoes the fault first.
 pub(crate) async fn worsen(
     engine: &Engine,
     cluster: &str,
@@ -115,7 +116,7 @@ impl Scene<'_> {
         stop.race(had).await
     }
 
-    /// Restores a node's network to its state before a fault.
+    /// Undoes the fault `new`, and restores the faults that the node had before.
     async fn take_back(&self, new: &Wear, tools: &str) -> anyhow::Result<()> {
         self.end_helpers().await?;
         self.unwear([new].into_iter()).await?;
@@ -167,8 +168,9 @@ impl Scene<'_> {
             return Ok(());
         }
         let mark = format!("{}/wear", names::node(node));
-        // Remove the helper containers for this node's current faults. List the containers again,
-        // because the earlier list may lack a helper that has just started.
+        // A helper container may be waiting to end this node's current faults when they expire.
+        // Remove any such helper. List the containers again, because the earlier list may lack a
+        // helper that has just started.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == mark) {
             self.engine.remove_container(&timer.id).await?;

@@ -1,5 +1,5 @@
-//! Runs commands for nodes without containers. A command starts in the node's folder, and uses the
-//! node's copies of programs such as quorate and etcd.
+//! Runs commands on nodes that are plain processes instead of containers. A command starts in the
+//! node's folder, and uses the node's copies of programs such as quorate and etcd.
 
 use std::process::Stdio;
 
