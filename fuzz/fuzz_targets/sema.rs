@@ -1,5 +1,6 @@
-//! A lock in the meta parameter `sema` has the form `NAME` or `NAME:COUNT`, with a count of at
-//! least 1. The parser must reject any other text, and must keep the exact text of a valid lock.
+//! Fuzzes the parser for the semaphores in the meta parameter `sema`. A semaphore is written as
+//! `NAME` or `NAME:COUNT`, with a count of at least 1. The parser must reject any other text. It
+//! must use the whole text, including `:COUNT`, as the semaphore's name.
 
 #![no_main]
 

@@ -126,7 +126,8 @@ impl Snippet<'_> {
         if self.secret
             && let Some(hidden) = secret::secret_start(text, (line_start, line_end))
         {
-            // If the error is in the hidden secret, underline the `…` that replaces the secret.
+            // The output shows `…` in place of the secret. If the error is inside the secret,
+            // underline the `…`.
             let (from, to) = (start.min(hidden), end.min(hidden));
             let lead = columns(&displayed(&text[line_start..from])) + usize::from(start >= hidden);
             let shown = displayed(&text[line_start..hidden]) + " …";

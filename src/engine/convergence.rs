@@ -23,14 +23,14 @@ impl ConvergenceTimer {
         self.converged
     }
 
-    /// When convergence will be reported if the engine stays idle.
+    /// The time at which the engine will report convergence, if it stays idle.
     pub(super) fn due(&self) -> Option<Timestamp> {
         if self.converged { None } else { Some(self.idle_since?.after(self.idle_time?)) }
     }
 
-    /// Restarts the idle period that must pass before the engine reports convergence. Called when a
-    /// routine check, such as a poll, has made a change or ended in a new error. Other routine
-    /// checks count as idle time.
+    /// Restarts the idle period that must pass before the engine reports convergence. A routine
+    /// check of a resource, such as a poll, normally counts as idle time. But if the check makes a
+    /// change or ends in a new error, the engine calls this function.
     pub(super) fn restart(&mut self, now: Timestamp, commands: &mut Vec<Command>) {
         self.idle_since = self.idle_since.map(|_| now);
         if std::mem::take(&mut self.converged) {

@@ -28,7 +28,7 @@ impl OwnMoves {
         self.lock().remove(temporary)
     }
 
-    /// Empties the list. Call this after inotify events were lost.
+    /// Empties the list of renamed files. Call this after inotify events were lost.
     pub fn clear(&self) {
         self.lock().clear();
     }

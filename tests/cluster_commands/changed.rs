@@ -1,4 +1,4 @@
-//! `cluster size`, `leave`, `remove`, `move-leader`, `away` and `history`.
+//! Tests the commands `cluster size`, `leave`, `remove`, `move-leader`, `away` and `history`.
 
 use std::time::Duration;
 
@@ -76,7 +76,7 @@ fn size_rejects_impossible_and_explains_even_numbers() {
 #[test]
 fn size_exits_with_4_after_timeout_and_continues() {
     let hosts = hosts(3, 1);
-    // Freeze both spares, so that they stay listed but cannot join.
+    // Pause both spares. The cluster still lists them as spares, but they cannot become voters.
     hosts[1].signal(Signal::SIGSTOP);
     hosts[2].signal(Signal::SIGSTOP);
     let said = hosts[0].cluster(&["size", "3", "--timeout", "1"]);

@@ -1,4 +1,5 @@
-//! Hosts on loopback: each has a folder and ports, and its agents are processes.
+//! Hosts for tests, on the loopback interface. Each host has its own folder and ports. Its agent
+//! runs as an ordinary process.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,9 +35,10 @@ pub(crate) fn numbers(variable: &str, usual: impl FnOnce() -> Vec<usize>) -> Vec
     }
 }
 
-/// Starts an agent after a kill, and retries while its host name is taken. The name may still be in
-/// use if the old process was killed before it saved its identity. The cluster then treats the new
-/// process as a different agent, and rejects it until the old lease expires.
+/// Restarts an agent that was killed. Retries as long as the cluster says that the host name is in
+/// use. The name may still be in use if the old process was killed before it saved its identity.
+/// The cluster then treats the new process as a different agent, and rejects it until the old lease
+/// expires.
 pub(crate) fn insist(start: impl Fn() -> Agent) -> Agent {
     let deadline = Instant::now() + Duration::from_secs(2 * LONG);
     loop {
@@ -211,8 +213,8 @@ impl Host {
         identity[field].clone()
     }
 
-    /// Returns the reason for each archive of old data on this host, such as `removed`. The reason
-    /// is part of the archive's name.
+    /// Returns why the agent archived its old data, for example `removed`. There is one reason for
+    /// each archive, taken from the archive's name.
     pub(crate) fn archived(&self) -> Vec<String> {
         let Ok(archive) = fs::read_dir(self.state().join("archive")) else { return Vec::new() };
         let mut names: Vec<String> =

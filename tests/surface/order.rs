@@ -11,8 +11,8 @@ use super::support::Site;
 /// commands sleep for ten seconds.
 const SLEEP: u32 = 500;
 
-/// A graph may take this many seconds longer than its longest chain of commands. The limit leaves
-/// room for a busy machine. `cargo xtask bench timing` measures the real overhead.
+/// Running a graph may take this many seconds longer than running its longest chain of commands.
+/// The limit leaves room for a busy machine. `cargo xtask bench timing` measures the real overhead.
 const EXCESS_MAX: u64 = 5;
 
 /// A test graph of shell commands that sleep. Each command writes its start time to the file

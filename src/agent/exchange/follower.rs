@@ -46,14 +46,16 @@ pub(super) struct OwnRecords {
     /// The latest known revision of the publisher records. Each host has one publisher record,
     /// which summarizes its exports.
     pub(super) exports_revision: i64,
-    /// The latest known revision of the presence records.
+    /// The latest known revision of the presence records. These records show which hosts are
+    /// online.
     pub(super) presence_revision: i64,
     /// This host's exports are watched separately for each topic (channel and kind). This map holds
     /// the latest store revision that each watch has reported.
     pub(super) slots: BTreeMap<ExportTopic, i64>,
-    /// Whether the stored exports of this host agree with the checksums in its publisher record.
+    /// Whether this host's exports in the store match the checksums in this host's publisher
+    /// record.
     pub(super) whole: bool,
-    /// The exports of this host that are in the store, together with their summary record.
+    /// This host's exports in the store, and the publisher record that summarizes them.
     pub(super) own: StoredExports,
     /// This host's presence record, which shows that its agent is running.
     pub(super) present: Option<Present>,
@@ -117,7 +119,8 @@ pub(super) struct FollowerChannels {
     pub(super) own: watch::Sender<OwnRecords>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
-    /// Host labels, decommissioned hosts and the policy, as reported by the `site` module.
+    /// The cluster-wide settings from the `site` module: host labels, decommissioned hosts and the
+    /// export policy.
     pub(super) granted: watch::Receiver<Arc<Site>>,
 }
 
@@ -137,13 +140,13 @@ pub(super) struct Follower {
     started: bool,
     /// The identity and revision that the store had when the follower was last in sync with it.
     known: Option<StoreVersion>,
-    /// Why the store is not trusted now.
+    /// A message for the user, if the store seems to have been replaced or rolled back.
     doubt: Option<String>,
     fetching: Fetching,
     /// Hosts that went offline before they finished publishing. The value is the time at which the
     /// follower noticed that the host was offline.
     incomplete: BTreeMap<HostName, Instant>,
-    /// Whether the roster (the list of live exports) has changed since the last view was sent.
+    /// Whether the list of exports in `roster` has changed since the follower last sent a view.
     outdated: bool,
     /// How many times the connection to the store was lost.
     losses: u64,
@@ -262,7 +265,7 @@ impl Follower {
         self.parts.insert(of, part);
     }
 
-    /// Copies the latest list of decommissioned hosts into the roster.
+    /// Passes the latest list of decommissioned hosts to `self.roster`.
     fn apply_site(&mut self) {
         let grants = Arc::clone(&self.channels.granted.borrow_and_update());
         let gone = grants.decommissioned();
@@ -479,10 +482,10 @@ impl Follower {
         let (views, roster) = (&self.channels.views, &mut self.roster);
         views.send_if_modified(|view| {
             let first = !view.known && doubt.is_none();
-            // `slots` lists the topics (channel and kind) that the host has fully read. If the
-            // store seems to have been replaced or rolled back, the view keeps its old exports.
-            // Keep the old `slots` too. Otherwise, the view could list a new topic without its
-            // exports, and that topic would look empty.
+            // If the store seems to have been replaced or rolled back, the view keeps its old
+            // exports. It must then also keep its old `slots`, the list of fully read topics.
+            // Otherwise, the view could list a new topic but lack that topic's exports. The topic
+            // would then look empty.
             let (slots, partial) = match doubt {
                 Some(_) => (view.slots.clone(), view.partial),
                 None => (slots, partial),

@@ -39,7 +39,7 @@ impl RunQueue {
     fn next(&mut self) -> Option<QueuedRun> {
         let next = self.0.pop_front();
         if self.0.is_empty() {
-            // Release the spare capacity, since the queue is rarely long.
+            // Free the unused memory, since the queue is rarely long.
             self.0.shrink_to(READY);
         }
         next
@@ -100,8 +100,8 @@ impl Executor {
     }
 }
 
-/// The result of a run that never left the queue, and whether to log that result. There are two
-/// cases:
+/// Returns the result of a run that never started, and a flag that says whether to log the result.
+/// There are two cases:
 /// - The run's timeout expired while the run was in the queue. This result is logged.
 /// - The agent is stopping, or the resource left the graph. This result is not logged.
 fn result_of_unstarted(late: Option<Duration>) -> (Result<Outcome, String>, bool) {

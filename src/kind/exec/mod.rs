@@ -57,7 +57,7 @@ struct Exec {
     ran: AtomicBool,
 }
 
-/// The parsed fields.
+/// The parsed fields of an `exec` resource.
 #[derive(Debug)]
 struct Settings {
     id: ResourceId,
@@ -188,8 +188,8 @@ impl Exec {
     }
 }
 
-/// Reads or writes the file that stores the `mtimes` timestamps. The work runs on the pool of
-/// blocking threads.
+/// Runs the closure `work` on the pool of blocking threads. The closure gets the path of the
+/// resource's state file. That file stores the modification times of the files in `mtimes`.
 async fn on_note<T: Send + 'static>(
     cx: &Context,
     id: &ResourceId,

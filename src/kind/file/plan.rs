@@ -1,4 +1,4 @@
-//! Decides which changes one path needs, given its current state.
+//! Compares the current state of one path with its wanted state, and decides what to change.
 //!
 //! Three changes could destroy unmanaged data, so they need `force` or `recurse`: replacing a
 //! directory with a file, replacing a file with a directory, and removing a directory that is not
@@ -23,9 +23,9 @@ const READ_BITS: u32 = 0o444;
 /// The field `state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// The object is created if it is missing.
+    /// If the path does not exist, the resource creates its file, link or directory.
     Exists,
-    /// The object is removed if it exists.
+    /// The resource removes the file, link or directory at its path, if there is one.
     Absent,
     /// `state` is `undefined` or not set. A missing file is created only if the resource says what
     /// the file must contain.
@@ -48,7 +48,7 @@ pub(super) enum Body {
     /// A link with this target. The target is not normalized.
     Link(PathBuf),
     /// A directory. If `source` is set, the directory gets the content of the source. With `purge`,
-    /// all other entries are removed.
+    /// extra entries in the directory are removed.
     Tree { source: Option<PathBuf>, purge: bool },
 }
 
@@ -89,7 +89,8 @@ pub(super) struct Wanted {
     pub(super) mode: Option<u32>,
     /// Whether a directory may be removed with all its content.
     pub(super) recurse: bool,
-    /// Whether an object of another type may be replaced.
+    /// Whether the resource may replace something of the wrong type. For example, it may replace a
+    /// directory with a file.
     pub(super) force: bool,
     /// Whether missing parent directories are created.
     pub(super) parents: bool,
@@ -116,7 +117,7 @@ impl Wanted {
     }
 }
 
-/// The type that the path must have.
+/// What must be at the path: a directory, a link or a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Directory,
@@ -134,7 +135,7 @@ pub(in crate::kind) struct Ids {
     pub(in crate::kind) gid: Option<u32>,
 }
 
-/// Owner, group and mode of an existing object.
+/// The owner, group and mode of an existing file, link or directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::kind) struct Attributes {
     pub(in crate::kind) uid: u32,
@@ -142,20 +143,20 @@ pub(in crate::kind) struct Attributes {
     pub(in crate::kind) mode: u32,
 }
 
-/// The wanted owner, group and mode as numbers. A copy gets the mode of its source unless a mode is
-/// declared.
+/// The wanted owner, group and mode as numbers. If the resource copies a file and declares no mode,
+/// the wanted mode is that of the source file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::kind) struct Rights {
     pub(in crate::kind) ids: Ids,
     pub(in crate::kind) mode: Option<u32>,
 }
 
-/// The object at the path. A symbolic link at the end of the path is not followed.
+/// What is at the path now. A symbolic link at the end of the path is not followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Observed {
     Missing,
-    /// The object and its parent directory are both missing, and the resource is set to create
-    /// missing parents.
+    /// The path and its parent directory are both missing. The resource is configured to create
+    /// missing parent directories.
     Orphan,
     /// A regular file. `same` is true if it has the wanted content, or if no content is declared.
     File {
@@ -177,7 +178,7 @@ pub(super) enum Observed {
     Special,
 }
 
-/// One step. The steps are performed in order.
+/// One step that brings the path closer to its wanted state. The steps are performed in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// Creates the missing parent directories.
@@ -186,8 +187,8 @@ pub(super) enum Action {
     MakeDirectory(Rights),
     /// Creates an empty file at a path that does not exist yet.
     MakeFile(Rights),
-    /// Replaces the existing object by a file with the wanted content. If the resource declares no
-    /// owner or mode, the new file gets those of the old file.
+    /// Writes a file with the wanted content. If a file already exists at the path, its owner and
+    /// mode are kept by default.
     Write {
         rights: Rights,
         new: bool,
@@ -286,8 +287,9 @@ pub(super) fn plan(
         (Observed::File { attributes, same: false }, Form::File) => {
             Ok(vec![Action::Write { rights: kept(attributes, rights), new: false }])
         }
-        // The link itself is replaced, so an attacker's link cannot redirect the write. `force` is
-        // not required, because this is no more destructive than overwriting a file.
+        // An existing link is replaced, not followed. So an attacker cannot use a link to redirect
+        // the write. These replacements do not need `force`, because they are no more destructive
+        // than overwriting a file.
         (Observed::Link { .. }, Form::File | Form::Link) | (Observed::File { .. }, Form::Link) => {
             Ok(make(None))
         }
@@ -366,10 +368,9 @@ fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
     ids.map(Action::SetOwner).into_iter().chain(mode).collect()
 }
 
-/// Returns the owner and the mode that must be set. The caller must set the owner first. Each
-/// result is `None` if the file already has the wanted value, with one exception. A change of owner
-/// clears the set-id bits. If the wanted mode has these bits, it must be set again after that
-/// change.
+/// Returns the owner and the mode that must be set. Each result is `None` if it does not need to be
+/// set. The caller must set the owner first, because a change of owner clears the set-id bits. If
+/// the wanted mode has these bits, the caller must then set the mode again.
 pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
     let Rights { ids, mode } = rights;
     let change = Ids {

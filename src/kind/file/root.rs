@@ -1,8 +1,8 @@
 //! Accesses the entries below an open directory by their relative paths.
 //!
 //! Symbolic links below the directory are never followed, even if they are created during a run.
-//! Each part of a path is opened relative to its parent directory. Nothing on another file system
-//! is removed.
+//! Each part of a path is opened relative to its parent directory. This module never removes an
+//! entry that is on a different file system than the open directory.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
@@ -63,9 +63,9 @@ impl Root {
         Ok(names)
     }
 
-    /// Removes a directory with all its content. If anything below it is a mount point, removes
-    /// nothing. To limit memory use, this function keeps directory listings only for the current
-    /// directory and its parents.
+    /// Removes a directory with all its content. If there is a mount point below the directory,
+    /// this function fails and removes nothing. To limit memory use, this function keeps directory
+    /// listings only for the current directory and its parents.
     pub(in crate::kind) fn remove_tree(
         &mut self,
         path: &Path,

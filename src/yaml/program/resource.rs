@@ -18,8 +18,8 @@ use crate::yaml::{expect, scalar};
 /// Data about the resources that were read so far.
 #[derive(Default)]
 pub(crate) struct ReadSoFar {
-    /// Unknown kinds that were already reported. Edges that name these kinds need no second
-    /// message.
+    /// Unknown kinds that were already reported. If an edge refers to such a kind, the error is not
+    /// reported again.
     pub(crate) unknown_kinds: BTreeSet<String>,
     /// The indices of resources with mistakes in their fields. These resources get no "missing
     /// field" errors. Otherwise, an invalid or misspelt field would be reported twice: first as a
@@ -57,7 +57,8 @@ pub(crate) const COMMON_KEYS: [&str; 6] = ["name", "meta", "recv", "hidden", "ex
 /// decoder.
 const ACCIDENTAL_META: [&str; 4] = ["base", "edgeable", "groupable", "reversible"];
 
-/// Reads one item of a kind's list. If the item has a name, adds the item to `specs`.
+/// Reads one resource, such as one item of the list under `file:`. If the resource has a name, adds
+/// the resource to `specs`.
 pub(crate) fn read(
     kinds: &[&Kind],
     kind: &Kind,

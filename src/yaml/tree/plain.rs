@@ -108,9 +108,9 @@ impl<T: Taker> Lines<'_, T> {
                 self.begin(line, column, of)
             }
             Wanted::Below(above) => {
-                // The dashes of a list may be in the same column as its parent key. In that case,
-                // report the position of the first item as the start of the list. In `- a`, the
-                // item `a` is two columns after the dash.
+                // A list below a key need not be indented: the dashes may be in the key's column.
+                // In that case, report the position of the first item as the start of the list. In
+                // `- a`, the item `a` is two columns after the dash.
                 if of == Open::List(above) {
                     return self.begin(line, column + 2, of);
                 }

@@ -19,7 +19,7 @@ pub(crate) fn invisible(c: char) -> Option<&'static str> {
     })
 }
 
-/// The text with escapes in place of invisible characters.
+/// Replaces each invisible character in the text with its Unicode escape sequence.
 pub(crate) fn shown(text: &str) -> String {
     if text.is_ascii() {
         return text.to_owned();

@@ -10,8 +10,8 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-// Reading this variable makes cargo rebuild the program when the checkout's path changes; see
-// `.cargo/config.toml`.
+// `.cargo/config.toml` sets this variable to the path of the checkout. The program reads the
+// variable at compile time, so cargo rebuilds the program when the path changes.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 /// The subcommands that start agents. If the toolkit is not built yet, these subcommands build the
@@ -87,7 +87,7 @@ fn plan(arguments: &[OsString], toolkit: bool, agent: bool, given: bool) -> Plan
     }
 }
 
-/// Whether the user set `QUORATE_AGENT`, so that the agent need not be built.
+/// Whether the user set `QUORATE_AGENT`. If so, the agent does not need to be built.
 fn given_agent() -> bool {
     std::env::var_os("QUORATE_AGENT").is_some_and(|path| !path.is_empty())
 }

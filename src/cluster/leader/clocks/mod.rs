@@ -1,7 +1,6 @@
 //! Measures how long each member has been unreachable or ready. Also measures the age of records in
-//! the store, such as a host's announcement of planned downtime. The controller uses these
-//! durations to decide whether a voter is dead, and whether a learner is ready or has taken too
-//! long.
+//! the store, such as a host's announcement of planned downtime. From these durations, the
+//! controller decides whether a voter is dead, and whether to promote or remove a learner.
 //!
 //! The times come from the monotonic clock of this host. Times from other hosts are never used, so
 //! a new controller starts to measure from zero.
@@ -26,12 +25,12 @@ const MISSES: u32 = 3;
 const READY: Duration = Duration::from_secs(30);
 /// A reachable learner that is catching up counts as stuck if its log does not grow for this long.
 const PROGRESS: Duration = Duration::from_secs(60);
-/// How long a learner must stay ready before it is promoted. This wait applies only while a voter
-/// is unhealthy.
+/// If any voter is unhealthy, the controller waits before it promotes a learner. The learner must
+/// first stay ready for this long.
 ///
-/// The wait is skipped if the controller started less than 10 s ago. Such a controller cannot know
-/// how long the learner has already been ready. A new controller often replaces a failed leader,
-/// and the wait would delay that failover.
+/// A controller that started less than 10 s ago does not wait. Such a controller cannot know how
+/// long the learner has already been ready. A new controller often replaces a failed leader, and
+/// the wait would delay that failover.
 const STABLE: Duration = Duration::from_secs(10);
 /// How long the controller waits before it removes a voter that an operator has added manually. The
 /// wait gives the operator time to start that voter. After the wait, the voter is removed even if
@@ -90,7 +89,7 @@ impl Clocks {
         now.saturating_sub(*self.records.entry(revision).or_insert(now))
     }
 
-    /// Returns the input for the next decision.
+    /// Updates the timers, and returns the input for the controller's next membership decision.
     pub fn observe(&mut self, seen: &Topology, now: Duration) -> DecisionInput {
         self.keep_to(seen, now);
         self.began.get_or_insert(now);
@@ -129,8 +128,8 @@ impl Clocks {
 
     fn voter(&mut self, seen: &Topology, member: &Member, now: Duration) -> Voter {
         let host = seen.host_of(member.id);
-        // One failed probe is enough to mark a voter as down. The voter counts as dead only after
-        // several failed probes.
+        // One failed probe is enough to set `up` to false. But `dead` becomes true only after
+        // several failed probes in a row.
         let up = seen.is_fit(member);
         let entry = self.misses.entry(member.id).or_insert((0, now));
         *entry = if up { (0, now) } else { (entry.0.saturating_add(1), entry.1) };
@@ -295,15 +294,16 @@ fn replaced(seen: &Topology, member: &Member, host: &str) -> bool {
     !member.name.is_empty() && seen.agent(host).is_some_and(|agent| other(&agent.instance))
 }
 
-/// Rejects this spare if a member already uses one of its peer URLs. Returns the reason.
+/// A spare cannot join if a member already uses one of the spare's peer URLs. In that case, this
+/// function returns the reason.
 fn address(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
     let same = |m: &&Member| m.peer.iter().any(|url| offer.peer.contains(url));
     let member = seen.members.iter().find(same)?;
     Some(UnusableReason::Address { host: seen.host_of(member.id) })
 }
 
-/// Rejects this spare if its etcd version is incompatible with the members' versions. Returns the
-/// reason. A spare with an unknown version is allowed to join.
+/// A spare cannot join if its etcd version is incompatible with the members' versions. In that
+/// case, this function returns the reason. A spare with an unknown version is allowed to join.
 fn version(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
     let has = Version::parse(&offer.etcd)?;
     let oldest = seen.members.iter().filter_map(|m| m.status.as_ref()?.version).min()?;

@@ -49,9 +49,9 @@ const KNOCK: Duration = Duration::from_millis(5);
 const FRESH: Duration = Duration::from_secs(2);
 /// A host does not become the controller if its own etcd takes longer than this for a read.
 const BRISK: Duration = Duration::from_secs(1);
-/// The pause before the controller retries an addition that came too soon after a removal. Suppose
-/// a member is removed, and a new member is added at the same address within one second. etcd then
-/// mistakes the new member for the removed one.
+/// Suppose a member is removed, and a new member is added at the same address within one second.
+/// etcd then mistakes the new member for the removed one. The controller waits this long before it
+/// tries again to add the new member.
 const SAME_SECOND: Duration = Duration::from_millis(1_100);
 /// How many finished membership changes the history keeps.
 const HISTORY: usize = 200;
@@ -85,7 +85,8 @@ struct LeaderMemory {
     decides: bool,
     clocks: Clocks,
     keeper: SpaceHistory,
-    /// The most recently logged reasons why hosts have to wait for a membership change.
+    /// The lines from the last call of `report`. Each line says why a host keeps its present role
+    /// for now.
     said: Vec<String>,
     /// Whether the history of membership changes may have grown since it was last trimmed to
     /// [`HISTORY`] entries.
@@ -104,8 +105,7 @@ impl LeaderMemory {
         }
     }
 
-    /// Logs why hosts have to wait for a membership change. An unchanged reason is not logged
-    /// again.
+    /// Logs why hosts keep their present roles for now. An unchanged reason is not logged again.
     fn report(&mut self, decision: &Decision) {
         if decision.action.is_some() {
             return;
@@ -127,7 +127,7 @@ fn settings(agent: &Context) -> clocks::Settings {
 }
 
 /// Asks the local etcd for the state of the cluster, and builds the input for a membership
-/// decision. A newly elected controller would see the same input.
+/// decision. All timers start at zero, as they do in a newly elected controller.
 pub(super) async fn observation(agent: &Context) -> Option<DecisionInput> {
     let own = agent.rpc.probe(&agent.own_url).await?;
     let records = records(&agent.store).await.ok()?;
@@ -174,7 +174,8 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
     loop {
         claim.mark_unchanged();
         if agent.tls.holds_key() != acting {
-            // Reconnect, since a connection keeps the certificate that it was opened with.
+            // This host has gained or lost the CA's key, so it now uses a different certificate. An
+            // open connection would keep the old certificate, so reconnect.
             own.reconnect();
             acting = !acting;
         }
@@ -220,8 +221,8 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
     }
 }
 
-/// Probes these learners until one of them answers. The other members are not probed, because they
-/// are at their busiest while learners join.
+/// Probes these learners until one of them answers. The other members are very busy while learners
+/// join, so this function does not probe them.
 async fn answer(agent: &Context, learners: &[String]) {
     tokio::time::sleep(FORMING).await;
     let each = learners.iter().map(|url| {
@@ -244,8 +245,9 @@ async fn look(
     let mut at = Instant::now();
     let asked = agent.rpc.probe(&agent.own_url);
     let (own, found) = match memory.decides {
-        // This member was the leader at the last check and probably still is. So the records will
-        // probably be needed. Read them in parallel with the member's status.
+        // Only the leader needs the cluster's records from the store. This member was the leader at
+        // the last check, and probably still is. So read the records in parallel with the member's
+        // status.
         true => tokio::join!(asked, async { Some(records(store).await) }),
         false => {
             let own = asked.await;
@@ -302,9 +304,9 @@ async fn look(
     }
 }
 
-/// Tries to make this agent the controller. Returns `None` if this agent has not claimed its host
-/// name, or if another agent took the role first. Also returns `None` if reading the cluster's
-/// state took longer than [`BRISK`].
+/// Tries to make this agent the controller. Returns `None` if this agent has not reserved its host
+/// name in the store, or if another agent became the controller first. Also returns `None` if
+/// reading the cluster's state took longer than [`BRISK`].
 async fn claim(
     agent: &Context,
     store: &EtcdStore,
@@ -348,8 +350,8 @@ async fn claim(
     Ok(done.applied.then_some(LeaderClaim { revision: done.revision }))
 }
 
-/// Writes an explanation to the store: the reasons why the controller changes nothing now. Other
-/// hosts show these reasons to users. An unchanged explanation is not written again.
+/// Explains why the controller is not changing the membership now. Writes the explanation to the
+/// store, so that other hosts can show it to users. An unchanged explanation is not written again.
 async fn explain(
     look: &ClusterLook<'_>,
     decision: &Decision,
@@ -365,7 +367,8 @@ async fn explain(
     Ok(())
 }
 
-/// Deletes the records of former members. Also deletes leave requests whose deadline has passed.
+/// Deletes the records of former members. Also deletes a host's request to leave the cluster, if
+/// the request's deadline has passed.
 async fn sweep(
     look: &ClusterLook<'_>,
     clocks: &mut Clocks,
@@ -470,11 +473,11 @@ async fn order(
 }
 
 /// Carries out the membership change described in `ticket`. After a promotion, the controller may
-/// start to add the next learner immediately. In that case, this function returns the record of the
-/// new change and the revision of that record.
+/// start to add the next learner immediately. In that case, this function returns the ticket for
+/// adding that learner, and the ticket's revision.
 ///
-/// If the request to etcd fails, etcd may still have applied it. The controller's next check finds
-/// out.
+/// If the request to etcd fails, etcd may still have applied it. The controller's next check shows
+/// whether the membership has changed.
 async fn order_one(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,

@@ -22,8 +22,8 @@ use crate::cluster::address::Url;
 use crate::cluster::tls::TlsError;
 use crate::cluster::tls::join::JoinRefused;
 
-/// The time limit for one request, including the time to connect. The limit leaves the member
-/// enough time to write to the store.
+/// The time limit for one request, including the time to connect. The member that handles the
+/// request needs part of this time to write to the store.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// The size limit for the body of a request or response. A few certificates must fit.
 pub(super) const BODY_MAX: usize = 64 << 10;

@@ -234,8 +234,8 @@ fn gathered_resource_keeps_last_value_on_template_error() {
 }
 
 /// Runs a `gather` rule with this template over the exports of web1 to web5, and returns the
-/// messages. The exports have the label `role`. The parameter `unlabelled` lists the exceptions by
-/// host number, such as 2 for web2.
+/// messages. By default, each export has the label `role`. To omit the label for a host, list its
+/// number in `unlabelled`, such as 2 for web2.
 fn messages_of_gather(template: &str, unlabelled: &[usize]) -> Vec<String> {
     let gather = format!("{{kind: file, name: up, path: /srv/up, content: \"{template}\"}}");
     let up = |n: usize| {

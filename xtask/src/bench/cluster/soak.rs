@@ -14,9 +14,9 @@ use crate::processes::usage::Usage;
 
 /// The number of hosts: three voters, a spare and a client.
 const HOSTS: usize = 5;
-/// How long a frozen host hangs.
+/// How long [`Fault::Freeze`] pauses the processes of a host.
 const HANGS: Duration = Duration::from_secs(3);
-/// The key prefix of the change history in the store.
+/// The store keeps the history of membership changes under this key prefix.
 const HISTORY: &str = "/quorate/1/history/";
 /// The soak test fails if it ends with more than this many entries under the prefix [`HISTORY`].
 const KEPT: usize = 200;

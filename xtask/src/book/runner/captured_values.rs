@@ -1,6 +1,6 @@
-//! Inserts captured values into later commands. `capture=` takes these values from program output,
-//! which can contain anything. The shell must therefore treat each value as plain text. For
-//! example, it must not run a `$(reboot)` in a value.
+//! A code block with the option `capture=` saves a value from its output. This module inserts such
+//! values into later commands. A value can contain anything, so the shell must treat it as plain
+//! text. For example, the shell must not run a `$(reboot)` in a value.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +19,8 @@ fn plain(value: &str) -> bool {
     value.chars().all(fine)
 }
 
-/// Replaces names like `${NAME}` in a command with their values. A value with special characters is
-/// passed through a shell variable.
+/// Replaces names like `${NAME}` in a command with their values. If a value has characters that are
+/// special to the shell, it is first assigned to a shell variable.
 pub(crate) fn line(command: &str, values: &BTreeMap<String, String>) -> Line {
     let mut line = Line { before: String::new(), text: command.to_owned() };
     for (name, value) in values {

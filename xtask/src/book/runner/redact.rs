@@ -12,7 +12,7 @@ use serde::Deserialize;
 /// One rule of `book/redactions.toml`.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
-    /// The rule's name in records and messages.
+    /// The rule's name. It appears in messages and in the chapters' record files.
     pub(crate) name: String,
     /// A regular expression whose only capture group matches the text to redact.
     regex: Regex,

@@ -74,7 +74,7 @@ pub(crate) struct Options {
 pub(crate) struct Manner {
     /// Accept new output without asking.
     pub(crate) yes: bool,
-    /// Record the new output even if the old record is still valid.
+    /// Save the new output even if the previously recorded output is still valid.
     pub(crate) fresh: bool,
 }
 
@@ -145,8 +145,8 @@ fn unknown(what: &str, name: &str, known: &[&str]) -> anyhow::Error {
     Exit::error(Exit::ABSENT, format!("no {what} {name}; {hint}"))
 }
 
-/// Runs chapters, and compares their output with the expected and the recorded output. If `full` is
-/// set, also reports unused redaction rules as errors.
+/// Runs chapters, and checks their output. The output must match both the chapter's text and the
+/// recording of an earlier run. If `full` is set, also reports unused redaction rules as errors.
 pub(crate) fn verify(
     library: &Library,
     pages: &[Page],
@@ -245,8 +245,8 @@ fn rounds(
 }
 
 /// Checks the book as a whole. Each redaction rule that applies to all chapters must have matched
-/// some output. The book must also meet its size limits. For example, a minimum number of blocks
-/// must run commands.
+/// some output. The book must also meet its size requirements. For example, it must have enough
+/// code blocks that run commands.
 fn overall(
     library: &Library,
     pages: &[Page],
@@ -317,7 +317,8 @@ impl Memory {
         Some(cache::key(&page.chapter, &files, &inputs, around))
     }
 
-    /// Whether a chapter passed before, has not changed since, and matches its record.
+    /// Whether a chapter can be skipped. The chapter must have passed before, and must not have
+    /// changed since. It must also match the recording of its earlier run.
     fn knows(&mut self, library: &Library, page: &Page) -> bool {
         let chapter = &page.chapter;
         let key = if self.trusted { self.key(library, page) } else { None };
@@ -472,7 +473,8 @@ fn keep_logs(library: &Library, name: &str, stage: &Real, options: &Options) {
     note(options, &format!("  logs of {kept} nodes are in {}", folder.display()));
 }
 
-/// Runs chapters, shows the differences, and writes the new output into chapters and records.
+/// Runs chapters, shows the differences, and writes the new output into each chapter's text and
+/// record file.
 pub(crate) fn bless(
     library: &Library,
     pages: &[Page],
@@ -484,7 +486,8 @@ pub(crate) fn bless(
         let text = "examples/ has uncommitted changes; commit them, or pass --yes";
         return Err(Exit::error(Exit::FAILED, text));
     }
-    // Without `--yes`, the author must confirm the changes, so run one chapter at a time.
+    // Without `--yes`, the command asks the author to confirm each chapter's changes. In that case,
+    // run one chapter at a time.
     let jobs = if manner.yes { options.jobs } else { 1 };
     let options = Options { keep_going: true, jobs, ..options.clone() };
     let writing = Mutex::new(());
@@ -505,8 +508,8 @@ pub(crate) fn bless(
 /// Makes the output of a run the new expected output. Writes that output into the chapter's text
 /// and into the chapter's record file. Returns whether all of the output was written.
 ///
-/// `files` must hold the files that the chapter shows or uploads, as they were before the run. This
-/// function uses them to detect whether a file was edited during the run.
+/// A chapter can show or upload files. The parameter `files` must hold their contents from before
+/// the run. This function can then detect whether a file was edited during the run.
 pub(crate) fn accept(
     library: &Library,
     played: &mut Played,
@@ -543,8 +546,8 @@ pub(crate) fn accept(
     for (path, new) in &texts {
         library.write(path, new)?;
     }
-    // The edits have changed the line numbers and digests, so reload the chapter before comparing
-    // and recording it.
+    // Writing the new output has changed the chapter's line numbers and digests. So reload the
+    // chapter before comparing and recording it.
     let pages = reload()?;
     let Some(page) = pages.iter().find(|page| page.chapter.name == chapter.name) else {
         return Ok(false);

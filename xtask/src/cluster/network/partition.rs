@@ -139,8 +139,8 @@ impl<'a> Scene<'a> {
             return Ok(());
         }
         if self.engine.is_local() && !wanted.iter().any(|cut| cut.node == node) {
-            // These nodes are plain processes. The toolkit cannot block their traffic, so there is
-            // nothing to undo.
+            // This node is a plain process, and the toolkit cannot block its traffic. So the node
+            // has no blocking routes to remove.
             return Ok(());
         }
         let host = names::node(node);
@@ -421,8 +421,8 @@ pub(crate) async fn again(
     let off = held.iter().filter(|cut| cut.mode == Mode::Unplug).map(|cut| cut.node);
     let off: BTreeSet<u8> = off.filter(|node| nodes.contains(node)).collect();
     scene.take_off(&off).await?;
-    // Restore packet loss, delays and rate limits. Skip unplugged nodes, because they have no
-    // network interface.
+    // Apply the other recorded faults again: packet loss, delays and rate limits. Skip unplugged
+    // nodes, because they have no network interface.
     let there = started.iter().filter(|node| names::number(node).is_none_or(|n| !off.contains(&n)));
     scene.wear_again(&there.cloned().collect::<Vec<_>>()).await
 }
@@ -483,8 +483,9 @@ pub(crate) async fn faults(engine: &Engine, cluster: &str, json: bool) -> anyhow
 }
 
 impl Scene<'_> {
-    /// Records the cuts, applies them and tries to connect across them. Undoes the cuts if a
-    /// connection succeeds or if the command is interrupted.
+    /// Blocks the traffic between each pair of nodes in `pairs`, and records these cuts. Then tries
+    /// to connect the nodes of each pair. Undoes the cuts if a connection succeeds or if the
+    /// command is interrupted.
     async fn cut(
         &self,
         pairs: Vec<(u8, u8)>,

@@ -232,8 +232,8 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
     // Quote all strings, because old versions of docker-compose reject an unquoted address in a
     // list.
     let options = ser_options! { quote_all: true, anchor_generator: Some(|_| "node".to_owned()) };
-    // The library also quotes the merge key `<<`. Remove those quotes, because YAML merges maps
-    // only if the key is unquoted.
+    // With `quote_all`, the YAML library even puts the merge key `<<` in quotes. Remove those
+    // quotes, because YAML merges maps only if the key is unquoted.
     let text = serde_yaml::to_string_with_options(&file, options)?;
     let text = text.replace("\"<<\": ", "<<: ").replace("'<<': ", "<<: ");
     let digest = hex(&Sha256::digest(text.as_bytes())[..6]);

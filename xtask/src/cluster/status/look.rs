@@ -27,7 +27,7 @@ pub(crate) async fn view(engine: &Engine, cluster: &str, ours: &Listed) -> View 
     view
 }
 
-/// The cluster as the engine sees it, without querying any agent.
+/// Returns the state of the cluster according to the container engine. Does not query any agent.
 pub(crate) async fn nodes_alone(engine: &Engine, cluster: &str, ours: &Listed) -> View {
     let mut view = View::new(cluster, ours, lock::now());
     for node in &mut view.nodes {
@@ -49,9 +49,9 @@ async fn fill(engine: &Engine, node: &mut Node) {
     }
 }
 
-/// The status of the agent in a running node, or null if no agent answers. Also returns whether the
-/// OOM killer has killed any process in the node. The number of OOM kills is read from the node's
-/// cgroup, because the container engine reports OOM kills only for the main process.
+/// Returns the status of the agent in a running node, or null if no agent answers. Also returns
+/// whether the OOM killer has killed any process in the node. The number of OOM kills is read from
+/// the node's cgroup, because the container engine reports OOM kills only for the main process.
 async fn ask(engine: &Engine, id: &str) -> (Value, bool) {
     let killed = match engine.is_local() {
         // Skip the OOM check: nodes that are plain processes have no memory limit, and the cgroup
