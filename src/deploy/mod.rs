@@ -1,7 +1,7 @@
-//! A deploy is a directory that is kept in the store and supplies hosts with their graph files.
+//! A deploy is a copy of a directory, kept in the store. Hosts get their graph files from it.
 //!
-//! `quorate deploy` writes a directory to the store. An agent without a local graph file applies
-//! the newest deploy that targets its host. These modules do no input or output.
+//! `quorate deploy` copies a local directory to the store. An agent without a local graph file
+//! applies the newest deploy that targets its host. These modules do no input or output.
 
 mod choice;
 mod directory;

@@ -1,4 +1,4 @@
-//! Activity of a vertex: idle or running.
+//! Tracks whether a vertex is idle or running. A vertex is one resource in the graph.
 
 use super::{RunId, Timestamp};
 
@@ -10,10 +10,11 @@ pub(super) struct Run {
     /// is a copy of the vertex's counter `reasons`. If more triggers arrive during this run, the
     /// vertex must run again.
     pub(super) covered_reasons: u64,
-    /// Whether the successors still have to be notified of an earlier change to the resource. When
-    /// a run starts, this flag is moved here from the vertex's field `pending_change`.
+    /// True if the resource changed earlier, and the resources that depend on it have not been
+    /// notified yet. When a run starts, the engine moves this flag here from the vertex's field
+    /// `pending_change`.
     pub(super) pending_change: bool,
-    /// A predecessor changed or recovered since the run started.
+    /// This resource depends on another resource, which changed or recovered during this run.
     pub(super) predecessor_changed: bool,
     /// The time at which the run will be cancelled if it has not ended.
     pub(super) deadline: Option<Timestamp>,

@@ -1,5 +1,5 @@
-//! Keeps the path of a collected resource inside the directory allowed by the collect rule. The
-//! path comes from another host, so it is not trusted.
+//! Confines a collected resource to the directory that its collect rule allows. The resource's path
+//! comes from another host, so the path is not trusted.
 //!
 //! A symbolic link cannot lead out of that directory, even if the link is created during a run. The
 //! path is opened one component at a time, and each directory stays open. A `..` in a link's target
@@ -81,9 +81,9 @@ fn outside(within: &Path, link: Option<&Path>) -> io::Error {
     io::Error::other(Outside { within: within.display().to_string(), what, remedy })
 }
 
-/// Opens a directory below `base` with one system call, which is enough for nearly all paths. If
-/// the path contains a symbolic link, or the kernel lacks `openat2`, the parts of the path are
-/// opened one by one.
+/// Opens a directory below `base`. For nearly all paths, a single `openat2` call is enough. That
+/// call fails if the path contains a symbolic link, or if the kernel lacks `openat2`. The function
+/// then opens the parts of the path one by one.
 fn beneath(base: OwnedFd, within: &Path, rest: &Path) -> io::Result<OwnedFd> {
     if rest.as_os_str().is_empty() {
         return Ok(base);

@@ -14,7 +14,8 @@ pub enum Lifetime {
     For(u64),
 }
 
-/// The suffixes that a lifetime can have, each with its length in seconds. The largest is first.
+/// The time units for a lifetime, largest first. Each entry holds the unit's suffix and its number
+/// of seconds.
 const UNITS: [(&str, u64); 4] = [("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)];
 
 /// Parses a duration such as `10m`: digits and one of `s`, `m`, `h` and `d`. Returns seconds.
@@ -36,7 +37,8 @@ pub fn duration(text: &str) -> Option<Duration> {
 }
 
 impl Lifetime {
-    /// The shortest lifetime in seconds. It gives the agent enough time to renew the lease.
+    /// The shortest allowed lifetime, in seconds. This minimum leaves the agent enough time to
+    /// renew the export's lease.
     pub const SECONDS_MIN: u64 = 10;
     /// The longest lifetime in seconds. It equals thirty days.
     pub const SECONDS_MAX: u64 = 30 * 86_400;

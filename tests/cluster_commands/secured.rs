@@ -72,8 +72,8 @@ fn cluster_with_own_authority_recovers() {
 }
 
 /// The cluster uses certificate files from an external CA. The paths of these files appear only on
-/// the agent's command line. While the agent is stopped, `cluster recover` therefore cannot find
-/// out the paths. The recovery must work anyway.
+/// the agent's command line. So `cluster recover` cannot find the files while the agent is stopped.
+/// The recovery must work anyway.
 #[test]
 fn cluster_with_certificate_files_recovers() {
     let authority = Authority::new("a test");
@@ -166,9 +166,9 @@ fn recovery_from_a_learner_uses_the_new_peer_url() {
 }
 
 /// After a restore, the command says how the other hosts can join again. Normally it suggests
-/// `cluster rejoin`, which keeps a host's certificate. A new cluster has its own CA and would
-/// reject that certificate. So after a restore on a new cluster, the command must suggest
-/// `state reset`.
+/// `cluster rejoin`, which keeps a host's certificate. But a snapshot can also be restored into a
+/// new cluster with a different CA. That cluster would reject the old certificates, so the command
+/// must suggest `state reset` instead.
 #[test]
 fn restore_suggests_a_reset_if_the_cluster_has_another_ca() {
     let started = |name: &str| {
@@ -243,8 +243,8 @@ fn authority_is_replaced_while_the_cluster_runs() {
         host.join_secured(Some(&seed), &["--token", &token]);
     }
     all_three(&hosts[0]);
-    // Replace the voter h3 with h4. The test needs a former voter, because such a host has had
-    // access to the CA's key.
+    // The test needs a host that once had the CA's key but is no longer a voter. To get such a
+    // host, let h4 replace h3 as a voter.
     hosts[3].join_secured(Some(&seed), &["--token", &token]);
     good(&hosts[0].ask(&["host", "label", "h3", "quorate/vote=no"]));
     hosts[0].until("h4 votes and h3 does not", |report| {

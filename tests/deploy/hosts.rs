@@ -1,4 +1,4 @@
-//! Hosts that are offline during a deploy, or that restart after it.
+//! Tests with hosts that are offline during a deploy, or that restart after a deploy.
 
 use nix::sys::signal::Signal;
 use quorate::exchange::records::keys;

@@ -62,8 +62,8 @@ struct Site {
 }
 
 impl Site {
-    /// Runs a host until all its files exist, and then stops it. If `apart` is true, the collect
-    /// rules are in a separate file. Otherwise, they are in the graph.
+    /// Runs the host's agent until all expected files exist, and then stops the agent. If `apart`
+    /// is true, the collect rules are in a separate file. Otherwise, they are in the graph.
     fn new(state: State, apart: bool) -> Site {
         let host = Host::new("h1");
         let fill = |text: &str| text.replace("DIR", &host.folder().display().to_string());
@@ -150,8 +150,9 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     let takes = |at: usize| options.get(at + 1).is_some_and(|next| !next.starts_with("--"));
     let mut options = options.to_vec();
     match wrong {
-        // Drop all options except `--hostname`. Without that option, a real host would still get
-        // its name from the machine. A test host gets its name only from the option.
+        // Drop all options except `--hostname`. The agent must keep its name. On a real host, the
+        // agent would get the same name from the machine. In a test, the name comes only from this
+        // option.
         Wrong::AllMissing => options.truncate(2),
         Wrong::Missing(flag) => {
             let at = at(flag);

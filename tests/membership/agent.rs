@@ -40,8 +40,8 @@ pub(crate) struct Agent {
     refresh_at: u64,
     /// Why the agent's etcd exited. Cleared when the agent receives the exit event.
     pub(crate) child_ended: Option<Cause>,
-    /// The value that `claim` had when the agent offered to become a member. If `claim` now has a
-    /// different value, the reservation of the host name has changed since the offer.
+    /// A copy of the field `claim`, made when the agent offered to become a member. `claim` is the
+    /// agent's reservation of its host name. If the two fields differ, the offer is out of date.
     held: Option<NameClaim>,
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,
@@ -49,8 +49,8 @@ pub(crate) struct Agent {
     /// The time at which the agent made its shutdown plan, and whether the plan is to leave the
     /// cluster.
     plan: Option<(u64, bool)>,
-    /// Whether the controller had time to notice the last fault before this agent was asked to
-    /// stop. The controller needs up to `SETTLED` milliseconds to notice a fault.
+    /// Whether this agent was asked to stop more than `SETTLED` milliseconds after the previous
+    /// fault. That is enough time for the controller to notice the fault.
     pub(crate) calm: bool,
     /// Becomes true during the shutdown. From then on, the agent does not act as the controller,
     /// and does not refresh the lease on its host name.
@@ -159,8 +159,8 @@ impl World {
             Command::Accept { mode, .. } => {
                 let host = &mut self.hosts[i];
                 host.folder.member = host.child.as_ref().and_then(|c| c.member);
-                // A host that creates the cluster does not count as a member yet. It must first
-                // write the cluster's records to the store.
+                // This host is creating the cluster. It counts as a member only after it has
+                // written the cluster's records to the store.
                 if mode == Mode::New {
                     return None;
                 }

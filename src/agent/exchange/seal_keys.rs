@@ -19,18 +19,17 @@ use crate::store::follow::{FollowEvent, follow};
 /// its keys have been read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SealKeys {
-    /// The agent reads this field to check that the store has this host's public key. While the
-    /// field `all` is `None`, this field holds only this host's key. Afterwards, both fields hold
-    /// the same keys.
+    /// The agent uses `own` to check that the store has this host's public key. At first, `own`
+    /// holds only that key. Once the agent has fetched the keys of all hosts, `own` equals `all`.
     pub(super) own: Option<Arc<Keys>>,
     /// The public key of each host. The agent does not fetch these keys until this host has an
     /// export to encrypt.
     pub(super) all: Option<Arc<Keys>>,
 }
 
-/// Watches public keys in the store and sends them to `known`, until the task is cancelled. At
-/// first, the task watches only this host's key. When this host has an export to encrypt, the value
-/// in the channel `seals` becomes true. From then on, the task watches the keys of all hosts.
+/// Watches public keys in the store, and sends them to the channel `known`. Runs until it is
+/// cancelled. At first, the task watches only this host's key. The channel `seals` delivers `true`
+/// when this host has an export to encrypt. From then on, the task watches the keys of all hosts.
 pub(super) async fn run(
     store: Arc<dyn Store>,
     host: HostName,

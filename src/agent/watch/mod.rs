@@ -1,11 +1,13 @@
 //! Watches files and directories with one inotify instance.
 //!
-//! Directories are watched instead of files, so ten thousand files in ten directories need only ten
-//! watches, plus one for each ancestor directory. The watches on the ancestors detect that a
-//! missing path has appeared. They also detect that an ancestor was moved away or back.
+//! The agent puts inotify watches on directories, not on files. So ten thousand files in ten
+//! directories need only ten watches, plus one for each ancestor directory. The watches on the
+//! ancestors detect that a missing path has appeared. They also detect that an ancestor was moved
+//! away or back.
 //!
-//! In a watched tree, every directory has a watch. A new directory is watched first and listed
-//! afterwards, so that no change in between is missed.
+//! In a watched tree, every directory has a watch. When a new directory appears, the agent first
+//! adds the watch and then lists the directory. In the opposite order, it could miss a change
+//! between the two steps.
 //!
 //! Limit: if a directory in a path is a symbolic link, the target is watched, but changes to the
 //! ancestors of the target are not noticed.

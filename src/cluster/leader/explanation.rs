@@ -10,10 +10,12 @@ use crate::cluster::records::keys;
 use crate::cluster::time;
 use crate::cluster::topology::records::Records;
 
-/// The controller's view of the cluster, and the reasons why hosts keep their present roles.
+/// The controller's view of the cluster. It also explains why hosts are waiting, for example why a
+/// learner has no vote yet.
 ///
-/// The record is stored at [`crate::cluster::records::keys::decision`]. The controller writes it
-/// only while no membership change is due, and only if the content differs from the previous write.
+/// The record is stored at [`crate::cluster::records::keys::decision`]. The controller writes the
+/// record only when it has no membership change to make. It skips the write if the content is
+/// unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
     /// The format version ([`crate::cluster::records::keys::VERSION`]).
@@ -26,11 +28,11 @@ pub struct Explanation {
     pub at: u64,
     /// The situation that the controller saw.
     pub seen: DecisionInput,
-    /// Why hosts keep their present roles.
+    /// The hosts that stay voters, learners or spares for now, each with the reason.
     pub held: Vec<WaitingHost>,
 }
 
-/// A host that keeps its present role for now, and the reason why.
+/// A host whose role (voter, learner or spare) stays the same for now, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingHost {
     /// The host.
@@ -72,7 +74,8 @@ impl Explanation {
         Explanation { v: keys::VERSION, by: by.into(), term, at, seen, held: held(decision) }
     }
 
-    /// Recomputes the field `held` from the stored input, using the rules of this quorate version.
+    /// Recomputes the list of waiting hosts (`held`) from `self.seen`. Uses the rules of this
+    /// quorate version.
     pub fn again(self) -> Explanation {
         let held = held(&decide(&self.seen));
         Explanation { held, ..self }
@@ -81,9 +84,8 @@ impl Explanation {
     /// Returns `true` if no host is in the middle of joining.
     ///
     /// A learner counts as joined once it has caught up and is ready, even though it has no vote.
-    /// The controller writes an [`Explanation`] only when there is no change to make. So a ready
-    /// learner in an explanation is not about to be promoted. Waiting for that promotion could take
-    /// a long time.
+    /// Such a learner may stay without a vote for a long time. The controller writes an
+    /// [`Explanation`] only when it has no change to make, so no promotion is due.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

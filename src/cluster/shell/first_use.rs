@@ -1,6 +1,6 @@
-//! Makes most tasks wait to use the store while a new cluster forms. Their requests would slow down
-//! the members that are joining. The delay lasts a few seconds at most. Tasks that manage the
-//! cluster are not delayed.
+//! While a new cluster forms, this module makes most tasks wait before they use the store. Their
+//! requests would slow down the members that are joining. The delay lasts a few seconds at most.
+//! Tasks that manage the cluster are not delayed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,9 +37,8 @@ pub(super) async fn run(agent: Arc<Context>) {
 
 /// Waits until the controller reports that no host is joining.
 ///
-/// If this host can run etcd, the controller's report must also mention this host. A report without
-/// this host means that the controller has not seen the host yet. The controller may then still add
-/// the host as a member.
+/// If this host can run etcd, the function also waits until the report lists this host. Before
+/// that, the controller has not seen this host, and may still add it as a member.
 async fn formed(agent: &Context) -> Result<(), StoreError> {
     let key = keys::decision();
     let rests = |entry: &Entry| {

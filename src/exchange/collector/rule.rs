@@ -33,14 +33,16 @@ pub(super) struct CompiledRule {
     pub(super) gather: Option<Vec<(String, FieldTemplate)>>,
     /// The directory that all paths must stay inside, if the rule names one.
     within: Option<String>,
-    /// The rule's target directory, as a normalised path. A running resource can access only the
-    /// files below this directory.
+    /// The rule's target directory, as a normalised path. The resources that this rule collects can
+    /// access only files below this directory.
     pub(super) fence: Option<Arc<Path>>,
-    /// The hosts that win a conflict, in order of preference.
+    /// Host name patterns, in order of preference. If exports conflict, the export from the most
+    /// preferred host wins.
     pub(super) preferred: Option<Globs>,
 }
 
-/// A value in which each string is a template.
+/// The value that a collect rule sets for a field. Each string in the value is a template,
+/// including strings inside lists and maps.
 pub(super) enum FieldTemplate {
     Is(Value),
     Text(Template),
@@ -208,8 +210,8 @@ impl FieldTemplate {
         })
     }
 
-    /// Like [`FieldTemplate::value`], for templates that may use sealed values. Errors do not
-    /// reveal the sealed values.
+    /// Like [`FieldTemplate::value`], for templates that may use sealed (encrypted) values from an
+    /// export. Errors do not reveal the sealed values.
     pub(super) fn value_of(
         &self,
         kind: &Kind,
@@ -246,7 +248,8 @@ impl FieldTemplate {
     }
 }
 
-/// Checks that a rule with `gather` may use this export.
+/// Checks that this host can read the export's fields. Used for rules with `gather`, which combine
+/// several exports into one resource.
 pub(super) fn gathers(rule: &CompiledRule, one: &OfferedExport<'_>) -> Result<(), HeldExport> {
     let address = &one.export.address;
     one.fields()
@@ -254,8 +257,9 @@ pub(super) fn gathers(rule: &CompiledRule, one: &OfferedExport<'_>) -> Result<()
         .map_err(|(code, text)| held(address.id(), &address.from, code, &text, &rule.suffix()))
 }
 
-/// Applies the rule to an export. Returns the candidate resource, or the reason why the export is
-/// not applied.
+/// Applies the rule to an export. Returns the resulting resource, or the reason why the rule
+/// rejects the export. The resource is only a candidate, because it may still conflict with another
+/// resource.
 pub(super) fn take(
     rule: &Arc<CompiledRule>,
     one: &OfferedExport<'_>,

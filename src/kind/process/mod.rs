@@ -1,7 +1,7 @@
 //! Runs one process and everything that it starts, with limits on time and output.
 //!
-//! If the run is dropped, cancelled or timed out, the whole process group is killed. If the command
-//! ends by itself, processes that it left in the background keep running.
+//! A timeout or a cancellation kills the whole process group. Dropping the future of `run` does the
+//! same. If the command ends by itself, processes that it left in the background keep running.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -45,8 +45,8 @@ const TERM_GRACE: Duration = Duration::from_secs(2);
 /// kernel does not report when a group becomes empty.
 const GROUP_POLL: Duration = Duration::from_millis(10);
 
-/// How long the output is read after the command has ended. The wait is limited because the command
-/// may have started a daemon that keeps the pipe open.
+/// How long to wait for the remaining output after a command has ended. The limit is needed because
+/// the command may have started a daemon that keeps the pipe open.
 const DRAIN_LIMIT: Duration = Duration::from_millis(250);
 
 /// The command to start.

@@ -118,8 +118,8 @@ fn alike(old: &[ResourceSpec], new: &[ResourceSpec]) -> bool {
     old.len() == new.len() && old.iter().zip(new).all(pair)
 }
 
-/// Whether the check for conflicts between resources can be skipped after an edit. This is true if
-/// each resource still manages the same object, such as a file, with the same settings.
+/// Whether each edited resource still manages the same object, such as a file, with the same
+/// settings. If so, the caller can skip the check for conflicts between resources.
 fn keep_the_same(kinds: &[&Kind], old: &[ResourceSpec], new: &[ResourceSpec]) -> bool {
     let kept = |spec: &ResourceSpec| {
         let kind = kinds.iter().find(|kind| kind.name() == spec.id.kind());
@@ -152,8 +152,8 @@ impl<'a> Cut<'a> {
     /// Returns the [`Shift`] that converts positions in the parsed excerpt to positions in the
     /// whole file. The excerpt consists of `self.context`, `self.text` and `self.end`.
     ///
-    /// The parameter `before` is the old version of the excerpt's first resource. From that
-    /// resource's line number, the function computes where `self.text` starts in the file.
+    /// The parameter `before` is the excerpt's first resource, as it was before the edit. Its line
+    /// number shows where `self.text` starts in the file.
     fn to_the_whole(&self, old: &str, before: &ResourceSpec) -> Shift {
         let name = before.span;
         let above = breaks(&old[self.old.start..name.start.max(self.old.start)]);

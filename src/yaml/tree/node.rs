@@ -64,7 +64,7 @@ pub(crate) struct Key {
 }
 
 impl Node {
-    /// Whether the value is null. For a null value, the default applies.
+    /// Whether the value is null. A field that is set to null gets its default value.
     pub(crate) fn is_null(&self) -> bool {
         match &self.data {
             Data::Scalar { text, plain: true } => {

@@ -72,8 +72,8 @@ fn run(asked: &Options) -> Result<(), String> {
     let end = asked.lasting.map(|lasting| Instant::now() + lasting);
     let devices = socket(None, DEVICES).map_err(failed("network devices"))?;
     let queue = socket(Some(net::netlink::NETFILTER), 0).map_err(failed("the packet queue"))?;
-    // Ignore errors. The program also works with a smaller buffer, but then fails to delay some
-    // packets of a large burst.
+    // Ignore errors, because the program also works with a smaller buffer. In a large burst, some
+    // packets then pass without a delay.
     let _wide = net::sockopt::set_socket_recv_buffer_size_force(&queue, UNREAD);
     ask(&queue, &netlink::bind()).map_err(failed("the packet queue"))?;
     let tables = socket(Some(net::netlink::NETFILTER), 0).map_err(failed("the packet filter"))?;
@@ -83,7 +83,7 @@ fn run(asked: &Options) -> Result<(), String> {
     let chance = std::hash::RandomState::new().build_hasher().finish();
     let mut late = DelayQueue::new(asked.delay, asked.jitter, chance);
     let served = serve(&queue, &devices, end, &mut late);
-    // Release the remaining packets, because the kernel would drop them at exit.
+    // Release the remaining packets. Otherwise, the kernel drops them when this program exits.
     let rest = late.release_all().into_iter().try_for_each(|packet| accept(&queue, packet));
     served.and(rest).map_err(failed("the packet queue"))
 }
@@ -157,8 +157,8 @@ fn receive(socket: &OwnedFd) -> Result<Vec<KernelMessage>, Errno> {
     let mut bytes = [0; 8192];
     match net::recv(socket, &mut bytes[..], RecvFlags::empty()) {
         Ok((length, _)) => Ok(netlink::read(&bytes[..length])),
-        // `NOBUFS` means that the receive buffer overflowed. Some packets did not fit, and the
-        // kernel has passed them on without delay.
+        // `NOBUFS` means that the receive buffer overflowed. The kernel could not report some
+        // packets to this program, so it let them through without a delay.
         Err(Errno::AGAIN | Errno::INTR | Errno::NOBUFS) => Ok(Vec::new()),
         Err(failure) => Err(failure),
     }

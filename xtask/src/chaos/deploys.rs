@@ -24,8 +24,8 @@ pub(super) struct Attempt {
 /// deploy's `number`.
 ///
 /// A host that applies the graph exports a small file with the content `text`. The host also
-/// concatenates the two deployed files into `/tmp/deploys/<number>`. That file shows whether both
-/// files reached the host.
+/// concatenates the two deployed files into `/tmp/deploys/<number>`. The combined file shows
+/// whether the host received the whole deploy.
 pub(super) fn directory(text: &str, number: u32) -> anyhow::Result<TempDir> {
     let folder = tempfile::tempdir()?;
     let marker = format!(

@@ -48,8 +48,8 @@ use crate::ui::counted;
 const CONVERGED: Duration = Duration::from_secs(15);
 /// Time after which the test stops waiting for a cluster to recover.
 const GIVEN_UP: Duration = Duration::from_secs(60);
-/// With TLS, the test ends with a deploy. This is how long that deploy waits for the repaired nodes
-/// to become healthy.
+/// How long the test's final deploy waits for the repaired nodes to become healthy. Only tests with
+/// TLS use deploys.
 const REPAIR: &str = "45s";
 /// Time between two checks of a recovering cluster. Each check starts a process in every node, and
 /// these processes slow the recovery.
@@ -129,7 +129,7 @@ struct Outcome {
     refused: Vec<(Kind, String)>,
     /// The versions of quorate, etcd and the kernel, and the number of processors.
     versions: BTreeMap<String, String>,
-    /// The number of Raft terms for which etcd's log files report an elected leader.
+    /// How many Raft terms had an elected leader, according to etcd's log files.
     elections: usize,
     /// The time from the repair of the last fault until the cluster was healthy.
     converged: Option<Duration>,
@@ -247,7 +247,8 @@ fn one(row: Row, args: &Args, folder: &Path, file: &Path) -> anyhow::Result<()> 
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = runtime.block_on(play(&name, seed, &events, args));
-    // If a signal has interrupted the run, block here, so that no result is recorded.
+    // An interrupted test must not record a result. So after a signal such as SIGINT, this call
+    // blocks until the signal handler ends the process.
     lab::wait_if_ending();
     let day = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let row = Row { day: day.chars().take(10).collect(), ..row };
@@ -321,8 +322,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let after = directory(&text, last, args)?;
     let site = after.as_ref().map(|(_, site)| site.as_str());
     attempts.push(Attempt { number: last, on: None });
-    // Restore the cluster with `cluster up`. With TLS, that command also deploys a directory. The
-    // deploy needs a healthy cluster, so `up` must wait for one (`--wait`).
+    // Restore the cluster with `cluster up`. With TLS, `up` also deploys a new graph. The deploy
+    // needs a healthy cluster, so `up` must wait for one (`--wait`).
     let wait: &[&str] = if args.tls { &["--wait", REPAIR] } else { &["--no-wait"] };
     let deploy = site.iter().flat_map(|site| ["--deploy", site]);
     let repair = up.iter().chain(wait).copied().chain(deploy);

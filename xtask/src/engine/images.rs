@@ -26,7 +26,8 @@ impl Engine {
         }
     }
 
-    /// Loads an archive in Docker's format. Tags that already exist move to the new image.
+    /// Loads an image from an archive in Docker's format. If an older image has the same tag, the
+    /// new image takes over that tag.
     pub(crate) async fn load_image(&self, archive: Vec<u8>) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

@@ -130,7 +130,7 @@ fn plan(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<ExitCode> {
 
 /// What a dry run (`--plan`) can find out about the nodes' image.
 pub(crate) enum Planned {
-    /// Nothing has to be built or fetched for the image.
+    /// The image's digest is known, because no program has to be built or fetched first.
     Known(Prepared),
     /// The image's digest cannot be computed yet, because programs must be fetched or built first.
     /// Each string describes one such step, for example "build the agent". A dry run prints the
@@ -212,7 +212,8 @@ pub(crate) fn wait_for_optimised_agent() -> anyhow::Result<PathBuf> {
     runtime.block_on(optimised_agent())
 }
 
-/// The path of an etcd that runs on this machine, not in a node. Fetches one if none is found.
+/// Returns the path of an etcd binary to run directly on this machine, outside the nodes. Fetches
+/// the binary if it is missing.
 ///
 /// # Errors
 /// There is no etcd, and none can be fetched. The error says what to install.
@@ -254,8 +255,8 @@ async fn load(engine: &Engine, image: &mut Prepared) -> anyhow::Result<Loaded> {
     };
     engine.load_image(archive).await?;
     // Tag the image again, so that the engine records the time of tagging. `cluster gc` uses this
-    // timestamp to find old images. It cannot use the creation time, which is the same for all
-    // images that the toolkit builds.
+    // timestamp to find old images. The creation time would not help, because the toolkit gives all
+    // its images the same creation time.
     engine.tag_image(&image.tag, NODE_IMAGE, &image.key).await?;
     let size = engine.image_size(&image.tag).await?.unwrap_or_default();
     Ok(Loaded { size, fresh: true })
@@ -279,8 +280,8 @@ pub(crate) fn engine_address() -> Option<String> {
     Endpoint::current().ok().map(|endpoint| endpoint.address().to_owned())
 }
 
-/// Whether something listens at the engine's address. Does not check whether the engine is
-/// suitable.
+/// Whether something listens at the container engine's address. Does not check whether the engine
+/// is suitable.
 pub(crate) fn engine_listens() -> bool {
     Endpoint::current().is_ok_and(|endpoint| {
         endpoint.socket().is_none_or(|path| UnixStream::connect(path).is_ok())

@@ -10,7 +10,7 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join("compose")
 }
 
-/// The command for Compose on this machine.
+/// Returns the command that runs Docker Compose on this machine, if there is one.
 fn compose() -> Option<Vec<&'static str>> {
     let forms = [vec!["docker-compose"], vec!["docker", "compose"]];
     let there = |form: &Vec<&str>| {

@@ -29,12 +29,12 @@ use crate::store::{Batch, Change, Store};
 
 /// The pause between two attempts of a step that depends on another host.
 pub(crate) const AGAIN: Duration = Duration::from_millis(500);
-/// If claiming the host name takes longer than this, the agent reports the delay.
+/// The agent reports a delay if it needs longer than this to reserve its host name in the store.
 const NAMED: Duration = Duration::from_secs(5);
 
-/// Creates a cluster. etcd derives the cluster ID from the peer URLs and the cluster token. The
-/// token is random, so a second cluster at the same address gets a different ID. This matters if a
-/// host loses its state directory and starts over.
+/// Creates a cluster. etcd derives the cluster ID from the peer URLs and the cluster token. A host
+/// that loses its state directory may create a second cluster with the same URLs. The token is
+/// random, so the two clusters still get different IDs.
 pub(crate) fn found(agent: &Context) -> io::Result<()> {
     agent.folder.archive("found")?;
     agent.folder.update(|i| {
@@ -144,8 +144,9 @@ pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Writes this host's offer to run etcd. The offer expires together with the host's [`NameClaim`],
-/// because both have the same lease. Returns that claim, so that the caller can watch for its end.
+/// Writes this host's offer to run etcd. The agent has already claimed its host name with a lease
+/// ([`NameClaim`]). The offer uses the same lease, so both expire together. Returns the claim, so
+/// that the caller can notice when it ends.
 pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> NameClaim {
     let mut claim = agent.signals.claim.subscribe();
     loop {
@@ -205,8 +206,8 @@ fn ordered(key: &str, batch: &Batch) -> Option<NominateRecord> {
     }
 }
 
-/// Prepares the state directory for joining as a member, after the controller has nominated this
-/// host.
+/// Prepares the state directory so that this host can join as a member. Call this after the
+/// controller has selected this host.
 pub(crate) fn follow(agent: &Context, order: Option<&NominateRecord>) -> io::Result<()> {
     let order = order.ok_or_else(|| {
         io::Error::other("the controller has not selected this host as a new member")
@@ -248,8 +249,8 @@ pub(crate) fn resign(agent: &Context) {
 /// Asks the controller to remove this host's etcd member, if there is one. Retries until the
 /// request is in the store.
 ///
-/// The caller must not archive the etcd data before this function returns. Until the request is
-/// written, an operator can still repair the data and keep the member.
+/// The caller must leave the etcd data in place until this function returns. Up to that point, an
+/// operator can still repair the data, so that this host stays a member.
 pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
     let identity = agent.folder.identity();
     let Some(member) = identity.member else { return };

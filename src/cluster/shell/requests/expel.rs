@@ -84,9 +84,8 @@ impl Operator {
 /// Returns the digests of the keys in a host's certificates, and whether the host was ever a
 /// member.
 ///
-/// A key is left out if the store also records it for another host. Otherwise, a malicious host
-/// could report a victim's key as its own. Expelling the malicious host would then revoke the
-/// victim's key.
+/// The result omits any key that the store also lists for another host. A malicious host could
+/// claim a victim's key as its own. Expelling the malicious host must not revoke the victim's key.
 async fn keys_of(agent: &Context, host: &str) -> Result<(BTreeSet<String>, bool), StoreError> {
     let prefixes =
         [PerHost::Issued.all(), PerHost::Host.of(host), keys::members(), keys::histories()];

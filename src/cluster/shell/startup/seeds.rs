@@ -127,7 +127,7 @@ mod tests {
             ("http://192.0.2.1:2379", "192.0.2.1:2379", "0.0.0.0:2379", Elsewhere),
             // Several agents run on one machine, each with its own address.
             ("http://127.0.0.2:2379", "127.0.0.2:2379", "127.0.0.1:2379", Elsewhere),
-            // The machine was cloned from the seed's machine, including /etc/hosts.
+            // This machine is a clone of the seed db1, and still has db1's /etc/hosts.
             ("http://db1:2379", "127.0.1.1:2379", "10.0.0.1:2379", Mistaken),
             ("http://db1:2379", "127.0.1.1:2379", "0.0.0.0:2379", Mistaken),
         ] {

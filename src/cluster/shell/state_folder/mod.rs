@@ -75,8 +75,8 @@ struct Taken {
     before: Option<Vec<u8>>,
     /// The directories that were created, innermost first.
     made: Vec<PathBuf>,
-    /// Whether all startup checks have passed. Until then, dropping this value undoes the changes
-    /// to the directory.
+    /// Whether all startup checks have passed. While this is false, dropping the `Taken` undoes the
+    /// changes to the directory.
     kept: AtomicBool,
 }
 
@@ -278,8 +278,8 @@ impl StateFolder {
         fs::create_dir_all(&archive)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         // Only a few archives are kept. Archives of failed joins are the least useful, so they are
-        // removed first. After that, the oldest archives are removed. The timestamp makes the names
-        // sort by age.
+        // removed first. After that, the oldest archives are removed. Each name starts with a
+        // timestamp, so sorting by name also sorts by age.
         let name = format!("{:012}.{:09}-{reason}", now.as_secs(), now.subsec_nanos());
         fs::rename(&data, archive.join(name))?;
         let all: Vec<PathBuf> =
@@ -345,8 +345,8 @@ impl StateFolder {
 }
 
 /// Whether the agent created this archive automatically, rather than at a user's request. An
-/// automatic archive has a name of the form `SECONDS.NANOSECONDS-REASON`. A restore creates an
-/// archive with the suffix `-before-restore`. Such an archive does not count as automatic.
+/// archive counts as automatic if its name has the form `SECONDS.NANOSECONDS-REASON`. The exception
+/// is a name that ends in `-before-restore`. A restore creates such archives.
 fn is_automatic(archive: &Path) -> bool {
     let name = archive.file_name().unwrap_or_default().to_string_lossy();
     let parts = name.split_once('-').and_then(|(at, why)| Some((at.split_once('.')?, why)));
@@ -393,9 +393,9 @@ const STICKY: u32 = 0o1000;
 /// Locks the directory, or returns an error that says who holds the lock.
 fn lock(path: PathBuf, made: Vec<PathBuf>) -> Result<Taken, StartError> {
     let file = path.join("lock");
-    // An agent that fails to start may remove its lock file. If this agent opened the file just
-    // before the removal, it locks a deleted file. Such a lock does not keep other agents out, so
-    // the loop tries again.
+    // If another agent fails to start, it may delete the lock file. This agent may have opened the
+    // file just before, and would then lock a deleted file. Such a lock does not keep other agents
+    // out, so the loop tries again.
     loop {
         let there = file.exists();
         // Do not truncate the file: it may describe another agent that holds the lock.
@@ -465,9 +465,9 @@ fn load(folder: &Path, host: &HostName) -> Result<StateIdentity, StartError> {
     Ok(identity)
 }
 
-/// Searches `root` for a state directory from before this machine was renamed. Skips the
-/// directories of agents that ran with `--hostname`, because renaming the machine does not affect
-/// these agents.
+/// Searches `root` for a state directory that this machine used under an earlier host name. Skips
+/// the directories of agents that ran with `--hostname`, because renaming the machine does not
+/// affect these agents.
 pub fn of_former_name(root: &Path) -> Option<(PathBuf, String)> {
     let machine = machine();
     if machine.is_empty() {

@@ -43,8 +43,8 @@ pub async fn mint(
 /// Creates a token for joining or for deploying.
 ///
 /// The parameter `shared` lists DNS names and addresses that several hosts may use. Normally, a
-/// host cannot get a certificate for a name that another running host uses. With this token, it can
-/// do so for the names in `shared`.
+/// host cannot get a certificate for a name that another running host uses. This token lifts that
+/// restriction for the names in `shared`.
 pub(in crate::cluster::shell) async fn mint_shared(
     store: &dyn Store,
     state: &Path,

@@ -1,4 +1,4 @@
-//! Tests of copies, trees, fragments and links on a real file system. Also tests sources that
+//! Tests of copies, trees, fragments and links on a real file system. Some tests use a source that
 //! cannot be copied.
 
 use super::*;
@@ -402,8 +402,8 @@ async fn tree_changed_by_others_meanwhile_ends_right() {
     });
     let fields = [TREE, &[("force", "true"), ("purge", "true")]].concat();
     while !vandal.is_finished() {
-        // The run races with the other thread and may fail. It must never follow the link and write
-        // to `out`.
+        // The other thread keeps changing `dst`, so the copy may fail. But the copy must never
+        // write into `out` through the symbolic link.
         scene.go("dst/", &fields).await.ok();
         assert_eq!(scene.read("out/script"), "untouched");
         assert_eq!(fs::read_dir(scene.path("out")).unwrap().count(), 1);

@@ -11,7 +11,7 @@ use crate::book::chapter::block::{Action, Block, Chapter};
 use crate::book::chapter::source::Source;
 use crate::book::library::{Library, Page};
 
-/// A chapter with its record.
+/// A chapter of the book, with the recorded output of its code blocks.
 struct Kept {
     chapter: Chapter,
     record: ChapterRecord,

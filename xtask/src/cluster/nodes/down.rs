@@ -178,7 +178,7 @@ async fn collect_from(
     let verb = if dry_run { "removable" } else { "removed" };
     let mut nothing = true;
     for name in leftovers::leftovers(&listed, lock::now(), older_than, &lock::owned) {
-        // If another command holds the lock, the cluster is in use and is not a leftover.
+        // Skip a cluster that another command has locked, because that cluster is still in use.
         let Ok(_lock) = lock::lock(&name) else {
             continue;
         };

@@ -123,7 +123,7 @@ pub(crate) enum Step {
     Start(u8),
     /// Resume the n-th node.
     Unpause(u8),
-    /// Record that `up` has created the whole cluster. The record is an empty volume with labels.
+    /// Create an empty volume with labels, as a sign that `up` has created the whole cluster.
     Marker,
 }
 

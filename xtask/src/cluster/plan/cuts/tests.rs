@@ -1,4 +1,5 @@
-//! Table-driven tests for network cuts: pairs, labels, scripts, probes and messages.
+//! Table-driven tests for cuts, which are blocked connections between nodes. The tests check which
+//! pairs of nodes are blocked. They also check the labels, scripts, probes and messages for cuts.
 
 use super::*;
 use crate::cluster::plan::objects::tests::PLACE;
