@@ -107,7 +107,7 @@ pub struct Reading {
     pub cluster: Option<Cluster>,
 }
 
-/// Values about the cluster.
+/// The current values of the metrics that describe the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     /// The role of this host.

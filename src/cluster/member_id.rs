@@ -1,4 +1,4 @@
-//! Ids of members and clusters as text, in the form that etcd's tools show.
+//! Converts member IDs and cluster IDs to and from hex text, the format that etcd's tools use.
 
 /// Formats a member or cluster id as hex digits, as etcd's tools do. A JSON number could not hold
 /// the id exactly.

@@ -1,5 +1,5 @@
-//! The records of deploys in the store, and their keys: `deploy/ID`, `deploy-data/ID/NNNN` and
-//! `deployer`.
+//! Defines how a deploy is recorded in the store. Also builds the store keys for deploys:
+//! `deploy/ID`, `deploy-data/ID/NNNN` and `deployer`.
 
 use std::time::Duration;
 

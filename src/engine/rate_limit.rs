@@ -1,4 +1,5 @@
-//! Uses a token bucket to limit how often events trigger runs (`limit` and `burst`).
+//! Limits how often a resource runs in response to events. A token bucket enforces the resource's
+//! `limit` and `burst` settings.
 
 use super::Timestamp;
 use crate::spec::Limit;

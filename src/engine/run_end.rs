@@ -190,7 +190,8 @@ impl Engine {
 
     /// Notifies the successors of a vertex after a successful run. If the run made a change, each
     /// successor on a `notify` edge gets a refresh. Failed successors are retried if the run made a
-    /// change, or if the vertex has recovered (see `was_troubled`).
+    /// change, or if the vertex has recovered. A vertex recovers when it succeeds after having
+    /// failed or been blocked. Its very first success also counts as a recovery.
     fn notify_successors(&mut self, at: usize, changed: bool, recovered: bool) {
         if !changed && !recovered {
             return;

@@ -150,12 +150,12 @@ pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
     program.edges.iter().cloned().chain(implied).collect()
 }
 
-/// The declared edges whose ends are both in the graph. An edge is left out while one of its
-/// resources has not been collected yet.
+/// Returns each declared edge that connects two resources in the graph. An edge is left out while
+/// one of its resources has not been collected yet.
 ///
-/// Edges with the same ends are duplicates, and are merged into one edge. The merged edge has
-/// `notify` set if any duplicate does. An edge can have an optional `name`. The merged edge takes
-/// its name from the first duplicate that has a name.
+/// Edges with the same `from` and `to` are duplicates, and are merged into one edge. The merged
+/// edge has `notify` set if any duplicate does. An edge can have an optional `name`. The merged
+/// edge takes its name from the first duplicate that has a name.
 fn declared_edges(
     stated: &[EdgeSpec],
     vertices: &BTreeMap<ResourceId, Arc<Vertex>>,

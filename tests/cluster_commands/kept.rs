@@ -227,7 +227,8 @@ fn old_members_join_restored_cluster_only_after_rejoin() {
 }
 
 /// A host is lost, and its snapshot is restored on a new machine. The restored store lists the old
-/// agent as online for another minute. The new agent must publish without waiting that long.
+/// agent as online for another minute. The new agent must publish its exports without waiting that
+/// long.
 #[test]
 fn host_restored_on_a_new_machine_publishes_at_once() {
     let start = |content: &str| {

@@ -199,7 +199,7 @@ impl Agent {
         self.roster.apply(batch.changes)
     }
 
-    /// Records the loss of the connection. The known exports are kept.
+    /// Handles a lost connection to the store. The agent keeps the exports that it already knows.
     pub(crate) fn lost(&mut self) {
         self.complete = false;
     }

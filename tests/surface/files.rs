@@ -1,4 +1,4 @@
-//! Files and directories: created, kept, restored and removed.
+//! Tests that the agent creates, keeps, restores and removes files and directories.
 
 use std::io::{Read, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

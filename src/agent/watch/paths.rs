@@ -157,8 +157,8 @@ pub(super) struct PathRegistry {
     /// `/b/x` give the name `x` a count of 2. Most inotify events are about a plain file. If an
     /// event's file name is not in this map, the search for a matching directory can be skipped.
     last_names: HashMap<OsString, usize>,
-    /// The paths of each kernel watch. A watch has several paths if symbolic links lead to the same
-    /// directory.
+    /// Maps each kernel watch to the paths of its directory. Symbolic links can give one directory
+    /// several paths.
     paths: HashMap<Wd, BTreeSet<PathBuf>>,
     to_arm: BTreeSet<PathBuf>,
     to_disarm: Vec<Wd>,
@@ -178,8 +178,8 @@ impl PathRegistry {
     /// commands of [`PathRegistry::next_command`].
     ///
     /// The path replaces any earlier path of `id`. Dropping the earlier path may free an inotify
-    /// watch. Other IDs may be waiting for a free watch, because the kernel's limit was reached. If
-    /// a watch is freed, the method returns those IDs.
+    /// watch. In that case, the method returns the IDs that were waiting because the kernel had run
+    /// out of watches.
     pub(super) fn add(&mut self, id: u64, path: Arc<Path>, scope: Scope) -> BTreeSet<u64> {
         let retried = self.remove(id);
         let want = Want { path, scope, found: None };
@@ -255,8 +255,8 @@ impl PathRegistry {
         self.forget_unused(path)
     }
 
-    /// Subscribes an ID to events about files in the directory `path`. The closure `note` adds the
-    /// ID to the directory's subscribers.
+    /// Subscribes a watch ID to events about files in the directory `path`. The closure `note` adds
+    /// the ID to the directory's subscribers.
     ///
     /// Subscribers need to know about writes to files. If the directory's inotify watch does not
     /// report writes yet, this method queues an update of the watch.
@@ -292,7 +292,8 @@ impl PathRegistry {
         if freed { self.retry_starved() } else { BTreeSet::new() }
     }
 
-    /// Removes a directory that is no longer needed. Returns true if this frees a watch.
+    /// Removes a directory from the registry if it is no longer needed. Returns true if this frees
+    /// a kernel watch.
     fn forget_unused(&mut self, path: &Path) -> bool {
         let Some(dir) = self.dirs.get(path) else { return false };
         if dir.requests > 0 || dir.found > 0 {
@@ -428,7 +429,8 @@ impl PathRegistry {
             Ok(wd) => {
                 dir.set_watch(Watch::Armed { wd, content }, &mut self.refused);
                 self.paths.entry(wd).or_default().insert(path.to_path_buf());
-                // List a directory after it is watched, so that no new entry is missed.
+                // First watch the directory, and then list its entries. In the opposite order, an
+                // entry created between the two steps would be missed.
                 if self.in_tree(path) {
                     self.to_list.insert(path.to_path_buf());
                 }
@@ -479,8 +481,8 @@ impl PathRegistry {
         }
     }
 
-    /// Handles an inotify event, and returns the IDs of the affected watches. The event may make
-    /// new kernel watches necessary. So the caller must first run all commands from
+    /// Handles an inotify event, and returns the affected watch IDs. After the event, more
+    /// directories may need an inotify watch. So the caller must first run all commands from
     /// [`PathRegistry::next_command`], and only then report the IDs.
     pub(super) fn event(
         &mut self,
@@ -551,7 +553,7 @@ impl PathRegistry {
         ids
     }
 
-    /// Returns the IDs that watch anything below the directory `path`, at any depth.
+    /// Returns the IDs of all watches that cover anything below the directory `path`, at any depth.
     fn below(&self, path: &Path) -> BTreeSet<u64> {
         self.under(path).flat_map(|(_, dir)| dir.ids()).collect()
     }
@@ -611,8 +613,8 @@ fn count_last_name(last_names: &mut HashMap<OsString, usize>, path: &Path) {
 }
 
 /// Whether `name` belongs to one of the agent's temporary files. Only a watch on the exact name
-/// reports such a file. A watch on the whole directory ignores it. Otherwise, a failing run could
-/// write a temporary file and so trigger the next run, in an endless loop.
+/// reports such a file. A watch on the whole directory ignores it. This prevents an endless loop,
+/// in which each failing run writes a temporary file and so triggers the next run.
 fn is_ours(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(TEMPORARY.as_bytes())
 }

@@ -83,7 +83,7 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     // `proved` is the revision at which etcd authentication was enabled. An export counts as
     // authenticated only if it was written after that revision. Each host therefore rewrites its
     // older exports once authentication is enabled. The deploy check assumes that all hosts have
-    // already done so. With revision 0, all exports count as authenticated.
+    // finished rewriting. So set `proved` to 0, which makes all exports count as authenticated.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }

@@ -225,8 +225,8 @@ impl NewDeploy<'_> {
         Ok((id, Some(Upload { id, record, data })))
     }
 
-    /// Extends the deploy to more hosts, one stage at a time. If a host fails, stops after that
-    /// stage and undoes the deploy.
+    /// Extends the deploy to more hosts, one stage at a time. If the deploy fails on a host, this
+    /// method stops after that stage and undoes the deploy.
     async fn apply_in_stages(mut self, stages: Vec<Option<Vec<String>>>) -> Answer {
         let (all, count) = (self.on.clone(), stages.len());
         let mut last: Option<Applied> = None;

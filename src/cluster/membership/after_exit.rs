@@ -40,10 +40,11 @@ pub struct EtcdExit {
 pub enum AfterExit {
     /// Start etcd again after a pause.
     Again,
-    /// Archive the data and offer to join again. The value is the reason, which becomes part of the
-    /// archive's name.
+    /// Archive etcd's data, and offer to join the cluster again. The string is the reason, which
+    /// becomes part of the archive's name.
     Rejoin(&'static str),
-    /// The member cannot come back: ask for its removal, then offer to join as a new member.
+    /// This host's etcd member cannot run again. Ask the cluster to remove the member, and then
+    /// offer to join as a new member.
     GiveUp,
     /// Wait for a long time before the next attempt, and report that a person has to solve the
     /// problem.

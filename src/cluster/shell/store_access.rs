@@ -29,7 +29,8 @@ pub(super) fn of(agent: &Context) -> StoreAccess {
     }
 }
 
-/// Creates a store client. This function never fails; if no member answers, the requests fail.
+/// Creates a store client. Creating the client always succeeds, even if no etcd member answers. In
+/// that case, the client's later requests fail.
 pub fn connect(access: StoreAccess) -> Arc<dyn Store> {
     let StoreAccess { urls, cluster, ours, alias, authority, certificate, user, .. } = access;
     let password =

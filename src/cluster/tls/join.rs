@@ -112,7 +112,7 @@ pub fn port(client: u16, named: Option<u16>) -> Option<u16> {
     named.or_else(|| client.checked_add(OFFSET))
 }
 
-/// Returns the URL of the join port on the same host as `url`. `url` is a seed or a client URL.
+/// Takes a host's seed URL or client URL, and returns the URL of that host's join port.
 pub fn beside(url: &Url, named: Option<u16>) -> Option<Url> {
     let host = if url.host.contains(':') { format!("[{}]", url.host) } else { url.host.clone() };
     let port = port(url.port, named)?;

@@ -24,8 +24,9 @@ pub(super) struct StoredRecord {
     pub(super) body: Option<Body>,
     /// The names of the sealed (encrypted) fields, and the hosts that can decrypt these fields.
     pub(super) seal: Option<Seal>,
-    /// Whether the local agent still has to fetch the export's fields. Only the fields of a large
-    /// export must be fetched separately. False if the agent does not need the fields.
+    /// Whether the local agent still has to fetch the export's fields. This can be true only for a
+    /// large export, whose fields are stored separately. The flag is false if the agent does not
+    /// need the fields.
     pub(super) waits: bool,
 }
 
@@ -48,7 +49,7 @@ struct Total {
 #[derive(Debug, Default)]
 pub(super) struct Host {
     pub(super) records: BTreeMap<Address, StoredRecord>,
-    /// The addresses of the large exports. The fields of a large export are stored outside its
+    /// Identifies the host's large exports. The fields of a large export are stored outside its
     /// record.
     pub(super) apart: BTreeSet<Address>,
     /// The number of exports whose fields the local agent still has to fetch. Large exports store
@@ -58,9 +59,8 @@ pub(super) struct Host {
     /// How many records belong to each generation. A generation is a version number of the host's
     /// exports.
     generations: BTreeMap<u64, usize>,
-    /// The addresses of the exports that have changed in the store. The roster does not use these
-    /// changes yet. They all take effect together, once all of the host's latest records have
-    /// arrived.
+    /// The exports that have changed in the store. The local agent does not use these changes yet.
+    /// The changes all take effect together, once all of the host's latest records have arrived.
     dirty: BTreeSet<Address>,
     /// The host's exports that are currently in use. They are replaced only when all records of a
     /// newer version have arrived.
@@ -68,8 +68,8 @@ pub(super) struct Host {
     pub(super) publisher: Option<(Option<Publisher>, i64)>,
     pub(super) present: Option<Present>,
     /// The etcd leases for the host's exports. Each lease keeps exports alive for a limited time
-    /// after the host stops. The map key is that time in seconds. For example, all exports that
-    /// expire 60 seconds after the host stops share the lease under the key 60.
+    /// after the host stops. The map key is that time in seconds. For example, all exports with a
+    /// lifetime of 60 seconds share one lease, and its map key is 60.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
     /// Whether the store has the key `h/HOST`, which holds operator settings such as the host's
     /// labels.
@@ -155,7 +155,8 @@ impl Host {
     }
 
     /// Switches to the latest version of the host's exports, if that version has arrived
-    /// completely. Returns the addresses of all exports that may have appeared, changed or expired.
+    /// completely. Returns the [`Address`] of each export that may have appeared, changed or
+    /// expired.
     pub(super) fn settle(&mut self, followed: Option<&BTreeSet<ExportTopic>>) -> BTreeSet<Address> {
         let mut affected = BTreeSet::new();
         self.whole = self.is_complete(followed);
@@ -221,10 +222,10 @@ impl Host {
         self.publisher.as_ref()?.0.as_ref()
     }
 
-    /// Returns a checksum of the local agent's view of this host, or `None` if the host has
-    /// published no export summary. [`Summary`] adds up the checksums of all hosts, so that agents
-    /// can compare their views. The checksum covers:
-    /// - the host's name, and the store revision of its export summary
+    /// Returns a checksum of the local agent's view of this host, or `None` if the host has no
+    /// [`Publisher`] record in the store. [`Summary`] adds up the checksums of all hosts, so that
+    /// agents can compare their views. The checksum covers:
+    /// - the host's name, and the store revision of its `Publisher` record
     /// - whether the host is online and not decommissioned
     /// - whether all of the host's exports have arrived
     pub(super) fn said(&self, name: &HostName) -> Option<Sum> {
@@ -251,7 +252,8 @@ impl Host {
         (lives && !self.shown.gone).then_some(&known.export)
     }
 
-    /// The digests of this host's bodies. A [`Body`] holds the fields of a large export.
+    /// Returns the digest of the [`Body`] of each large export from this host. A body holds the
+    /// export's fields, which are stored outside the record.
     pub(super) fn bodies(&self) -> impl Iterator<Item = &str> {
         let known = self.apart.iter().filter_map(|address| self.records.get(address));
         known.filter_map(|known| known.body.as_ref().map(|body| body.digest.as_str()))
@@ -282,7 +284,7 @@ impl From<&StoredRecord> for OwnRecord {
     }
 }
 
-/// A summary of all hosts in a roster.
+/// A summary of all hosts that the local agent knows about.
 #[derive(Debug, Default)]
 pub(super) struct Summary {
     /// The hosts that are online, sorted by name.

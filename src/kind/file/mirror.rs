@@ -248,8 +248,8 @@ fn list_there(
                 EntryKind::Special => Thing::Special,
                 // Mount points must not be removed, so detect them. Most mount points have a
                 // different device number than `root`. A bind mount may have the same number, so
-                // also call `is_mount`. Skip that call if the source has this directory too
-                // (`wanted`), because the directory is then never removed.
+                // also call `is_mount`. A directory that also exists in the source (`wanted`) is
+                // never removed, so it does not need that call.
                 EntryKind::Directory => {
                     let other = seen.identity.0 != root.device;
                     let mut bound = || root.is_mount(&path).map_err(|error| cannot(&path, error));

@@ -1,9 +1,9 @@
 //! Compiles an expression or a template to the few operations that [`crate::matching::eval`]
 //! supports.
 //!
-//! minijinja's parser reads the text. The compiler rejects Jinja features that collect rules do not
-//! need. It also rejects unknown variables. It rejects source text that is too long or could
-//! overflow the stack.
+//! The `minijinja` crate parses the text. This module rejects unknown variables, and any Jinja
+//! feature that is not needed in a collect rule. It also rejects source text that is too long or
+//! could overflow the stack.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,12 +18,13 @@ use super::short;
 use crate::matching::Scope;
 use crate::spec::Value;
 
-/// The maximum number of names, constants and operators in an expression. This limits the nesting
-/// depth.
+/// The maximum number of names, constants and operators in an expression. This maximum also limits
+/// how deeply an expression can be nested.
 const TOKENS_MAX: usize = 256;
 /// The maximum allowed length of a template's source text, in bytes.
 const SOURCE_BYTES_MAX: usize = 64 << 10;
-/// The maximum number of statements `{% … %}` in a template. This limits the nesting depth.
+/// The maximum number of statements `{% … %}` in a template. This maximum also limits how deeply
+/// statements can be nested.
 const STATEMENTS_MAX: usize = 128;
 
 /// A part of a template.

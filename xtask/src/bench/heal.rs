@@ -23,7 +23,8 @@ const LOST: Duration = Duration::from_secs(5);
 /// How long the agent may take to start and to create the file that the benchmark later damages.
 const START: Duration = Duration::from_secs(20);
 
-/// Measures the baseline and the agent; exits with 1 if the agent did not repair a file.
+/// Measures how soon a damaged file is repaired, first by a minimal thread (the baseline) and then
+/// by the agent. The exit code is 1 if the agent missed a repair.
 pub(super) fn run(agent: &Path, rounds: u32) -> anyhow::Result<ExitCode> {
     let folder = tempfile::tempdir().context("cannot make a temporary folder")?;
     let floor = measure_floor(&folder.path().join("floor"), rounds)?;
@@ -112,7 +113,8 @@ fn measure_floor(folder: &Path, rounds: u32) -> anyhow::Result<Measured> {
     })
 }
 
-/// Starts an agent that manages one file, and measures how soon it repairs damage to that file.
+/// Starts an agent that manages one file, and measures how soon the agent repairs damage to that
+/// file.
 fn measure_agent(program: &Path, folder: &Path, rounds: u32) -> anyhow::Result<Measured> {
     let managed = folder.join("managed");
     fs::create_dir(&managed).context("cannot make a folder")?;

@@ -1,9 +1,9 @@
 //! Compares the data in the store with the answers that clients received.
 //!
-//! Every acknowledged write must still be in the store at the end. No two clients may have
-//! incremented the shared counter to the same number. Once a client has received a response, no
-//! later request may return an older value or revision. No two members may report different leaders
-//! for one term.
+//! Every acknowledged write must still be in the store at the end. Each successful increment of the
+//! shared counter must produce a different number. Once a client has received a response, no later
+//! request may return an older value or revision. All members must report the same leader for a
+//! given Raft term.
 //!
 //! A test run must also record at least one write, one read and one election. Otherwise, the run
 //! proves nothing and the check fails.
@@ -17,7 +17,8 @@ use serde_json::{Value, json};
 pub(super) enum Act {
     /// Write a new key. The key contains the writer's ID and the writer's next sequence number.
     Put { writer: u8, number: u64 },
-    /// Increment the counter to this number, unless another client has changed the counter.
+    /// Increment the counter with a compare-and-swap, which fails if another client has changed the
+    /// counter. `to` is the new value.
     Swap { to: u64 },
     /// Read the counter with a linearizable read. `value` is the result.
     Read { value: u64 },

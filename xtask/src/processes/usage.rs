@@ -25,7 +25,7 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// Reads the resources that a process uses now.
+    /// Reads the current usage of a process from `/proc`.
     pub(crate) fn of(process: u32) -> anyhow::Result<Usage> {
         let folder = PathBuf::from(format!("/proc/{process}"));
         let stat = fs::read_to_string(folder.join("stat")).context("the process has ended")?;

@@ -105,8 +105,8 @@ impl Membership {
         now: Duration,
     ) -> Vec<Command> {
         let then = match self.stage {
-            // In the stage `Spawning`, `Event::ChildEnded` means that etcd could not start because
-            // the member's data are missing.
+            // `Event::ChildEnded` can also arrive in the stage `Spawning`. It then means that etcd
+            // could not start because the member's data is missing.
             Stage::Spawning
             | Stage::Starting { .. }
             | Stage::Accepting { .. }

@@ -1,5 +1,5 @@
-//! Lists the members over HTTP at etcd's peer port. This request works without a leader. etcd 3.6
-//! and later answer no other client request at that port.
+//! Lists the members over HTTP at etcd's peer port. This request works without a leader. In etcd
+//! 3.6 and later, it is the only client request that the peer port answers.
 
 use std::time::Duration;
 

@@ -51,7 +51,7 @@ impl Operator {
         Operator { agent: Arc::downgrade(agent), places: Arc::new(Semaphore::new(AT_ONCE)) }
     }
 
-    /// Updates the status of the cluster now. Returns whether it has a quorum.
+    /// Updates the status of the cluster now. Returns whether the cluster has a quorum.
     pub async fn look(&self) -> bool {
         let Some(agent) = self.agent.upgrade() else { return false };
         topology::status::refresh(&agent).await;
@@ -148,7 +148,8 @@ async fn context(agent: &Context) -> Result<RequestContext, Answer> {
     ))
 }
 
-/// Returns why the store does not answer, as far as that is known.
+/// Returns a message that explains why the store does not answer. The message is generic if the
+/// reason is unknown.
 fn silence(agent: &Context) -> String {
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
     view.missing().unwrap_or_else(|| "the store does not answer".into())

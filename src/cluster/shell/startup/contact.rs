@@ -18,9 +18,10 @@ use crate::cluster::state_folder::StateIdentity;
 /// How long a restarting member waits for the other members to answer. The wait is short, because
 /// members without a quorum might not answer until this member runs.
 ///
-/// But a healthy cluster must have time to answer, even on a slow network. Suppose this machine was
-/// cloned from a member that is still running. The agent can detect this only from the cluster's
-/// answer. Without the answer, the agent would start a second etcd for the same member.
+/// But a healthy cluster must have time to answer, even on a slow network. For example, this
+/// machine may be a clone of a member that is still running. The agent needs the cluster's answer
+/// to detect that the original member is running. Without the answer, the agent would start a
+/// second etcd for the same member.
 const COLD: Duration = Duration::from_millis(700);
 
 /// Returns the client URLs to contact: first the stored URLs of the voters, then the seeds.
@@ -33,8 +34,8 @@ pub(crate) fn remembered(folder: &state_folder::StateFolder, addresses: &Address
     urls
 }
 
-/// The result of contacting the known hosts. If a host belongs to another cluster, `stranger` holds
-/// its URL and cluster ID.
+/// The result of contacting the known hosts. If a contacted host belongs to another cluster, the
+/// field `stranger` holds that host's URL and cluster ID.
 pub(crate) struct Contacted {
     pub(crate) answer: Contact,
     pub(crate) stranger: Option<(String, u64)>,
@@ -119,8 +120,8 @@ async fn contact(
             // too old to include this member.
             continue;
         }
-        // If any host lists this member, try to start etcd. If the member was in fact removed, etcd
-        // detects that itself.
+        // Try to start etcd if this member is in the member list of at least one host. If the
+        // member was in fact removed, etcd detects the removal itself.
         let listed = listed || contacted.answer == Contact::Answers(Listed::Yes);
         contacted.answer = Contact::Answers(if listed { Listed::Yes } else { Listed::No });
         contacted.led |= led;

@@ -69,10 +69,10 @@ async fn take_again(agent: &Context) {
     }
 }
 
-/// Records the digest of this host's public key in the store. A certificate can be revoked only if
-/// its key is recorded. Normally, a voter writes the record when it issues a certificate. But a
-/// host with the CA's key can issue its own certificate without asking a voter. This function
-/// writes the record for such a host.
+/// Writes the digest of this host's public key to the store. Without that digest, the host's
+/// certificate cannot be revoked. Normally, a voter writes the digest when it issues a certificate.
+/// But a host with the CA's key can issue its own certificate without asking a voter. This function
+/// writes the digest for such a host.
 async fn enter(agent: &Context) {
     let Some(key) = agent.tls.key_digest() else { return };
     while agent.tls.holds_key()
@@ -83,7 +83,8 @@ async fn enter(agent: &Context) {
     }
 }
 
-/// Asks the other members for the key of the current CA, or of the CA that will replace it.
+/// Asks the other members for the key of a CA. The parameter `of` selects either the current CA
+/// (`None`) or the CA that will replace it.
 pub(super) async fn ask_for_key(agent: &Context, of: Option<&str>) -> Result<Secret, String> {
     let request = KeyRequest { host: agent.tls.host.clone(), of: of.map(str::to_owned) };
     let grant: KeyGrant = renewal::anybody(agent, join::AUTHORITY, &request).await?;

@@ -20,7 +20,8 @@ pub use crate::spec::rule::Lifetime as Life;
 use crate::spec::rule::{LabelTest, Matcher};
 use crate::spec::{Fields, HostSelector, Value};
 
-/// The lowest version of the record format. Publisher records and presence records always use it.
+/// The lowest version of the record format. A host's `Publisher` and `Presence` records always have
+/// this version.
 ///
 /// If an export record uses a newer feature, the record gets a higher version. Older agents then
 /// skip the record. For example, an old agent does not know about recipient lists. Without the
@@ -46,7 +47,7 @@ pub struct Record {
     /// The generation (version number) of the export set that the record belongs to.
     pub generation: u64,
     /// A text of the form `SESSION@TIME`, with the session ID of the publishing agent and the time
-    /// of writing. Listings of exports show the time. See [`written_at`].
+    /// of writing. Users see this time when they list exports. See [`written_at`].
     pub session: String,
     /// The lifetime of the export.
     pub life: Life,
@@ -647,7 +648,8 @@ pub(crate) fn labels_to_json(to: &HostSelector) -> Option<Json> {
     serde_json::to_value(labels).ok()
 }
 
-/// Reads the result of [`labels_to_json`].
+/// Converts label conditions from JSON back to a selector. This is the reverse of
+/// [`labels_to_json`].
 pub(crate) fn labels_of_json(labels: Json) -> Option<HostSelector> {
     of_wire(To::Labels(serde_json::from_value(labels).ok()?)).ok()
 }

@@ -84,8 +84,8 @@ impl Site {
 }
 
 /// Measures the time from the start of `quorate deploy` until the last host has changed its files.
-/// For comparison, a script opens one watch per host, writes the same bytes to etcd, and waits
-/// until all watches have received them.
+/// For comparison, the benchmark also measures etcd alone. It opens one etcd watch per host, writes
+/// the same bytes to etcd, and waits until all watches have reported the write.
 pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     for count in AGENTS {
         let (hosts, _) = many_agents::joined(bench, count)?;
@@ -132,8 +132,8 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures how long it takes to write the files of a deploy. The measurement of etcd alone
-/// ([`write_plainly`]) does not include that work.
+/// Measures how long it takes to write the files of a deploy. [`write_plainly`] measures only etcd,
+/// so its result does not include this time.
 ///
 /// Replaces the files of all hosts directly, without agents or etcd, on one thread per processor.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
@@ -168,8 +168,8 @@ fn watches(hosts: &[Host]) -> anyhow::Result<Vec<Receiver<Instant>>> {
     voters.take(hosts.len()).map(|host| watch(&host.gateway(), "/plain/", PLAIN[1])).collect()
 }
 
-/// Opens an etcd watch on `prefix`. The parameter `key` is a second prefix, which filters the
-/// events. For each matching event, the returned channel receives the time of arrival.
+/// Opens an etcd watch on `prefix`. An event counts only if its key starts with the parameter
+/// `key`. For each such event, the returned channel receives the time of arrival.
 fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<Instant>> {
     let mut lines = member.watch(prefix)?.lines();
     // etcd sends keys in base64, so search for the base64 form of the prefix `key`. Base64 encodes
@@ -188,7 +188,7 @@ fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<I
 }
 
 /// Measures how fast etcd alone can deliver a deploy, as a baseline for the agents. Reads the
-/// newest deploy from etcd. Then writes first its data and then its record to the keys in
+/// newest deploy from etcd. Copies the deploy's data and its record, in that order, to the keys in
 /// [`PLAIN`]. Returns the time until all `watches` have received the record.
 fn write_plainly(member: &Gateway, watches: &[Receiver<Instant>]) -> anyhow::Result<Duration> {
     let newest = |prefix| {

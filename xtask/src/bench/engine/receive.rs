@@ -1,6 +1,6 @@
-//! Measures how soon the agent writes a new value to a file while another resource is busy (S8).
-//! The value comes from a local resource or from another host's export. The measurement fails if
-//! the busy resource restarts.
+//! Measures how soon the agent writes a new value to a file while another resource is busy
+//! (benchmark scenario S8). The value comes from a local resource or from another host's export.
+//! The measurement fails if the busy resource restarts.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -133,7 +133,7 @@ pub(super) fn sent(
     Ok(spread(["S8 recv p50", "S8 recv p99"], n, &times, None))
 }
 
-/// S8: measures how soon a collected file changes after another host exports a new value.
+/// Measures how soon a collected file changes after another host exports a new value (scenario S8).
 pub(super) fn exported(
     program: &Path,
     etcd: &Path,

@@ -50,8 +50,9 @@ impl State {
     }
 }
 
-/// Converts the nodes' statuses to the text lines that are recorded. There is one line for each
-/// node, one for each pair of nodes that cannot reach each other, and one for the leader.
+/// Converts the nodes' statuses to lines of text, which the book stores as recorded output. There
+/// is one line for each node, one for each pair of nodes that cannot reach each other, and one for
+/// the leader.
 ///
 /// In `statuses`, a stopped node has `None`. A running node without an agent has
 /// `Some(Value::Null)`.
@@ -87,8 +88,8 @@ pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
 }
 
 /// Finds network partitions: pairs of running nodes that report each other as unreachable. Skips a
-/// node that reports all etcd members as unreachable, including its own. That report indicates a
-/// stopped etcd, not a network problem.
+/// node that cannot reach any etcd member, not even its own etcd. Such a node has a stopped etcd,
+/// not a network problem.
 fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &str)> {
     let misses = |status: &Value, other: &str| {
         let members = || status["cluster"]["members"].as_array().into_iter().flatten();

@@ -13,12 +13,13 @@ use std::time::Duration;
 
 /// The server closes a connection that sends nothing for this long.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The longest time between two event-stream messages to a browser tab.
+/// The server sends a message to each open browser tab at least this often, even if nothing has
+/// changed.
 const SILENCE: Duration = Duration::from_secs(5);
 /// The maximum length of a request's first line. Browsers send far shorter lines.
 const MAX_LINE: u64 = 8 * 1024;
 
-/// The maximum number of open connections. A single browser needs fewer connections.
+/// The maximum number of open connections. This limit is more than enough for one browser.
 const MOST_OPEN: usize = 64;
 /// The URL path of the event stream that notifies the browser of changes.
 const NEWS: &str = "/news";

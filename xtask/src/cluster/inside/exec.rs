@@ -18,8 +18,8 @@ use crate::paths::Exit;
 /// Runs the command. An interrupt also ends the processes that the command started.
 ///
 /// # Errors
-/// The command cannot run on some nodes, or it times out there. The output of the other nodes is
-/// printed before the error.
+/// Fails if any node cannot run the command, or if the command times out on any node. The output of
+/// the other nodes is printed before the error.
 pub(crate) async fn exec(
     engine: &Engine,
     global: &Global,
