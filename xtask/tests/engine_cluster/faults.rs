@@ -83,8 +83,9 @@ fn engine_unplugged_node_returns_at_its_old_address() {
     let demo = Named::new("cable");
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     // When a node is reconnected, the number in its interface name can change. So compare the
-    // routes without their digits.
-    let plain = |routes: String| routes.replace(|c: char| c.is_ascii_digit(), "");
+    // routes without that number.
+    let interface = regex::Regex::new(r"\beth\d+").unwrap();
+    let plain = |routes: String| interface.replace_all(&routes, "eth").into_owned();
     let before = plain(routes(&demo));
     let status =
         || -> Value { serde_json::from_slice(&demo.run(&["status", "--json"]).stdout).unwrap() };
