@@ -230,7 +230,8 @@ mod tests {
     #[test]
     fn members_with_unknown_logs_are_left_to_a_person() {
         let said = judge(&found(5, &[(0, 0)])).unwrap_err();
-        assert!(said.contains("h1 is at term 4 and index 100. Run this command on h2"), "{said}");
+        assert!(said.contains("Run this command on h2"), "{said}");
+        assert!(said.contains("h1 is at term 4 and index 100."), "{said}");
         let named = Survey { named: Some("h1".into()), ..found(5, &[(0, 0)]) };
         assert_eq!(judge(&named), Ok(()));
     }

@@ -129,7 +129,7 @@ fn copied_state_directory_of_running_agent_is_rejected() {
 /// The other hosts joined through h1, their seed. h1 loses its state directory, and creates a new
 /// cluster at the same address.
 #[test]
-fn wiped_seed_is_reported_within_3_seconds() {
+fn wiped_seed_is_reported_within_4_seconds() {
     let (hosts, [mut first, second, third]) = three();
     let [h1, h2, h3] = &hosts;
     let writer = Writer::start(&[h2, h3]);

@@ -263,7 +263,12 @@ mod tests {
                 "the client URL and the peer URL need different ports",
             ),
             ("0.0.0.0:5", "127.0.0.1:6", true, "use an address that other hosts can reach"),
-            ("https://127.0.0.1:5", "http://127.0.0.1:6", false, "requires TLS; use https://"),
+            (
+                "https://127.0.0.1:5",
+                "http://127.0.0.1:6",
+                false,
+                "turns on TLS for all connections; use https://",
+            ),
         ] {
             let said = judged(&[client], &[peer], &[], insecure);
             assert!(said.contains(want), "{client} {peer}: {said}");
@@ -282,7 +287,7 @@ mod tests {
             ("http://127.0.0.1:1", "", "https://127.0.0.1:3", "http://127.0.0.1:1"),
         ] {
             let said = judged(&[client], &[peer], &[seeds], false);
-            let want = format!("{plain} does not use TLS, although https://");
+            let want = format!("{plain} does not use TLS, but https://");
             assert!(said.starts_with(&want), "{client} {peer} {seeds}: {said}");
         }
     }

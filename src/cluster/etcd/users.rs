@@ -92,7 +92,7 @@ pub fn shared() -> BTreeSet<Right> {
     [all, Right::below(true, format!("{PREFIX}kv/"))].into()
 }
 
-/// The rights of a deployer: a person or program that runs `quorate deploy` without an agent.
+/// The rights of a deployer: a machine that runs `quorate deploy` without an agent.
 pub fn deployer() -> BTreeSet<Right> {
     let all = Right::below(false, PREFIX.to_owned());
     let own = ["deploy/", "deploy-data/"].map(|at| Right::below(true, format!("{PREFIX}{at}")));

@@ -18,8 +18,8 @@ const IDENTITY: &str = ".host.quorate";
 /// valid host name.
 pub const MEMBER: &str = "_member.host.quorate";
 
-/// A deployer is a person or program that may deploy. The name in a deployer's certificate ends
-/// with this suffix, as in `ann.deployer.quorate`.
+/// A deployer is a machine that runs `quorate deploy` without an agent. The name in a deployer's
+/// certificate ends with this suffix, as in `ann.deployer.quorate`.
 const DEPLOYER_IDENTITY: &str = ".deployer.quorate";
 /// The prefix that distinguishes a deployer's name from host names. No host name can have this
 /// prefix.

@@ -1,6 +1,6 @@
 //! Formats and parses the store keys that hosts use to exchange exports:
 //! `x/CHANNEL/KIND/FROM/NAME`, `xb/FROM/SHA256/NNNN`, `xo/FROM`, `s/FROM`, `s/FROM/DURATION`,
-//! `sk/HOST` and `h/HOST`. Keys in any other format are ignored.
+//! `sk/HOST`, `conv/HOST` and `h/HOST`. Keys in any other format are ignored.
 
 use super::record::Life;
 use crate::exchange::{Address, ExportTopic};

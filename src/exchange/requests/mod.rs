@@ -66,7 +66,8 @@ pub enum Request {
     Auth(AuthVerb),
     /// Removes the export records of offline hosts from the store.
     Purge {
-        /// Restricts the purge to the host with this name. `None` means all hosts that are offline.
+        /// Restricts the purge to the host with this name. With `None`, the purge removes only the
+        /// records in the state `gone` or `decommissioned`.
         from: Option<String>,
         /// If true, the agent lists the matching records but does not remove them.
         dry: bool,

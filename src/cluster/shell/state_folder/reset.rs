@@ -30,7 +30,7 @@ pub struct Reset {
     pub archive: PathBuf,
     /// The cluster that the directory belonged to.
     pub cluster: Option<String>,
-    /// The new instance ID of the directory.
+    /// The instance ID of the directory after the reset.
     pub instance: String,
 }
 

@@ -54,10 +54,11 @@ pub(crate) const MEMORY: &str = "dev.quorate.memory";
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
 /// The node that cannot be reached because of a network cut. The toolkit records each cut as an
 /// empty volume with this label. On the same volume, the label [`NODE`] identifies the sending
-/// node.
+/// node. For loss, delay and rate faults, this label lists the affected peers.
 pub(crate) const PEER: &str = "dev.quorate.peer";
 /// How a network cut blocks the traffic: `drop`, `reject` or `unplug`. The toolkit creates an empty
-/// volume to record each cut, and puts this label on the volume.
+/// volume to record each cut, and puts this label on the volume. For loss, delay and rate faults,
+/// the label names the kind of fault.
 pub(crate) const MODE: &str = "dev.quorate.mode";
 /// The strength of a network fault (packet loss, delay or rate limit), as numbers separated by
 /// spaces. The toolkit records each such fault as an empty volume with this label.
