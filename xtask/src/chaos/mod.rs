@@ -93,7 +93,7 @@ pub(crate) struct Args {
     /// Print the schedules without running them
     #[arg(long)]
     plan: bool,
-    /// Skip the seeds that were already tested with this build (see --history)
+    /// Skip the seeds that were already tested with the same build and settings (see --history)
     #[arg(long)]
     resume: bool,
     /// Write a Markdown report of the faults and results to this file
@@ -368,8 +368,8 @@ fn directory(
     }))
 }
 
-/// Checks the deploys on each node. Reports a node if it applied only part of a deploy, or a deploy
-/// meant for another node.
+/// Checks the deploys on each node. Reports a node if it applied only part of a deploy, or applied
+/// a deploy meant for another node.
 async fn misled(cluster: &str, args: &Args, attempts: &[Attempt]) -> anyhow::Result<Vec<String>> {
     let mut wrong = Vec::new();
     for node in (1..=args.nodes).filter(|_| args.tls) {

@@ -43,7 +43,7 @@ pub(super) struct Options {
     ///   A8          the number of voters changes
     ///   A10         agents stop
     ///   A11         agents restart one at a time
-    ///   A12         the cluster starts after a full stop
+    ///   A12         all hosts are killed, and the cluster restarts
     ///   A22         an agent is killed
     ///   A25*        many agents join
     ///   A26*        soak test

@@ -332,7 +332,7 @@ impl Reader<'_> {
     }
 
     /// Reads the attributes `schema` and `graph`. With `schema`, the block shows a table of fields.
-    /// With `graph`, it shows a picture of a graph.
+    /// With `graph`, it shows a picture of a graph. The agent generates the content of both.
     fn made(&mut self) -> Option<Made> {
         match (self.text("schema"), self.text("graph")) {
             (Some(_), Some(_)) => {

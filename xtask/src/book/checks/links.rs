@@ -8,8 +8,9 @@ use regex::Regex;
 
 use crate::book::chapter::source::beside;
 
-/// Checks the links in the book's HTML files, and returns one message for each problem. `pages`
-/// maps the path of each HTML file to its content. `files` holds the paths of all files.
+/// Returns one message for each dead link, and for each URL that a page loads from another machine.
+/// `pages` maps the path of each HTML or CSS file to its content. `files` holds the paths of all
+/// files.
 pub(crate) fn check(pages: &BTreeMap<String, String>, files: &BTreeSet<String>) -> Vec<String> {
     let anchors: BTreeMap<&str, BTreeSet<&str>> =
         pages.iter().map(|(path, html)| (path.as_str(), values(html, ids()))).collect();

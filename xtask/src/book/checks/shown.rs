@@ -1,5 +1,6 @@
-//! Checks that a built page of the book shows all code blocks of its chapter, in order. The output
-//! in each block must be exactly the output that was recorded.
+//! Checks that a built page of the book shows its chapter's code blocks in order. Blocks without
+//! attributes are not checked. The output in each block must be exactly the output that was
+//! recorded.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -20,7 +21,7 @@ const WILDCARD: &str = "[..]";
 /// content and for the content that is on the page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Text {
-    /// The block's HTML `id`. `None` for files and hidden blocks.
+    /// The block's HTML `id`. Only visible blocks that run commands have an `id`.
     id: Option<String>,
     /// The heading above the block. The heading on the page may be longer than the expected
     /// heading, but must contain it.

@@ -12,6 +12,7 @@ const ROW: usize = 90;
 const DEEPEST: usize = 60;
 /// On a phone's screen, the wrapped part of a line may be indented by up to this many spaces. A
 /// line that needs more gets the CSS class `far`, which reduces the indentation on narrow screens.
+/// Table rows never get this class.
 const NEAR: usize = 18;
 
 /// Renders the lines as HTML. Calls the function `inline` to convert each piece of a line to HTML.

@@ -296,8 +296,8 @@ mod afterwards {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }
 
-    /// Finds each command output that is long enough and has no duplicate lines. `least` is the
-    /// minimum number of lines. Returns the first line of each such output.
+    /// Finds each command output that has `least` or more lines, and no duplicate lines. Returns
+    /// the first line of each such output.
     fn long<'a>(literal: &'a [Spot<'a>], least: usize) -> Vec<&'a Spot<'a>> {
         let many = |spot: &&Spot<'_>| {
             let distinct: std::collections::BTreeSet<&String> = spot.got().iter().collect();

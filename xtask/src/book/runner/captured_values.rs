@@ -20,7 +20,7 @@ fn plain(value: &str) -> bool {
 }
 
 /// Replaces names like `${NAME}` in a command with their values. If a value has characters that are
-/// special to the shell, it is first assigned to a shell variable.
+/// special to the shell, the value is first assigned to a shell variable.
 pub(crate) fn line(command: &str, values: &BTreeMap<String, String>) -> Line {
     let mut line = Line { before: String::new(), text: command.to_owned() };
     for (name, value) in values {

@@ -41,9 +41,9 @@ const SETTLED: Duration = Duration::from_secs(2);
 const UNSETTLED: Duration = Duration::from_secs(10);
 /// Time between two status queries while the runner waits for a stable cluster state.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
-/// Redaction replaces parts of the output with placeholders such as `[ID1]`. At most this
-/// percentage of a block's output may be replaced. A block that prints mostly placeholders proves
-/// nothing.
+/// Redaction replaces parts of the output with placeholders such as `[ID1]`. The placeholders may
+/// make up at most this percentage of a block's redacted output. A block that prints mostly
+/// placeholders proves nothing.
 const MAX_REDACTED_PERCENT: usize = 40;
 
 /// The settings and callbacks for running a chapter.

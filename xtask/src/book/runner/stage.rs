@@ -154,7 +154,7 @@ fn as_usual(text: &str, own: &str) -> String {
 
 /// Builds a cluster name of at most 20 characters. The name contains the first 10 characters of the
 /// chapter's name, and a hash. The hash is computed from the chapter's full name and the process
-/// ID. Its purpose is to distinguish chapters whose names begin with the same letters.
+/// ID. So two chapters get different clusters even if their names begin with the same letters.
 pub(crate) fn cluster_name(chapter: &str, pid: u32) -> String {
     let short: String = chapter.chars().take(10).collect();
     let digest = digest(&[chapter.to_owned(), pid.to_string()]);

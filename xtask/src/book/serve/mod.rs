@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// The server closes a connection that sends nothing for this long.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The server sends a message to each open browser tab at least this often, even if nothing has
+/// The server writes to each browser tab's event stream at least this often, even if nothing has
 /// changed.
 const SILENCE: Duration = Duration::from_secs(5);
 /// The maximum length of a request's first line. Browsers send far shorter lines.

@@ -269,7 +269,7 @@ fn overall(
     Ok(wrong)
 }
 
-/// Checks the chapter's requirements. If this machine does not meet a requirement, returns that
+/// Finds the chapter's first requirement that this machine does not meet. Returns that
 /// requirement's name and the reason.
 fn lacking(page: &Page, machine: &Machine) -> Option<String> {
     let needs = &page.chapter.header.needs;
