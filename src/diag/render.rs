@@ -113,8 +113,8 @@ impl Snippet<'_> {
         out.push_str(&format!("\n{pad} {bar} {}{marks}\n", " ".repeat(lead)));
     }
 
-    /// Returns the visible part of the line, followed by the offset and the width of the underline.
-    /// Both numbers are in columns.
+    /// Returns three values: the visible part of the line, the underline's offset, and the
+    /// underline's width. Both numbers are in columns.
     fn window(self, span: Span) -> (String, usize, usize) {
         let text = self.text;
         let start = char_boundary(text, span.start);

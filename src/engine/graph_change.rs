@@ -35,8 +35,8 @@ impl Engine {
         self.recount_states();
     }
 
-    /// If a vertex is removed while it is running, this function remembers the run. The run keeps
-    /// its locks and its deadline.
+    /// If a vertex is removed or replaced while it is running, this function remembers the run. The
+    /// run keeps its locks and its deadline.
     pub(super) fn keep_removed_run(&mut self, slot: &VertexState) {
         let Phase::Running(run) = &slot.phase else { return };
         let resource = &slot.id.resource;

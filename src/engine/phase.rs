@@ -14,7 +14,7 @@ pub(super) struct Run {
     /// notified yet. When a run starts, the engine moves this flag here from the vertex's field
     /// `pending_change`.
     pub(super) pending_change: bool,
-    /// This resource depends on another resource, which changed or recovered during this run.
+    /// True if a dependency of this resource changed or recovered during this run.
     pub(super) predecessor_changed: bool,
     /// The time at which the run will be cancelled if it has not ended.
     pub(super) deadline: Option<Timestamp>,

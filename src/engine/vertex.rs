@@ -63,8 +63,8 @@ pub(super) struct VertexState {
     pub(super) covered_reasons: u64,
     /// The refreshes that this vertex has received and not yet carried out successfully. Each map
     /// key is the resource that sent a refresh. Each value is a copy of the counter `reasons`,
-    /// taken when the refresh arrived. A run uses these values to handle only the refreshes that
-    /// arrived before its start.
+    /// taken when the refresh arrived. After a successful run, the engine removes only the
+    /// refreshes that arrived before the run started.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
@@ -264,7 +264,7 @@ impl VertexState {
         self.state == State::Failed && self.equal_failures >= EXPECTED_AFTER && !self.wants_to_run()
     }
 
-    /// Whether the current or next run of the vertex is only a routine check. The agent can report
+    /// Whether the current or next run of the vertex is only a routine check. The engine can report
     /// convergence without waiting for such a run.
     pub(super) fn is_routine_check(&self) -> bool {
         self.routine_check && matches!(self.derive(), State::Pending | State::Running)

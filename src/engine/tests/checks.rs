@@ -77,7 +77,8 @@ impl Model {
 
     /// Returns a lock that this vertex needs but cannot get now. Each lock has a limited number of
     /// places. Every current holder takes one place, and so does every vertex that is ahead in the
-    /// queue. The closure `before` says whether a waiting vertex is ahead of this vertex.
+    /// queue. The lock is unavailable if no place is left. The closure `before` says whether a
+    /// waiting vertex is ahead of this vertex.
     fn locked(&self, id: &ResourceId, before: impl Fn(&ModelVertex) -> bool) -> Option<&Semaphore> {
         let wants = |life: &ModelVertex, lock| life.meta().sema.contains(lock);
         self.vertices[id].meta().sema.iter().find(|lock| {

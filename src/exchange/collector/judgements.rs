@@ -142,9 +142,9 @@ impl<'a> Sorted<'a> {
                 // - `held` in all other cases.
                 //
                 // An excluded export (XC14), such as one that the policy denies, always goes into
-                // `held`. The function `hold::freeze` looks for excluded exports in that list. If
-                // the export were missing, a rule with `gone: freeze` would keep managing its
-                // resource.
+                // `held`. The function `hold::freeze` looks for excluded exports in that list.
+                // Without the entry in `held`, a rule with `gone: freeze` would keep managing the
+                // excluded resource.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

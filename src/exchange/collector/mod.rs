@@ -62,7 +62,7 @@ pub struct Input<'a> {
     pub me: &'a ThisHost,
     /// The site settings: host labels, decommissioned hosts and the export policy.
     pub site: &'a Arc<Site>,
-    /// The exports that are currently published, sorted by their field `address`.
+    /// All live (not expired) exports, sorted by their field `address`.
     pub exports: &'a [Arc<Export>],
     /// Whether `exports` is complete for all channels and kinds that the rules use.
     pub known: KnownExports,
@@ -80,7 +80,7 @@ pub struct Input<'a> {
 
 impl<'a> Input<'a> {
     /// Creates the input of [`Collector::step`] for a host that has no collected resources yet. The
-    /// field `known` gets its default value.
+    /// list `exports` is treated as possibly incomplete.
     pub fn new(
         program: &'a Arc<Program>,
         me: &'a ThisHost,

@@ -167,7 +167,7 @@ fn removal(
     if one.gone {
         return Removal::Goes;
     }
-    // The resource's export may still exist, but this host may have rejected it. Rejected exports
+    // Perhaps the resource's export still exists, and this host has rejected it. Rejected exports
     // are listed in `held`. Search that list by kind and exporting host, not by name. The name is
     // unreliable: a rule can rename exports, and the rule may have been edited.
     let its = |held: &&HeldExport| {

@@ -1,6 +1,6 @@
 //! A checksum over the export records of one host. A collecting host uses it to detect whether all
 //! these records have arrived. The order of the records does not matter. The checksum need not be
-//! cryptographically secure. Each host writes the checksum for its own exports only. So a host
+//! cryptographically secure. A host's checksum covers only that host's own exports. So the host
 //! gains nothing by forging the checksum.
 
 use sha2::{Digest, Sha256};

@@ -64,7 +64,7 @@ pub enum Request {
     },
     /// Shows or changes etcd authentication.
     Auth(AuthVerb),
-    /// Removes the export records of offline hosts from the store.
+    /// Removes the export records of offline or decommissioned hosts from the store.
     Purge {
         /// Restricts the purge to the host with this name. With `None`, the purge removes only the
         /// records in the state `gone` or `decommissioned`.

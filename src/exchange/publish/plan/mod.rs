@@ -99,8 +99,8 @@ pub struct PublishPlan {
     pub garbage: Vec<Txn>,
     /// The number of exports that this host will have in the store.
     pub exports: usize,
-    /// How many delayed exports still have an old version in the store. With `export: true`, the
-    /// agent publishes a resource only after the resource's dependencies have succeeded.
+    /// How many exports keep their old version in the store for now. With `export: true`, the agent
+    /// publishes the new version only after the resource's dependencies have succeeded.
     pub stays: usize,
     /// How many new or changed records are written.
     pub put: usize,
@@ -398,7 +398,8 @@ impl Writer<'_> {
 }
 
 impl WantedExport {
-    /// Whether two exports are equal. The comparison ignores the field `awaits`.
+    /// Whether two exports are equal. The comparison ignores which resource each export waits for
+    /// (`awaits`).
     pub(crate) fn says_as(&self, other: &WantedExport) -> bool {
         *self == WantedExport { awaits: self.awaits.clone(), ..other.clone() }
     }

@@ -422,7 +422,7 @@ pub(crate) fn digest_with(fields: String, about: About<'_>) -> String {
     }
 }
 
-/// The maximum size of one export's fields, in bytes of JSON.
+/// The maximum size of one export's JSON-encoded fields, in bytes.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
 /// The size of one piece, in bytes. The fields of a large export are stored in pieces (see
 /// [`Body`]). Two pieces fit into one transaction.
@@ -536,8 +536,8 @@ impl Seal {
         names.join(", ")
     }
 
-    /// Checks the size limits, such as the maximum number of encrypted fields. Also checks that the
-    /// fields are encrypted only for recipients of the export.
+    /// Checks the size limits, such as the maximum numbers of encrypted fields and of hosts. Also
+    /// checks that the fields are encrypted only for recipients of the export.
     fn check(&self, to: &HostSelector) -> Result<(), Content> {
         let bounds = (1..=FIELDS_MAX).contains(&self.fields.len())
             && (1..=HOSTS_MAX).contains(&self.keys.len())
