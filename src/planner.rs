@@ -133,7 +133,8 @@ impl MadeOf {
 
 impl Planner {
     /// Creates a planner. The agent saves [`Plan::pending_removals`] on disk, and passes that list
-    /// here after a restart. A resource in the list is removed when its export has been withdrawn.
+    /// here after a restart. Each listed resource is removed from this host once its export has
+    /// been withdrawn.
     pub(crate) fn new(pending_removals: Vec<Collected>) -> Self {
         Planner { collector: Collector::new(pending_removals), ..Planner::default() }
     }
@@ -237,8 +238,8 @@ impl Planner {
         Some(Arc::clone(&self.graph))
     }
 
-    /// Records that the agent has removed a collected resource, so that the next plan does not
-    /// remove it again. The agent removes a collected resource when no host exports it any more.
+    /// Records that the agent has removed a collected resource because no host exports it any more.
+    /// The next plan then does not remove the resource again.
     pub(crate) fn removed(&mut self, id: &ResourceId) {
         self.collected.retain(|one| one.id != *id);
         self.removed.push(id.clone());

@@ -57,7 +57,7 @@ struct Managed<'a> {
 impl Managed<'_> {
     /// Whether an automatic edge from this directory to `other` is allowed. If the directory comes
     /// from a host's export, `other` must come from the same host. Without this rule, one failing
-    /// directory could block local resources and the exports of all other hosts.
+    /// directory could block local resources and resources from all other hosts.
     fn may_hold(&self, other: &Managed<'_>) -> bool {
         match (self.origin, other.origin) {
             (Origin::Local, _) => true,

@@ -21,8 +21,8 @@ use crate::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
 /// The timeout for reading and writing the key. mgmt uses the same timeout.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// How many times a run tries to write the key. An attempt fails if another host changes the key at
-/// the same time.
+/// The maximum number of attempts to write the key in one run. An attempt fails if another host
+/// changes the key at the same time.
 const TRIES: usize = 5;
 
 const FIELDS: &[FieldDef] = &[
@@ -56,8 +56,8 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("kv", FIELDS, build)
 };
 
-/// Returns the fields for a `kv` resource that removes the key from the store. The result keeps
-/// only `key` and `mapped`, because a `kv` without a `value` removes its key.
+/// Returns the fields for a `kv` resource that removes the key from the store. A `kv` without a
+/// `value` removes its key, so the result omits `value`. It keeps only `key` and `mapped`.
 fn inverse(fields: &Fields) -> Option<Fields> {
     let mut inverse = fields.clone();
     inverse.retain(|name, _| matches!(name, "key" | "mapped"));

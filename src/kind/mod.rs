@@ -203,10 +203,10 @@ impl Kind {
     /// `None` if the resource manages a whole file or directory. In that case, [`Resource::hints`]
     /// gives the path.
     ///
-    /// The result shows whether two resources manage the same thing. For example, suppose a
-    /// collected resource has written a key, and its export is then withdrawn. The collecting host
-    /// is about to remove the key. If another resource still manages that key, the host must keep
-    /// the key.
+    /// The result is used to detect that two resources manage the same thing. For example, suppose
+    /// a collected resource has written a key, and its export is then withdrawn. The collecting
+    /// host is about to remove the key. If another resource still manages that key, the host must
+    /// keep the key.
     pub fn subject(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.subject)(id, fields)
     }
@@ -460,8 +460,8 @@ pub trait Resource: Send + Sync + Debug {
     fn hints(&self) -> Hints {
         Hints::default()
     }
-    /// Whether the engine treats the resource as changed whenever the resource receives an event.
-    /// For example, a timer counts as changed on every tick.
+    /// Whether the engine treats the resource as changed whenever one of its watches reports an
+    /// event. For example, a timer counts as changed on every tick.
     fn event_is_change(&self) -> bool {
         false
     }

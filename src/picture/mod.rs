@@ -191,7 +191,7 @@ impl Node {
     }
 
     /// True if this host does not apply the resource. Such a resource is either export-only or
-    /// missing. For example, a resource is missing until the host has collected it.
+    /// missing. For example, a missing resource may not have been collected yet.
     fn is_absent(&self) -> bool {
         matches!(self.standing, Standing::Hidden | Standing::Awaited)
     }

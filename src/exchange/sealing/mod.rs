@@ -98,7 +98,7 @@ impl Keys {
 
     /// The public key of a host. The parameter `since` is the store revision at which etcd
     /// authentication was enabled, or `None` if authentication is off. Before that revision, any
-    /// client could write a key, so older keys are ignored.
+    /// client could write a host's public key, so older keys are ignored.
     pub fn get(&self, host: &HostName, since: Option<i64>) -> Option<&PublicKey> {
         let (key, revision) = self.0.get(host)?;
         since.is_none_or(|since| *revision >= since).then_some(key)

@@ -1,4 +1,4 @@
-//! Tests updates of individual resources in a graph. The updated graph must equal a graph that is
+//! These tests update individual resources in a graph. The updated graph must equal a graph that is
 //! compiled from scratch.
 
 use std::collections::BTreeMap;

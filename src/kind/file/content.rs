@@ -181,7 +181,7 @@ fn join(fragments: &[Fragment]) -> Result<Material<'static>, Trouble> {
     for fragment in fragments {
         if fragment.directory {
             for path in files_in(&fragment.path)? {
-                // Follow only trusted symbolic links, such as links owned by root. Without this
+                // Follow a symbolic link only if no other user could have created it. Without this
                 // check, a user with write access to this directory could add a link to a secret
                 // file. The agent would then copy the secret.
                 let opened = directory::file(&path);

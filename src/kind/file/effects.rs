@@ -2,8 +2,8 @@
 //! calling thread.
 //!
 //! A symbolic link at the end of the path is not followed. A link earlier in the path is followed
-//! only if it is trusted, for example because root owns it. If the run is cancelled, it stops
-//! before its next step.
+//! only if root or the agent's user controls the link. If the run is cancelled, it stops before its
+//! next step.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -106,7 +106,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         //
         // Check the path again to see whether it has changed. The cache `job.ways` was just
         // cleared, and must stay empty so that the next attempt opens a fresh directory handle.
-        // This check therefore uses a temporary cache.
+        // This check therefore bypasses the cache.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {

@@ -164,8 +164,8 @@ fn check_content(
     Some(content)
 }
 
-/// Checks the field `name`, which sets the file's content. Such a field is a mistake if the path is
-/// a directory or the state is `absent`.
+/// Checks a field that sets the file's content. Such a field is a mistake if the path is a
+/// directory or the state is `absent`. The parameter `name` says which field it is.
 fn check_filled(name: &'static str, directory: bool, state: State, errors: &mut Vec<FieldError>) {
     if directory {
         let help = format!("remove the slash at the end of the path, or remove `{name}`");

@@ -11,8 +11,8 @@
 //!
 //! A symbolic link at the end of the path, or inside a managed directory, is never followed. A link
 //! earlier in the path is followed only if it is trusted. A link is trusted if root or the agent's
-//! user owns it. A link is also trusted if one of these two users owns the directory that contains
-//! the link. In that case, the directory must be writable only by its owner.
+//! user owns it. A link is also trusted if its directory belongs to one of these two users, and
+//! only the owner can write there.
 
 mod content;
 mod effects;
@@ -169,8 +169,8 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
 
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     let mut aspects = Vec::new();
-    // With `recurse`, several directories can be copied into the same destination. So two resources
-    // with the same path may have different values for `source`.
+    // With `recurse`, several directories can be copied into the same destination. So different
+    // values for `source` are not a conflict.
     let tree = flag(fields, "recurse");
     for (name, value) in fields {
         aspects.extend(match (name, value) {

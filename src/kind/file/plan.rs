@@ -187,8 +187,8 @@ pub(super) enum Action {
     MakeDirectory(Rights),
     /// Creates an empty file at a path that does not exist yet.
     MakeFile(Rights),
-    /// Writes a file with the wanted content. If a file already exists at the path, its owner and
-    /// mode are kept by default.
+    /// Writes a file with the wanted content. An existing file is replaced. Its owner and mode are
+    /// kept, unless the resource wants different ones.
     Write {
         rights: Rights,
         new: bool,
@@ -369,8 +369,8 @@ fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
 }
 
 /// Returns the owner and the mode that must be set. Each result is `None` if it does not need to be
-/// set. The caller must set the owner first, because a change of owner clears the set-id bits. If
-/// the wanted mode has these bits, the caller must then set the mode again.
+/// set. The caller must set the owner first, because a change of owner clears the set-id bits. So
+/// if the owner changes, a mode with these bits is always returned.
 pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
     let Rights { ids, mode } = rights;
     let change = Ids {

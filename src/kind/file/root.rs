@@ -37,8 +37,8 @@ pub(in crate::kind) struct Root {
 }
 
 impl Root {
-    /// Opens a directory only for reading. A symbolic link in the path is followed only if it is
-    /// trusted, for example because root owns it.
+    /// Opens a directory only for reading. A symbolic link in the path is followed only if no other
+    /// user could have created the link.
     pub(in crate::kind) fn source(path: &Path) -> io::Result<Self> {
         Root::of(directory::directory(path)?)
     }

@@ -34,7 +34,7 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         let help = "declare one resource per file, or use `purge: true` on the directory";
         doubts.push(FieldError { field, message, help: Some(help.to_owned()) });
     }
-    // Warn about `{{ … }}` only if it contains a quorate variable, such as `me.host`. Any other
+    // Warn about `{{ … }}` only if it starts with a quorate variable, such as `me.host`. Any other
     // `{{ … }}` may be template syntax for another program.
     let ours = |content: &&str| {
         content.split("{{").skip(1).any(|inside| {

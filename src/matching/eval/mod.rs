@@ -32,7 +32,7 @@ pub(super) const SLOW: usize = 4;
 
 /// The maximum size of a field value or of JSON output, in bytes.
 pub(super) const RESULT_BYTES_MAX: usize = 1 << 20;
-/// The approximate number of extra bytes that each item of a list or map needs. These bytes count
+/// The approximate memory overhead of each item in a list or map, in bytes. These bytes count
 /// towards the size limit of a result.
 const ITEM_BYTES: usize = 64;
 const TOO_MUCH: &str = "the result is larger than 1 MiB";
