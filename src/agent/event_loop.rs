@@ -222,11 +222,11 @@ impl Agent {
         }
     }
 
-    /// Publishes the export of each resource that has just started to run and has `export: true`.
+    /// Publishes the delayed export of each resource that has just started to run.
     ///
-    /// Such a resource is both exported and run on this host. The export must wait until the
-    /// resource's dependencies have succeeded. That is also the moment when the resource starts to
-    /// run.
+    /// A resource with `export: true` is both exported and run on this host. The export must wait
+    /// until the resource's dependencies have succeeded. That is also the moment when the resource
+    /// starts to run.
     pub(super) fn publish_turns(&mut self) {
         let turns = self.executor.take_turns();
         if !turns.is_empty() {

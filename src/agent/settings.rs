@@ -61,8 +61,8 @@ pub struct MetricsSettings {
     pub insecure_network: bool,
 }
 
-/// Replaces the flag at the start of an error message with the name of its environment variable.
-/// Does so only if the user set the flag through that variable.
+/// Replaces the flag at the start of an error message with the name of the flag's environment
+/// variable. Does so only if the user set the flag through that variable.
 pub fn as_given(variables: &[(String, String)], sentence: &str) -> String {
     let renamed = variables.iter().find_map(|(flag, variable)| {
         let rest = sentence.strip_prefix(flag.as_str())?;
@@ -134,8 +134,8 @@ impl Surroundings {
         }
     }
 
-    /// The parent of the default state directories. For example, the state directory
-    /// `/var/lib/quorate/web1` has the parent `/var/lib/quorate`.
+    /// The parent of the default state directories, such as `/var/lib/quorate`. Each host name has
+    /// its own state directory there.
     pub fn state_root(&self) -> PathBuf {
         if self.root {
             return PathBuf::from("/var/lib/quorate");

@@ -183,8 +183,9 @@ impl Follower {
         (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
         // A trial checks that the host still reaches its cluster. If the trial fails, the host
         // returns to the deploy that is saved on disk. Only a deploy that is newer than the saved
-        // deploy gets a trial. Otherwise, a failed trial could undo a rollback. For example, after
-        // a rollback from deploy 5 to deploy 4, the host would return to deploy 5.
+        // deploy gets a trial. Otherwise, a failed trial could undo a rollback. For example, an
+        // operator rolls back from deploy 5 to deploy 4. If deploy 4 then failed a trial, the host
+        // would return to deploy 5.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
         let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {

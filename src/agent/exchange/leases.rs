@@ -1,5 +1,5 @@
 //! Manages the leases of exports that have a TTL. The store keeps such an export for a set time
-//! after its host has gone offline. Exports with the same TTL share one lease.
+//! after the exporting agent has stopped. Exports with the same TTL share one lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

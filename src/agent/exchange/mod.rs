@@ -77,8 +77,8 @@ pub struct ExportsView {
     pub exports: Exports,
     /// All hosts that are online, sorted by name.
     pub hosts: Arc<Vec<HostName>>,
-    /// A topic is a channel plus a resource kind. For each topic in this set, the view contains all
-    /// exports.
+    /// The topics for which this view contains all exports. A topic is a channel plus a resource
+    /// kind.
     pub slots: BTreeSet<ExportTopic>,
     /// Each host's set of exports has a version. This field is a digest of all these versions. Two
     /// hosts have the same digest if they have seen the same versions. The digest does not cover

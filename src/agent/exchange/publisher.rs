@@ -33,8 +33,8 @@ use crate::exchange::{ExportTopic, Site};
 use crate::ident::{HostName, counted};
 use crate::store::{Compare, Entry, LeaseId, Op, Store, StoreError, Txn};
 
-/// How long the store keeps a host's exports after the host has gone offline. This is enough time
-/// to restart or upgrade the agent.
+/// How long the store keeps a host's exports after the host's agent has stopped. This is enough
+/// time to restart or upgrade the agent.
 const TTL: Duration = Duration::from_secs(60);
 /// The time between two refreshes of the lease: a third of [`TTL`].
 const REFRESH: Duration = Duration::from_secs(20);
@@ -482,10 +482,10 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // Remember the revision at which an earlier agent last wrote this host's exports. From now
-        // on, only this process should write the exports. A later write by another process means
-        // that a second agent is using a copy of this state directory. The function `standing`
-        // detects such a write.
+        // Remember the latest known revision. Writes up to this revision count as the work of
+        // earlier agents. From now on, only this process should write this host's exports. A later
+        // write by another process means that a second agent is using a copy of this state
+        // directory. The function `standing` detects such a write.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the calls of `lease` and `commit`. The next step gets a new

@@ -135,7 +135,8 @@ fn published(name: &str, content: &str) -> WantedExport {
     WantedExport::plain("default", "file", name, fields)
 }
 
-/// Builds the collect rules for the host `name`, with one rule for each of these kinds.
+/// Returns the subscriptions of the host `name`. The host has one collect rule for each of these
+/// kinds.
 fn interest(name: &str, kinds: &[&str]) -> Interest {
     let rule = |kind: &&str| CollectRule::Legacy {
         kind: (*kind).to_owned(),

@@ -70,8 +70,8 @@ pub(crate) enum Ended {
     InVain,
     /// The run undid a change that another program or host had made.
     Repaired,
-    /// The run failed, or it made a change that was not a repair. For example, a change during a
-    /// refresh is not a repair.
+    /// The run failed, or its change does not suggest a conflict. For example, a change during a
+    /// refresh is normal.
     Busy,
 }
 
@@ -97,9 +97,9 @@ impl Flapping {
     pub(crate) fn note(&mut self, vertex: &VertexId, ended: Ended, now: Instant) -> Option<u32> {
         let resource = &vertex.resource;
         if ended == Ended::InVain {
-            // A repair can itself trigger another run, which finds nothing to change. Ignore such a
-            // run, because another program or host may still undo the repair later. `Self::delay`
-            // has already counted the run in `one.soon`, so subtract 1.
+            // A repair can itself trigger another run, which finds nothing to change. Such a run
+            // does not prove that the conflict is over, so ignore the run. `Self::delay` has
+            // already counted the run in `one.soon`, so subtract 1.
             self.0.get_mut(resource).into_iter().for_each(|one| {
                 one.soon = one.soon.saturating_sub(1);
             });

@@ -83,8 +83,8 @@ impl Runs {
     /// Starts a run. The cancellation token in `context` is replaced by one that [`Runs::cancel`]
     /// triggers.
     ///
-    /// If the resource has changed the host many times in quick succession, this run starts after a
-    /// delay. The delay counts towards `timeout`, and is at most a quarter of `timeout`.
+    /// If the resource has made changes or failed many times in quick succession, this run starts
+    /// after a delay. The delay counts towards `timeout`, and is at most a quarter of `timeout`.
     pub(crate) fn start(
         &mut self,
         vertex: VertexId,
@@ -235,7 +235,7 @@ fn finish(
 
 /// Creates the tracing span that adds the resource and the run ID to a run's log lines. The span
 /// has the level ERROR, so that these fields are present at every log level. The plain-text log
-/// hides this span, because the span's target is `RUN_TARGET`.
+/// hides this span by filtering out the target `RUN_TARGET`.
 fn span(resource: &ResourceId, run: RunId) -> tracing::Span {
     tracing::error_span!(
         target: crate::agent::RUN_TARGET,

@@ -1,8 +1,8 @@
 //! Reads and parses the graph file. A file with an error is rejected as a whole.
 //!
 //! Files beyond the size limit are rejected. FIFOs and devices are rejected too, since reading them
-//! could block the agent for ever. However, the user may explicitly pass a stream, such as standard
-//! input.
+//! could block the agent for ever. However, a stream such as standard input is allowed if the user
+//! passes it explicitly.
 
 use std::fs::{File, Metadata};
 use std::io::{IsTerminal, Read};
