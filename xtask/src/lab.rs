@@ -158,8 +158,7 @@ impl Lab {
     ) -> anyhow::Result<Output> {
         runtime()?.block_on(async {
             // Use the container's name instead of asking the engine for its id. This saves one
-            // request per command. The savings add up, because each of the project's examples runs
-            // many commands.
+            // request for each of the many commands in an example.
             let id = self.container(node)?;
             Ok(command::shell(&self.engine, &id, command, timeout).await?)
         })
@@ -422,8 +421,8 @@ async fn interrupt_acting() {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
     };
-    // A timeout is not an error here. A command may not have finished its clean-up, but the caller
-    // is about to remove the clusters anyway.
+    // A timeout is not an error here. A command might not have finished its clean-up, but the
+    // caller is about to remove the clusters anyway.
     drop(tokio::time::timeout(UNDO, ended).await);
 }
 

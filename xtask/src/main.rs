@@ -59,7 +59,7 @@ enum Verb {
     Cluster(cluster::Args),
     /// Build the container image that the nodes run
     Image(image::Args),
-    /// Check whether this machine has the tools for clusters, examples and the book
+    /// Check whether this machine can run clusters, the examples and the book's commands
     Doctor(doctor::Args),
     /// Run the examples end to end
     Examples(examples::Args),

@@ -118,9 +118,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 /// Runs the given kinds of tests one after another. With `live`, their output is printed
 /// immediately. Otherwise, each kind's output is printed after all tests of that kind have ended.
 ///
-/// Returns one `Result` for each [`Kind`]. Some tests may be unable to start, for example because
-/// there is no container engine. The `Result` is then an `Err` with the row to print in the table
-/// of results.
+/// Returns one `Result` for each [`Kind`]. The `Result` is an `Err` if the tests of that kind were
+/// skipped, for example because there is no container engine. The `Err` holds the row to print in
+/// the table of results.
 fn run_lane<'a>(
     kinds: &[&'a Kind],
     means: &TestEnvironment,

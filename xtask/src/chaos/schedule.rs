@@ -2,7 +2,7 @@
 //!
 //! A fault is chosen only if it is possible after the earlier events. For example, a stopped node
 //! is never paused. At most one partition is active at a time. Packet loss, delays and rate limits
-//! also occur only one at a time. The caller repairs the remaining faults at the end.
+//! never overlap with each other. The caller repairs the remaining faults at the end.
 
 use std::fmt;
 use std::time::Duration;

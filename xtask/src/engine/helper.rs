@@ -8,8 +8,8 @@ use super::{Answer, Backend, Engine, EngineError, Labels, Power};
 
 /// The capability to change routes.
 const RIGHT: &str = "NET_ADMIN";
-/// The capability to send raw packets. `ping` needs this capability to measure delay and packet
-/// loss.
+/// The capability to send raw packets. `ping` needs this capability to measure packet loss, delays
+/// and rate limits.
 const PROBES: &str = "NET_RAW";
 /// Memory limit of a helper. A helper runs only a shell and a few small programs.
 const MEMORY: i64 = 32 << 20;

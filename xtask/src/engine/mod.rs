@@ -80,8 +80,7 @@ pub(crate) struct Machine {
     pub(crate) storage: String,
     /// The init program in containers. Empty if there is none.
     pub(crate) init: String,
-    /// Whether the engine can enforce each limit: on memory, on CPU, and on the number of
-    /// processes.
+    /// Whether the engine can limit memory, CPU and the number of processes, in that order.
     pub(crate) limits: [bool; 3],
 }
 

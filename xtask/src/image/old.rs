@@ -13,8 +13,8 @@ const KEPT: usize = 2;
 /// The names, without tags, of the images that this toolkit builds.
 const NAMES: [&str; 3] = [NODE_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];
 
-/// Returns the tags of the images that can be removed: node images that no container uses. A few of
-/// the newest unused images are kept. The constant [`KEPT`] says how many.
+/// Returns the tags of the images that can be removed: node images and helper images that no
+/// container uses. The newest unused images of each kind are kept. [`KEPT`] says how many.
 ///
 /// # Errors
 /// The engine fails to list its images or containers.

@@ -18,9 +18,9 @@ use super::{Process, free_port, is_free, until};
 const FORMED: Duration = Duration::from_secs(60);
 /// How long a member may take to answer a probe.
 const SOON: Duration = Duration::from_millis(500);
-/// How often to check whether the agents have formed their cluster. Benchmarks compare the agents
-/// with [`script`], which forms a cluster without these checks. Each check adds load to etcd, so a
-/// shorter interval would be unfair to the agents.
+/// How often to check whether the agents have formed their cluster. Each check can query every
+/// host, which adds load to etcd. Benchmarks compare the agents with [`script`], which polls only
+/// one member at a time. So a shorter interval would be unfair to the agents.
 const PROBE_EVERY: Duration = Duration::from_millis(17);
 /// The exit code of `quorate deploy` if hosts are not ready in time.
 const NOT_READY: i32 = 6;

@@ -25,7 +25,7 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// Reads the current usage of a process from `/proc`.
+    /// Reads from `/proc` how much memory, CPU time and other resources a process uses.
     pub(crate) fn of(process: u32) -> anyhow::Result<Usage> {
         let folder = PathBuf::from(format!("/proc/{process}"));
         let stat = fs::read_to_string(folder.join("stat")).context("the process has ended")?;

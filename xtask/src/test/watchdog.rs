@@ -52,8 +52,7 @@ pub(super) fn run(
     let outputs = [stdout.as_raw_fd(), std::io::stderr().as_raw_fd()];
     let outputs = outputs.iter().flat_map(|fd| target("self", *fd));
     let outputs: Vec<PathBuf> = outputs.filter(|output| output != "/dev/null").collect();
-    // The channel has no buffer. If `on_line` is slow, the program therefore has to wait before it
-    // can print more.
+    // The channel has no buffer, so a slow `on_line` makes the child wait before it can print more.
     let (lines, events) = mpsc::sync_channel(0);
     let exit = lines.clone();
     std::thread::spawn(move || {

@@ -168,9 +168,9 @@ impl Scene<'_> {
             return Ok(());
         }
         let mark = format!("{}/wear", names::node(node));
-        // A helper container may be waiting to end this node's current faults when they expire.
-        // Remove any such helper. List the containers again, because the earlier list may lack a
-        // helper that has just started.
+        // Remove this node's old helper containers. Such a helper either delays packets or waits to
+        // end a fault. List the containers again, because the earlier list may lack a helper that
+        // has just started.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == mark) {
             self.engine.remove_container(&timer.id).await?;

@@ -238,9 +238,9 @@ impl<'a> Scene<'a> {
 /// `cluster partition`: cuts one group of nodes off from another group, or from all other nodes.
 ///
 /// # Errors
-/// Fails if the cluster or a node does not exist, a side is empty, or a node is on both sides. If
-/// this machine cannot block the traffic or a probe still gets through, the function undoes the cut
-/// and fails.
+/// Fails if the cluster or a node does not exist, a side is empty, or a node is on both sides. Also
+/// fails if this machine cannot block the traffic, or if a probe still gets through. In these last
+/// two cases, the function undoes the cut first.
 pub(crate) async fn partition(
     engine: &Engine,
     cluster: &str,
@@ -483,9 +483,9 @@ pub(crate) async fn faults(engine: &Engine, cluster: &str, json: bool) -> anyhow
 }
 
 impl Scene<'_> {
-    /// Blocks the traffic between each pair of nodes in `pairs`, and records these cuts. Then tries
-    /// to connect the nodes of each pair. Undoes the cuts if a connection succeeds or if the
-    /// command is interrupted.
+    /// Records a cut for each (sender, receiver) pair in `pairs`, and then blocks that traffic. As
+    /// a check, each sender tries to connect to its receiver. Undoes the cuts if a connection
+    /// succeeds or if the command is interrupted.
     async fn cut(
         &self,
         pairs: Vec<(u8, u8)>,

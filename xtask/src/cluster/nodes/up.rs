@@ -456,8 +456,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Removes the objects that this command has created. Containers are removed first, and then
-    /// the other objects in reverse order. Returns the objects that could not be removed.
+    /// Removes the objects that this command has created. Containers are removed first. The other
+    /// objects follow, from newest to oldest. Returns the objects that could not be removed.
     async fn undo(&self) -> Vec<String> {
         let made: Vec<Object> = {
             let mut made = self.made.lock().unwrap_or_else(std::sync::PoisonError::into_inner);

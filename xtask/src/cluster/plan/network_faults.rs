@@ -64,7 +64,7 @@ pub(crate) struct Wear {
     pub(crate) peers: Vec<u8>,
     /// When the fault began, in seconds of Unix time.
     pub(crate) since: u64,
-    /// When the fault ends, or `None` if the fault has no time limit.
+    /// When the fault ends, or `None` if the fault lasts until it is healed.
     pub(crate) until: Option<u64>,
 }
 
@@ -316,8 +316,8 @@ pub(crate) fn probe(kind: Kind, address: &str) -> String {
 }
 
 /// Size in bytes of the ping that measures a rate limit. The first [`BURST`] bytes pass without
-/// delay. Sending the remaining bytes takes [`RATE_PROBE_MS`] milliseconds at the rate `kbit`. The
-/// size is capped, because a packet cannot exceed 65507 bytes.
+/// delay. Sending the remaining bytes takes [`RATE_PROBE_MS`] milliseconds at the given rate in
+/// kbit/s. The size is capped, because a packet cannot exceed 65507 bytes.
 fn size(kbit: u32) -> u32 {
     (BURST + kbit * RATE_PROBE_MS / 8).min(60_000)
 }
