@@ -123,7 +123,7 @@ pub enum Start {
     Spawn,
     /// This host's etcd data is no longer valid. Archive it, then offer to join as a new member.
     Archive,
-    /// The etcd data are missing. Ask the cluster to remove this host's old member, then offer to
+    /// The etcd data is missing. Ask the cluster to remove this host's old member, then offer to
     /// join as a new member.
     DiskLost,
     /// This host began to leave the cluster before the agent last stopped. The host has lost its

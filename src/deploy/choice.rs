@@ -100,7 +100,7 @@ pub enum RollbackRefused {
          list`"
     )]
     RolledBack(u64),
-    /// The target deploy is the newest deploy that has not been rolled back.
+    /// The target is already the current deploy: no later deploy is left to roll back.
     #[error("cannot return to deploy {0}: it is already the current deploy")]
     Newest(u64),
 }
@@ -203,9 +203,9 @@ impl Deploys {
         })
     }
 
-    /// Returns the number for the next deploy: one more than the highest number in use. A number is
-    /// in use if that deploy is in the store, or if a host still runs it. The parameter `running`
-    /// lists the deploys that hosts run.
+    /// Returns the number for the next deploy: one more than the highest number in use. A deploy's
+    /// number is in use while the deploy is in the store, or while a host still runs it. The
+    /// parameter `running` lists the deploys that hosts run.
     pub fn next_id(&self, running: impl IntoIterator<Item = u64>) -> u64 {
         let known = self.known.keys().chain(&self.unknown).copied().chain(running);
         known.max().unwrap_or_default().saturating_add(1)

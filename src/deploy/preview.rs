@@ -19,8 +19,8 @@ use crate::matching::ThisHost;
 use crate::planner::{self, Input, Overrides, Planner};
 use crate::spec::Value;
 
-/// The simulated time that passes between computing a host's old graph and its new graph. Collect
-/// rules can have timers, and this time is long enough for all of them to expire.
+/// The simulated time that passes between computing a host's old graph and its new graph. One year
+/// is long enough for the timers of all collect rules to expire.
 const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
 /// The maximum number of times that the preview advances its clock to skip a delay. Such delays
 /// come from the `wait` setting of collect rules.

@@ -37,8 +37,8 @@ pub(super) async fn run(agent: Arc<Context>) {
 
 /// Waits until the controller reports that no host is joining.
 ///
-/// If this host can run etcd, the function also waits until the report lists this host. Before
-/// that, the controller has not seen this host, and may still add it as a member.
+/// If this host can run etcd, the function also waits until the controller's report lists this
+/// host. An unlisted host is still unknown to the controller, and may soon be added as a member.
 async fn formed(agent: &Context) -> Result<(), StoreError> {
     let key = keys::decision();
     let rests = |entry: &Entry| {

@@ -346,8 +346,8 @@ impl Context {
         });
     }
 
-    /// Whether the cluster has a quorum without this host. A voter counts only if it answered the
-    /// last probe.
+    /// Whether the cluster has a quorum without this host. A voter counts only if it reported a
+    /// leader in the last probe.
     fn others_have_quorum(&self) -> bool {
         let Some(member) = self.folder.identity().member else { return false };
         let own = show_id(member);

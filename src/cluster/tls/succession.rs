@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::store::PREFIX;
 
 /// During a CA replacement, the old CA approves the new CA by issuing a certificate for the new
-/// CA's key. This is the DNS name in that certificate. No host can request a certificate with this
-/// name.
+/// CA's key. This constant is the DNS name in that certificate. No host can request a certificate
+/// with this name.
 pub const CONFIRMED: &str = "_authority.host.quorate";
 
 /// The store key of the [`AuthorityRecord`].

@@ -85,8 +85,8 @@ struct LeaderMemory {
     decides: bool,
     clocks: Clocks,
     keeper: SpaceHistory,
-    /// The lines from the last call of `report`. Each line says why a host keeps its present role
-    /// for now.
+    /// The lines that `report` has logged and must not repeat. Each line says why a host keeps its
+    /// present role for now.
     said: Vec<String>,
     /// Whether the history of membership changes may have grown since it was last trimmed to
     /// [`HISTORY`] entries.
@@ -127,7 +127,8 @@ fn settings(agent: &Context) -> clocks::Settings {
 }
 
 /// Asks the local etcd for the state of the cluster, and builds the input for a membership
-/// decision. All timers start at zero, as they do in a newly elected controller.
+/// decision. Like a newly elected controller, this function does not know how long a member has
+/// been unreachable or ready. These durations start at zero.
 pub(super) async fn observation(agent: &Context) -> Option<DecisionInput> {
     let own = agent.rpc.probe(&agent.own_url).await?;
     let records = records(&agent.store).await.ok()?;

@@ -99,8 +99,8 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks the local etcd for its status. If `after` is set, the function first sleeps for the poll
-/// interval that `after` selects.
+/// Asks the local etcd for its status. If the parameter `after` is set, the function first sleeps
+/// for the corresponding poll interval.
 pub(crate) fn look(
     agent: &Context,
     after: Option<ProbeTiming>,

@@ -1,6 +1,6 @@
-//! `quorate cluster leave|remove|move-leader|away|restart`: requests about one host. This module
-//! writes keys to the store. The controller or the affected host's agent reads the keys and carries
-//! out the request.
+//! `quorate cluster leave|remove|move-leader|away|restart`: requests about one host. For most
+//! requests, this module writes a key to the store. The controller or the affected host's agent
+//! then acts on that key. `move-leader` calls etcd directly.
 
 use std::time::Duration;
 

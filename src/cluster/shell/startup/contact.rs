@@ -18,10 +18,9 @@ use crate::cluster::state_folder::StateIdentity;
 /// How long a restarting member waits for the other members to answer. The wait is short, because
 /// members without a quorum might not answer until this member runs.
 ///
-/// But a healthy cluster must have time to answer, even on a slow network. For example, this
-/// machine may be a clone of a member that is still running. The agent needs the cluster's answer
-/// to detect that the original member is running. Without the answer, the agent would start a
-/// second etcd for the same member.
+/// But a healthy cluster must have time to answer, even on a slow network. Suppose this machine is
+/// a clone of a member that is still running. Only the cluster's answer reveals that the original
+/// member is running. Without the answer, the agent would start a second etcd for the same member.
 const COLD: Duration = Duration::from_millis(700);
 
 /// Returns the client URLs to contact: first the stored URLs of the voters, then the seeds.

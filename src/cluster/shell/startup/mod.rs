@@ -178,7 +178,7 @@ impl Server {
     /// would skip a version.
     ///
     /// This function does not check downgrades; etcd does. A downgrade works as long as some other
-    /// member still runs the older version. This function does not know the other members'
+    /// member still runs the older version. But this function does not know the other members'
     /// versions.
     fn cannot_follow(&self, folder: &state_folder::StateFolder) -> Option<String> {
         let last = Version::parse(&folder.identity().etcd?)?;

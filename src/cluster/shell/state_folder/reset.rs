@@ -14,9 +14,9 @@ use crate::ident::HostName;
 /// that owns the directory.
 const MOVED: [&str; 6] =
     ["etcd", "endpoints.json", "members.json", "etcd.log", "etcd.log.1", "recovery.json"];
-/// The files that hold data about other hosts, such as their exports. The list includes `tls`,
-/// which holds this host's certificate and the trusted CA certificates. If a reset left these files
-/// in place, this host would still trust all hosts of the old cluster.
+/// The files that hold data from or about other hosts, such as their exports. The list includes
+/// `tls`, which holds this host's certificate and the trusted CA certificates. If a reset left
+/// these files in place, this host would still trust all hosts of the old cluster.
 const OTHERS: [&str; 7] =
     ["collected.json", "deploy", "exchange.json", "heard", "removes.json", "site.json", "tls"];
 /// The files with this host's own secrets: the key for sealed fields, and generated passwords.

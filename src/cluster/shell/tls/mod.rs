@@ -198,7 +198,7 @@ impl Credentials {
         Ok(())
     }
 
-    /// Cleans up after a CA replacement. Removes the spare copy of the new CA's key, the archived
+    /// Cleans up after a CA replacement. Removes the extra copy of the new CA's key, the archived
     /// key of the old CA, and the administrator's certificate files.
     fn forget_next(&self) {
         *self.next.lock().unwrap_or_else(PoisonError::into_inner) = None;
