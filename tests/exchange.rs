@@ -366,8 +366,8 @@ async fn changes_during_an_outage_are_read_after_compaction() {
     assert_eq!(store.ranges.load(Ordering::SeqCst), 0, "nothing is read as a whole");
     let read = store.changed.load(Ordering::SeqCst);
     // Allow two extra reads. The collecting host may have written two keys of its own just before
-    // the connection broke: its presence record and its public key. After reconnecting, the host
-    // reads all keys that changed during the outage. These may include its own two keys.
+    // the connection broke: its presence record and its public key. If the host missed the watch
+    // events for these writes, it reads both keys after reconnecting.
     assert!((2..=4).contains(&read), "{read} values for one record and its publisher key");
 }
 

@@ -240,7 +240,8 @@ pub enum Consent {
     /// Allows collected resources to read files on this host.
     LocalSource,
     /// Allows the rule to collect dangerous resources, such as `exec`, from an unauthenticated
-    /// host. Normally, etcd authentication must confirm which host wrote such an export.
+    /// host. Normally, etcd authentication must confirm which host wrote such an export. The export
+    /// policy must also allow the export explicitly. This value skips both checks.
     Unauthenticated,
 }
 

@@ -51,9 +51,8 @@ pub fn follow(store: Arc<dyn Store>, prefix: &str) -> mpsc::Receiver<FollowEvent
     messages
 }
 
-/// A record of the keys that the reader has received, and of the revision that it has reached.
-/// After an interruption, the follower compares this record with the store to find the missed
-/// changes.
+/// The keys and the latest revision that the reader has received. After an interruption, the
+/// follower compares both with the store to find the missed changes.
 struct ReportedEntries {
     store: Option<u64>,
     revision: i64,

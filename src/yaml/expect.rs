@@ -1,5 +1,5 @@
-//! Reads YAML values of an expected type. If a value has the wrong type, the error names its actual
-//! type.
+//! Reads YAML values of an expected type. If a value has the wrong type, the error says which type
+//! was found.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

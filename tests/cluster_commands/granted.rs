@@ -185,7 +185,8 @@ fn host_cannot_write_records_of_another_with_auth() {
         n => Err(format!("{n} of 3: {}", hosts[1].ask(&["exports", "list"]).all())),
     });
 
-    // Each host also republishes its public key, which other hosts use to encrypt fields for it.
+    // Each host also republishes its public key. Other hosts need this key to encrypt fields for
+    // that host.
     wait("all keys count again", || {
         let listed = hosts[1].ask(&["host", "list"]).all();
         if listed.matches(" key ").count() == 3 { Ok(()) } else { Err(listed) }
@@ -204,7 +205,7 @@ fn host_cannot_write_records_of_another_with_auth() {
     }
     hosts[0].until("three voters", |report| up(report) == 3);
 
-    // A host that joins later can export too, but it cannot pose as another host.
+    // A host that joins later can export too, but it cannot disable authentication or set labels.
     let mut late = prepared("h4");
     late.join_secured(Some(&seed), &["--token", &token]);
     let four = ["f-h1", "f-h2", "f-h3", "f-h4"];

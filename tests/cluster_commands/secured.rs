@@ -165,10 +165,10 @@ fn recovery_from_a_learner_uses_the_new_peer_url() {
     assert_eq!(of(&alone(host, 1), "h2")["member"]["peer"][0], peer);
 }
 
-/// After a restore, the command says how the other hosts can join again. Normally it suggests
-/// `cluster rejoin`, which keeps a host's certificate. But a snapshot can also be restored into a
-/// new cluster with a different CA. That cluster would reject the old certificates, so the command
-/// must suggest `state reset` instead.
+/// The command `cluster snapshot restore` says how the other hosts can join again. Normally it
+/// suggests `cluster rejoin`, which keeps a host's certificate. But a snapshot can also be restored
+/// into a new cluster with a different CA. That cluster would reject the old certificates, so the
+/// command must suggest `state reset` instead.
 #[test]
 fn restore_suggests_a_reset_if_the_cluster_has_another_ca() {
     let started = |name: &str| {

@@ -29,8 +29,8 @@ enum Deed {
     /// a host.
     DecideWhoVotes,
     ChangeMembers,
-    /// A write to the record of an etcd member. The record names the host that runs the member.
-    /// That host may fetch the CA key, and can then issue certificates.
+    /// A write to the record of an etcd member. The record says which host runs the member. That
+    /// host may fetch the CA key, and can then issue certificates.
     IssueCertificates,
 }
 

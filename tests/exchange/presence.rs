@@ -1,5 +1,5 @@
-//! Tests what happens to the exports of an agent that is killed or restarted. Also tests agents
-//! that run with `--noop`, and two agents with the same host name.
+//! Tests what happens to the exports of an agent that is killed or restarted. Also tests exporting
+//! with `--noop`, and exporting from two agents with the same host name.
 
 use super::*;
 

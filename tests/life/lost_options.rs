@@ -150,9 +150,8 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     let takes = |at: usize| options.get(at + 1).is_some_and(|next| !next.starts_with("--"));
     let mut options = options.to_vec();
     match wrong {
-        // Drop all options except `--hostname`. The agent must keep its name. On a real host, the
-        // agent would get the same name from the machine. In a test, the name comes only from this
-        // option.
+        // Drop all options except `--hostname`, because the agent must keep its name. A real agent
+        // can get its name from the machine, but a test agent needs this option.
         Wrong::AllMissing => options.truncate(2),
         Wrong::Missing(flag) => {
             let at = at(flag);

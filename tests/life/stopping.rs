@@ -114,8 +114,8 @@ fn host_that_leaves_at_once_releases_its_name() {
     assert!(read(&hosts[1], PerHost::Host.of("h2")).is_some());
 }
 
-/// Sends SIGTERM to each of three voters in turn. Then restarts one host alone, and sends it SIGINT
-/// while it waits for a quorum.
+/// Sends SIGTERM to each of three voters in turn, including the leader. Then restarts one host
+/// alone, and sends it SIGINT while it waits for a quorum.
 #[test]
 fn every_role_stops_within_3_seconds_and_stays_a_member() {
     let (hosts, mut agents) = three();

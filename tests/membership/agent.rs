@@ -159,8 +159,8 @@ impl World {
             Command::Accept { mode, .. } => {
                 let host = &mut self.hosts[i];
                 host.folder.member = host.child.as_ref().and_then(|c| c.member);
-                // This host is creating the cluster. It counts as a member only after it has
-                // written the cluster's records to the store.
+                // With `Mode::New`, the host is creating the cluster. It counts as a member only
+                // after it has written the cluster's records to the store.
                 if mode == Mode::New {
                     return None;
                 }

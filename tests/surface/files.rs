@@ -27,7 +27,7 @@ fn error_of(status: &serde_json::Value, id: &str) -> String {
     found["error"].as_str().unwrap_or_default().to_owned()
 }
 
-/// How many times the agent has run a resource, according to its metrics.
+/// The total number of runs of all resources, according to the agent's metrics.
 fn runs(site: &Site) -> u64 {
     let mut stream = UnixStream::connect(site.path("state/agent.sock")).expect("a socket");
     stream.write_all(b"{\"get\":\"metrics\"}\n").expect("a question");

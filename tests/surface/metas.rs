@@ -82,7 +82,8 @@ fn burst_heals_at_once_and_the_rest_one_by_one() {
     let first = healed_after(&site, "f", 5);
     assert!(first < Duration::from_secs(1), "{first:?}");
     // Damage the file eight more times. Each repair is one run of the resource. `burst: 5` allows
-    // five runs without delay. After those, `limit: 1` allows only one run per second.
+    // five runs without delay, including the repair above. After those, `limit: 1` allows only one
+    // run per second.
     let rest: Duration = (0..8).map(|_| healed_after(&site, "f", 10)).sum();
     assert!(rest >= Duration::from_secs(2), "{rest:?} for eight after a burst of five");
 }

@@ -33,9 +33,9 @@ pub(crate) use endpoints::{read_cluster_key, requires_root};
 const FIRST_PAGE: i64 = 60;
 /// The maximum number of entries per page, so that no single answer takes too long.
 const MAX_PAGE: i64 = 4_000;
-/// The maximum number of entries per prefix when several prefixes are read in one request. Some
-/// prefixes have one record per host, and most clusters have fewer hosts than this limit. Even if
-/// all records have the maximum size, the answer holds only 16 MiB per prefix.
+/// The maximum number of entries per prefix when several prefixes are read in one request. In most
+/// clusters, that is enough for a prefix with one record per host. Even if all records have the
+/// maximum size, the answer holds only 16 MiB per prefix.
 const SHARED_PAGE: i64 = 256;
 /// For etcd, a limit of 0 means all entries.
 const NO_LIMIT: i64 = 0;

@@ -158,7 +158,7 @@ fn receive(socket: &OwnedFd) -> Result<Vec<KernelMessage>, Errno> {
     match net::recv(socket, &mut bytes[..], RecvFlags::empty()) {
         Ok((length, _)) => Ok(netlink::read(&bytes[..length])),
         // `NOBUFS` means that the receive buffer overflowed. The kernel could not report some
-        // packets to this program, so it let them through without a delay.
+        // packets to this program. Those packets passed without a delay.
         Err(Errno::AGAIN | Errno::INTR | Errno::NOBUFS) => Ok(Vec::new()),
         Err(failure) => Err(failure),
     }
