@@ -96,8 +96,8 @@ pub enum StartError {
         /// The directory.
         folder: PathBuf,
     },
-    /// This member has lost its etcd data. No other member answers, so the data cannot be copied
-    /// again.
+    /// This member has lost its etcd data. Too few other members answer, so the data cannot be
+    /// copied again.
     #[error(
         "cannot start etcd: its data in {} {found}; start the other members, so that this host \
          can get a new copy",

@@ -352,7 +352,7 @@ impl Watches {
     }
 
     /// Ends all watches. Each `watchcmd` process normally gets SIGTERM first. If `at_once` is set,
-    /// it gets SIGKILL immediately.
+    /// the process gets SIGKILL immediately.
     pub(crate) async fn stop(&mut self, at_once: bool) {
         self.file_watcher.end().await;
         self.commands.stop(at_once).await;

@@ -392,7 +392,7 @@ fn some_host_follows(known: &Known, connected: &Connected) -> Result<(), Command
 }
 
 /// If the files to deploy contain mistakes, this function prints all mistakes and fails. It also
-/// fails if the directory has no graph file for any target host.
+/// fails if none of the target hosts has a graph file in the directory.
 fn accept(checked: &Checked, directory: &Directory, json: bool) -> Result<(), CommandError> {
     if !checked.mistakes.is_empty() {
         let count = counted(checked.mistakes.len(), "error");

@@ -198,9 +198,9 @@ pub(super) fn plan(
     text
 }
 
-/// Returns a command line for starting an agent that accepts deploys. The function reads the
-/// current command line of the agent in `state_dir`. It then replaces `yaml FILE` with the
-/// subcommand `empty`. Join tokens are left out.
+/// Returns a command line for restarting an agent so that it gets its graph from deploys. The
+/// function reads the current command line of the agent in `state_dir`. It then replaces
+/// `yaml FILE` with the subcommand `empty`. Join tokens are left out.
 pub(super) fn start_line(state_dir: &Path) -> Option<String> {
     use crate::agent::requests::socket::{Topic, ask};
     let status: Json = serde_json::from_str(&ask(state_dir, Topic::Status).ok()?).ok()?;

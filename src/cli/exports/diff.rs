@@ -20,7 +20,7 @@ use crate::exchange::requests::{Answer, Request, listing};
 use crate::ident::HostName;
 use crate::matching::ThisHost;
 
-/// How one export differs between the user's graph file and the store.
+/// How one of this host's exports differs between the user's graph file and the store.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Difference {
     /// The symbol that is printed before the export: `+` new, `~` changed, `-` withdrawn, `!`

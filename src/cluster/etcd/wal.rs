@@ -27,8 +27,8 @@ pub struct WalEnd {
 const METADATA: u64 = 1;
 /// The record type that holds the raft state. Every log has such a record near its start.
 const STATE: u64 = 3;
-/// [`owner`] searches this many records at the start of a log for the member ID and the cluster ID.
-/// Reading one record is not enough, because the first record holds only a checksum.
+/// To find the member ID and the cluster ID, [`owner`] reads up to this many records from the start
+/// of a log. Reading one record is not enough, because the first record holds only a checksum.
 const LOOKED_AT: usize = 4;
 
 /// Reads the member ID and the cluster ID from the start of a write-ahead log. Returns `None` if

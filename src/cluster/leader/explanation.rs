@@ -84,8 +84,8 @@ impl Explanation {
     /// Returns `true` if no host is in the middle of joining.
     ///
     /// A learner counts as joined once it has caught up and is ready, even though it has no vote.
-    /// Such a learner may stay without a vote for a long time. The controller writes an
-    /// [`Explanation`] only when it has no change to make, so no promotion is due.
+    /// Waiting for its promotion could take a long time. No promotion is due now, because the
+    /// controller writes an [`Explanation`] only when it has no change to make.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

@@ -164,8 +164,8 @@ impl SpaceHistory {
                 and delete unneeded data";
             return SpacePlan { steps: Vec::new(), warning: Some(warning.into()) };
         }
-        // If the store is full again soon after a cleanup, old revisions may be the cause. In that
-        // case, compact all of them.
+        // If the store is full again soon after a cleanup, old revisions may be the cause. So
+        // compact all of them.
         let kept = if again { 0 } else { KEPT.min(sight.revision / 2) };
         (self.cured, self.drained) = (Some(now), again);
         let mut steps = vec![Step::Compact(sight.revision - kept)];

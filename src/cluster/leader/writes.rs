@@ -187,7 +187,8 @@ pub fn open(change: &ChangeRecord, fence: LeaderClaim) -> Txn {
 pub struct Closing {
     /// The record that tells the added host to start etcd as a new member.
     pub order: Option<NominateRecord>,
-    /// The ID of the added member, and the record of its public key. `None` if no member was added.
+    /// The ID of the added member, and the record of its public key. `None` if no member was added,
+    /// or if the member's agent reports no key.
     pub noted: Option<(u64, MemberRecord)>,
     /// If the host failed to join, this record makes it wait before its next attempt.
     pub quarantine: Option<QuarantineRecord>,

@@ -135,7 +135,7 @@ pub struct Health {
     pub index: u64,
     /// The index of the last log entry that the member has applied.
     pub applied: u64,
-    /// How many entries of the longest log the member has not applied yet.
+    /// The highest log index among all members, minus this member's `applied` index.
     pub lag: u64,
     /// The size of the member's data.
     pub db_bytes: u64,

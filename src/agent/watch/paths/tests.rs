@@ -405,8 +405,8 @@ proptest! {
                 }
                 1 if there => world.take(name),
                 2 | 3 if !there && world.dirs.contains_key(Path::new(name).parent().unwrap()) => {
-                    // Action 3 also creates a subdirectory in the new directory, before the
-                    // registry receives the event for the new directory.
+                    // If `step` is 3, the new directory gets a subdirectory before the registry
+                    // receives the event.
                     if step == 3 {
                         world.inodes += 1;
                         world.dirs.insert(format!("{name}/deep").into(), world.inodes);
