@@ -1,6 +1,6 @@
 //! `cluster cp`: copies files to, from and between nodes.
 
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
@@ -131,14 +131,24 @@ fn read(from: &Path, to: &str) -> anyhow::Result<Vec<File>> {
     let own = from.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let target = if to.ends_with('/') { format!("{to}{own}") } else { to.to_owned() };
     let mut files = Vec::new();
-    let mut pending = vec![(from.to_owned(), target)];
-    while let Some((path, target)) = pending.pop() {
+    // The third part identifies the directories that contain the path.
+    let mut pending = vec![(from.to_owned(), target, Vec::new())];
+    while let Some((path, target, mut parents)) = pending.pop() {
         let data = std::fs::metadata(&path).map_err(|e| missing(e, &path))?;
         if data.is_dir() {
+            let id = (data.dev(), data.ino());
+            if parents.contains(&id) {
+                let message = format!(
+                    "{} leads back to a directory that contains it; remove this symbolic link",
+                    path.display()
+                );
+                return Err(Exit::error(Exit::FAILED, message));
+            }
+            parents.push(id);
             for entry in std::fs::read_dir(&path).map_err(|e| missing(e, &path))? {
                 let entry = entry?;
                 let name = entry.file_name().to_string_lossy().into_owned();
-                pending.push((entry.path(), format!("{target}/{name}")));
+                pending.push((entry.path(), format!("{target}/{name}"), parents.clone()));
             }
         } else {
             let bytes = std::fs::read(&path).map_err(|e| missing(e, &path))?;
@@ -299,6 +309,22 @@ mod tests {
         ] {
             assert_eq!(end(text), wanted, "{text}");
         }
+    }
+
+    #[test]
+    fn link_to_a_parent_directory_is_rejected_by_name() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| root.path().join(path);
+        std::fs::create_dir(at("a")).unwrap();
+        std::fs::write(at("a/file"), "x").unwrap();
+        std::os::unix::fs::symlink("a", at("b")).unwrap();
+        let targets: Vec<_> = read(root.path(), "/t").unwrap().into_iter().map(|f| f.0).collect();
+        assert_eq!(targets, ["/t/a/file", "/t/b/file"], "two paths to one directory are no loop");
+
+        std::os::unix::fs::symlink(".", at("a/again")).unwrap();
+        let error = read(&at("a"), "/t").unwrap_err().to_string();
+        let wanted = format!("{} leads back to a directory that contains", at("a/again").display());
+        assert!(error.starts_with(&wanted), "{error}");
     }
 
     #[test]
