@@ -294,6 +294,17 @@ pub enum Outcome {
     WouldChange(String),
 }
 
+/// The start of the text that [`Outcome::not_yet`] returns.
+pub(crate) const NOT_YET: &str = "cannot be applied yet: ";
+
+impl Outcome {
+    /// The result of a dry run in which a prerequisite, such as an input file, is missing. This is
+    /// not a failure, because another resource may create the prerequisite in a real run.
+    fn not_yet(problem: &str) -> Outcome {
+        Outcome::WouldChange(format!("{NOT_YET}{problem}"))
+    }
+}
+
 /// The data and services that a resource can use while it runs.
 #[derive(Clone)]
 pub struct Context {

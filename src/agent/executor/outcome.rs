@@ -29,15 +29,16 @@ const STEP_VERBS: [&str; 10] = [
 /// Builds the log text for a run that skipped its change, for example because of `--noop`.
 ///
 /// If `what` is a list of steps, each step is reworded: `content written` becomes
-/// `content would be written`. Any other text only gets a prefix. If `what` has the form
-/// `problem; remedy`, the prefix is `cannot be applied yet`. A resource uses this form when it
-/// lacks something, such as an input file.
+/// `content would be written`. A text that reports a missing prerequisite stays as it is. Any other
+/// text only gets a prefix.
 fn planned(what: &str) -> String {
+    if what.starts_with(kind::NOT_YET) {
+        return what.to_owned();
+    }
     let steps: Option<Vec<String>> = what.split(", ").map(planned_step).collect();
     match steps.filter(|_| !what.contains("; ")) {
         Some(steps) => steps.join(", "),
         None if what.starts_with("removed ") => format!("would be {what}"),
-        None if what.contains("; ") => format!("cannot be applied yet: {what}"),
         None => format!("would be changed: {what}"),
     }
 }
@@ -164,8 +165,10 @@ mod tests {
             ),
             (
                 "there is no user; have it added",
-                "cannot be applied yet: there is no user; have it added",
+                "would be changed: there is no user; have it added",
             ),
+            ("`a; b` executed", "would be changed: `a; b` executed"),
+            ("cannot be applied yet: no input is set", "cannot be applied yet: no input is set"),
         ] {
             assert_eq!(planned(what), wanted);
         }

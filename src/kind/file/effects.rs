@@ -57,7 +57,7 @@ fn converge<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcom
             Err(Trouble::Raced(error)) => raced = error,
             // In a dry run, a missing prerequisite is not an error: another resource may create it
             // in a real run.
-            Err(Trouble::Lacking(what)) if !job.apply => return Ok(Outcome::WouldChange(what)),
+            Err(Trouble::Lacking(what)) if !job.apply => return Ok(Outcome::not_yet(&what)),
             Err(Trouble::Lacking(what)) => {
                 return Err(format!("{}: {what}", shown(path, wanted.directory)));
             }

@@ -83,8 +83,8 @@ pub(in crate::kind) enum Filling<'a> {
 /// for example, if the file changes while it is copied.
 #[derive(Debug, Error)]
 #[error(
-    "the source file has an unexpected size. If another program is writing the source, try again. \
-     If the source is in /proc or /sys, copy it with an `exec` resource"
+    "the source has an unexpected size; wait until other programs stop writing to it, or use \
+     `exec` if the source is in /proc or /sys"
 )]
 pub(in crate::kind) struct Unsteady;
 
