@@ -260,7 +260,7 @@ impl Resource for Tar {
                 let path = path.display();
                 let words =
                     format!("content set to an archive of {path} as soon as that path exists");
-                return Ok(Outcome::not_yet(&words));
+                return Ok(Outcome::WouldChange(words));
             }
             let at = ConfinedPath { path: &tar.path, within: within.as_deref() };
             converge(at, apply, &cancel, |to| tar.fill(to))
