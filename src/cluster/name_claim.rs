@@ -29,7 +29,7 @@ pub struct Asking<'a> {
 pub fn refusal(asking: Asking<'_>, holder: Option<&HostRecord>) -> Option<StartError> {
     let host = asking.host.to_owned();
     let Some(holder) = holder else {
-        let who = "its record has an unknown format".into();
+        let who = "no details: this version cannot read its registration".into();
         return Some(StartError::HostTaken { host, who });
     };
     let at = match holder.client.first() {
@@ -104,7 +104,7 @@ mod tests {
                 Some(taken("instance 00000000, pid 7, at http://10.0.0.7:2379")),
             ),
             (Some(holder("x", "aa", "1", &[])), Some(taken("instance x, pid 7"))),
-            (None, Some(taken("its record has an unknown format"))),
+            (None, Some(taken("no details: this version cannot read its registration"))),
         ] {
             let said = refusal(asking, holder.as_ref()).map(|error| error.to_string());
             assert_eq!(said, want, "{holder:?}");

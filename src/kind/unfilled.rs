@@ -21,8 +21,7 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
          `{field}` to an initial value"
     );
     let planned = format!(
-        "`{field}` set to the value `{key}` from {from} after that resource has \
-     run"
+        "`{field}` set to the output of {from} (its `{key}` field) after that resource has run"
     );
     Arc::new(Unfilled { why, planned })
 }

@@ -99,7 +99,7 @@ fn addresses_of_other_hosts_are_rejected() {
 fn contradicting_and_incomplete_flags_are_rejected() {
     let host = Host::new("h1");
     let mixed = format!(
-        "{} does not use TLS, but https://127.0.0.1:1 turns on TLS for all connections; use \
+        "{} does not use TLS, but you also passed https://127.0.0.1:1, which needs TLS; use \
          https:// in all URLs",
         host.client_url()
     );

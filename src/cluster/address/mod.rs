@@ -263,12 +263,7 @@ mod tests {
                 "the client URL and the peer URL need different ports",
             ),
             ("0.0.0.0:5", "127.0.0.1:6", true, "use an address that other hosts can reach"),
-            (
-                "https://127.0.0.1:5",
-                "http://127.0.0.1:6",
-                false,
-                "turns on TLS for all connections; use https://",
-            ),
+            ("https://127.0.0.1:5", "http://127.0.0.1:6", false, "which needs TLS; use https://"),
         ] {
             let said = judged(&[client], &[peer], &[], insecure);
             assert!(said.contains(want), "{client} {peer}: {said}");
@@ -287,7 +282,7 @@ mod tests {
             ("http://127.0.0.1:1", "", "https://127.0.0.1:3", "http://127.0.0.1:1"),
         ] {
             let said = judged(&[client], &[peer], &[seeds], false);
-            let want = format!("{plain} does not use TLS, but https://");
+            let want = format!("{plain} does not use TLS, but you also passed https://");
             assert!(said.starts_with(&want), "{client} {peer} {seeds}: {said}");
         }
     }
@@ -310,10 +305,10 @@ mod tests {
         assert_eq!(judged("http://h1", true, None), "http://h1:2379");
         assert_eq!(judged("http://127.0.0.1", false, None), "http://127.0.0.1:2379");
         assert_eq!(judged("h1", false, Some("--token")), "https://h1:2379");
-        assert!(judged("http://h1", true, Some("--token")).contains(
-            "but --token turns on TLS for all \
-             connections"
-        ));
+        assert!(
+            judged("http://h1", true, Some("--token"))
+                .contains("but you also passed --token, which needs TLS")
+        );
     }
 
     #[test]

@@ -28,8 +28,8 @@ pub enum TlsError {
     },
     /// A URL has `http`, but another option needs TLS.
     #[error(
-        "{url} does not use TLS, but {asks} turns on TLS for all connections; use https:// in \
-     all URLs"
+        "{url} does not use TLS, but you also passed {asks}, which needs TLS; use https:// in all \
+         URLs"
     )]
     Mixed {
         /// The offending `http://` URL.

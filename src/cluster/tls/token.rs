@@ -193,7 +193,10 @@ pub enum JoinRefusal {
         deployer: bool,
     },
     /// The request has neither a token nor a valid certificate for the requesting host.
-    #[error("the host sent neither a join token nor a valid certificate for its own name")]
+    #[error(
+        "the request has neither a join token nor a valid certificate for the requested host \
+     name"
+    )]
     Stranger,
     /// The host is not a member, but requested a member certificate or the CA's key.
     #[error(

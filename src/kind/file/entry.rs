@@ -83,8 +83,8 @@ pub(in crate::kind) enum Filling<'a> {
 /// for example, if the file changes while it is copied.
 #[derive(Debug, Error)]
 #[error(
-    "the source has an unexpected size; wait until other programs stop writing to it, or use \
-     `exec` if the source is in /proc or /sys"
+    "the source has an unexpected size; try again when no program is writing the source; to copy \
+     from /proc or /sys, use `exec`"
 )]
 pub(in crate::kind) struct Unsteady;
 

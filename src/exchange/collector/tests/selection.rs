@@ -139,7 +139,11 @@ fn export_for_another_host_is_ignored() {
     only.to = HostSelector::Names(vec!["lb2".into()]);
     let mut site = files(vec![only], &["rule: r"]);
     let found = site.run();
-    assert_eq!(found.messages, ["XC14 file[a] from h1: `to` does not include lb1; ignored"]);
+    assert_eq!(
+        found.messages,
+        ["XC14 file[a] from h1: the export's `to` list does not include \
+     lb1; ignored"]
+    );
     assert!(!found.held[0].code.degrades());
     site.me = ThisHost::new(host("lb2"));
     assert_eq!(names(&site.run()), ["a"]);

@@ -222,7 +222,10 @@ fn sorted<'a>(
             messages.push(format!("XE01 {}[{name}]: {why}; not published", export.kind));
         } else if export.channel.is_empty() || export.kind.is_empty() {
             let id = address.id();
-            messages.push(format!("XE01 {id}: its channel or kind is empty; not published"));
+            messages.push(format!(
+                "XE01 {id}: the export has an empty `channel` or kind; not \
+             published"
+            ));
         } else if matches!(export.sealing, Sealing::Wanted(_)) {
             let id = address.id();
             messages.push(format!(

@@ -91,7 +91,7 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
     let alone = seen.learners.is_empty() && safer && can_remove;
     alone.then_some(Action::Remove {
         id: voter.id,
-        why: "it is dead, and the cluster tolerates more failures without its dead voters",
+        why: "it is dead, and dead voters make a quorum harder to reach",
     })
 }
 
