@@ -269,9 +269,8 @@ fn operator_labels_select_exports_and_collectors_at_once() {
     wait("it is held", || {
         let messages = host.ask(&["status", "--json"]).json()["messages"].to_string();
         let held = messages.contains("me.labels.role is undefined")
-            && messages.contains(
-                "XC14 file[for-web] from h1: the export's `to` list does not include h1",
-            );
+            && messages
+                .contains("XC14 file[for-web] from h1: the export's `to` list does not include h1");
         if held { Ok(()) } else { Err(messages) }
     });
     good(host.ask(&["host", "label", "h1", "role=web", "dc=a"]));
