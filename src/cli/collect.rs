@@ -30,9 +30,9 @@ Examples:
                            show step by step how the rules treat one export
   quorate exports list --json > exports.json
   quorate collect explain --exports exports.json --graph site.yaml --on lb1
-                           test rules on saved exports, without an agent
+                           test the rules on saved exports, without an agent
   quorate collect explain --graph site.yaml --on lb2
-                           test rules on the current exports, with the name and
+                           test the rules on current exports, with the name and
                            labels of lb2
 
 The file for --exports contains one JSON object with these keys:
@@ -84,8 +84,8 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = ACCEPT_HELP)]
 struct AcceptArgs {
-    /// Resume this collect rule with the exports that still exist. A rule pauses when more exports
-    /// disappear than its `max_drop` allows
+    /// Resume this collect rule with the exports that still exist. A rule pauses if too many
+    /// exports disappear at once (see `max_drop`)
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
     /// Use the exports that are in the store now, even if the store was replaced or holds older

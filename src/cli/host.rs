@@ -87,7 +87,7 @@ enum Verb {
          its agent is running. The host loses its vote, and its certificate is not renewed. Its \
          agent publishes no exports and does not write `kv` resources to the store. If \
          authentication is enabled (`quorate cluster auth enable`), etcd rejects all writes from \
-         the host. Collect rules with `gone: remove` delete the resources that came from the host. \
+         the host. If a collect rule has `gone: remove`, it deletes the resources from that host. \
          To lock out a stolen host, run `quorate cluster expel`.\n\n{EXIT_CODES}"
     ))]
     Decommission {

@@ -320,7 +320,7 @@ pub(super) struct Args {
     log_format: LogFormat,
     /// Serve metrics for Prometheus at http://ADDR/metrics
     ///
-    /// ADDR is IP:PORT, IP or :PORT. If you omit ADDR, the agent listens on 127.0.0.1:9233.
+    /// ADDR is `IP:PORT`, `IP` or `:PORT`. If you omit ADDR, the agent listens on 127.0.0.1:9233.
     #[arg(
         long,
         alias = "metrics",

@@ -46,7 +46,7 @@ Exit codes:
   0  the host is healthy
   1  no agent is running
   1  a resource has failed or is blocked
-  1  this host cannot apply a collected export, or cannot publish its own
+  1  this host cannot apply a collected export, or cannot publish an export
   1  the graph file was rejected
   2  invalid command line
 

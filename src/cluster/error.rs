@@ -99,8 +99,8 @@ pub enum StartError {
     /// This member has lost its etcd data. Too few other members answer, so the data cannot be
     /// copied again.
     #[error(
-        "cannot start etcd: its data in {} {found}; start the other members, so that this host \
-         can get a new copy",
+        "cannot start etcd: its data in {} {found}. Start the other members. This host then \
+         copies the data from them",
         folder.display()
     )]
     DataGone {

@@ -29,7 +29,7 @@ pub struct Asking<'a> {
 pub fn refusal(asking: Asking<'_>, holder: Option<&HostRecord>) -> Option<StartError> {
     let host = asking.host.to_owned();
     let Some(holder) = holder else {
-        let who = "no details: this version cannot read its registration".into();
+        let who = "its details are unreadable".into();
         return Some(StartError::HostTaken { host, who });
     };
     let at = match holder.client.first() {
@@ -104,7 +104,7 @@ mod tests {
                 Some(taken("instance 00000000, pid 7, at http://10.0.0.7:2379")),
             ),
             (Some(holder("x", "aa", "1", &[])), Some(taken("instance x, pid 7"))),
-            (None, Some(taken("no details: this version cannot read its registration"))),
+            (None, Some(taken("its details are unreadable"))),
         ] {
             let said = refusal(asking, holder.as_ref()).map(|error| error.to_string());
             assert_eq!(said, want, "{holder:?}");

@@ -80,11 +80,7 @@ impl DataOwner {
     /// Describes what is wrong with the etcd data, for an error message. The text completes the
     /// sentence "the data …", for example with "is missing".
     pub fn found_instead(self) -> &'static str {
-        if self == DataOwner::Foreign {
-            "was replaced by another member's data"
-        } else {
-            "is missing"
-        }
+        if self == DataOwner::Foreign { "belongs to another member" } else { "is missing" }
     }
 }
 

@@ -41,10 +41,7 @@ impl<'a> From<&'a PathBuf> for ConfinedPath<'a> {
 
 /// The path leads out of the directory that a collect rule permits.
 #[derive(Debug, Error)]
-#[error(
-    "XC04: {what} outside {within}/, which is the only directory that the collect rule allows; \
-     {remedy}"
-)]
+#[error("XC04: {what} outside {within}/. The collect rule allows only that directory; {remedy}")]
 struct Outside {
     within: String,
     /// The start of the message: `the path leads` or `the symbolic link PATH leads`.

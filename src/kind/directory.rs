@@ -46,8 +46,8 @@ pub(super) const OTHERS_WRITE: mode_t = 0o022;
 /// The path contains a link that another user may have created.
 #[derive(Debug, Error)]
 #[error(
-    "{link} is a symbolic link to {target}, and its owner (user {owner}) could point it anywhere; \
-     use a path without this link, or make root the owner by running `chown -h \
+    "{link} is a symbolic link to {target}. The link belongs to user {owner}, who could point it \
+     anywhere. Avoid the link, or run `chown -h \
      root {link}`"
 )]
 pub(super) struct ForeignLink {
@@ -577,7 +577,7 @@ mod tests {
         for path in [link.clone(), link.join("ssl"), home.join("../ann/link/ssl")] {
             for found in both(&path) {
                 let error = found.unwrap_err().to_string();
-                assert!(error.contains("its owner (user 1000)"), "{error}");
+                assert!(error.contains("belongs to user 1000"), "{error}");
                 assert!(error.contains("ann/link is a symbolic link to /etc"), "{error}");
             }
         }

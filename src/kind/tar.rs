@@ -259,7 +259,7 @@ impl Resource for Tar {
             if let (false, Some(path)) = (apply, tar.inputs.values().find(missing)) {
                 let path = path.display();
                 let words =
-                    format!("content set to an archive of {path} as soon as that path exists");
+                    format!("content set to an archive of {path} (which does not exist yet)");
                 return Ok(Outcome::WouldChange(words));
             }
             let at = ConfinedPath { path: &tar.path, within: within.as_deref() };
@@ -383,7 +383,7 @@ mod tests {
         let input = ann.join("link/passwd");
         let tar = build_values("tar", archive.to_str().unwrap(), &[list(&[&input])]).unwrap();
         let error = tar.run(&context()).await.unwrap_err();
-        assert!(error.contains("its owner (user 1000)"), "{error}");
+        assert!(error.contains("belongs to user 1000"), "{error}");
         let tar = build_values("tar", archive.to_str().unwrap(), &[list(&[&ann])]).unwrap();
         changed(tar.run(&context()).await);
         assert_eq!(entries(&archive)[1], "ann/link Symlink 0", "stored, not followed");

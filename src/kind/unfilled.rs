@@ -20,9 +20,7 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
         "`{field}` comes from {from}, which has not sent `{key}` yet; check that resource, or set \
          `{field}` to an initial value"
     );
-    let planned = format!(
-        "`{field}` set to the output of {from} (its `{key}` field) after that resource has run"
-    );
+    let planned = format!("`{field}` set to a value from {from} (field `{key}`)");
     Arc::new(Unfilled { why, planned })
 }
 

@@ -142,7 +142,7 @@ pub enum SemaphoreError {
     #[error("the name of a lock cannot be a number")]
     Number,
     /// In `NAME:COUNT`, the part after the colon is not a valid count, as in `db:0`.
-    #[error("in NAME:COUNT, COUNT must be a whole number from 1 to 4294967295")]
+    #[error("the count after the colon must be a whole number from 1 to 4294967295")]
     Count,
 }
 

@@ -269,8 +269,10 @@ fn operator_labels_select_exports_and_collectors_at_once() {
     wait("it is held", || {
         let messages = host.ask(&["status", "--json"]).json()["messages"].to_string();
         let held = messages.contains("me.labels.role is undefined")
-            && messages
-                .contains("XC14 file[for-web] from h1: the export's `to` list does not include h1");
+            && messages.contains(
+                "XC14 file[for-web] from h1: the export's field `to` does not include \
+                 h1",
+            );
         if held { Ok(()) } else { Err(messages) }
     });
     good(host.ask(&["host", "label", "h1", "role=web", "dc=a"]));
@@ -283,7 +285,7 @@ fn operator_labels_select_exports_and_collectors_at_once() {
     there("for-all-db");
     wait("one is for others", || {
         let explained = host.ask(&["collect", "explain", "file[for-web]"]).out;
-        if explained.contains("the export's `to` list does not include h1") {
+        if explained.contains("the export's field `to` does not include h1") {
             Ok(())
         } else {
             Err(explained)

@@ -94,8 +94,9 @@ async fn seed_with_unacceptable_tls_is_rejected_with_advice() {
     config.flags.insecure_network = true;
     let plain = url.replace("https", "http");
     let want = format!(
-        "{plain} accepts only TLS, so use https://; also pass either --token (see `quorate \
-         cluster token`) or all of --cert-file, --key-file and --trusted-ca-file"
+        "{plain} accepts only TLS. Use https://, and pass a token from `quorate cluster token` \
+         with --token. To use your own certificate, pass --cert-file, --key-file and \
+         --trusted-ca-file"
     );
     assert_eq!(refused(config).await, (3, want));
     assert!(put(&handle.store, "/quorate/1/kv/a", "1").await, "the first is undisturbed");
@@ -114,8 +115,8 @@ async fn seed_name_missing_in_its_certificate_is_rejected() {
     let mut config = Site::new("h2").config(&[&url]);
     authority.give(&mut config, &LOCAL, 2050);
     let want = format!(
-        "the certificate of {url} is for h1.example, 127.0.0.1, not for localhost; in --seeds, \
-         use a name from the certificate"
+        "the certificate of {url} does not contain the name localhost; in --seeds, use one of \
+         its names: h1.example, 127.0.0.1"
     );
     assert_eq!(refused(config).await, (3, want));
     stop_all([handle]).await;
@@ -201,8 +202,8 @@ async fn faulty_certificate_files_are_rejected_before_start() {
     ours.give(&mut config, &["h9", "10.9.9.9"], 2050);
     config.flags.client_urls = vec!["https://10.0.0.8:2379".into()];
     let want = format!(
-        "this host advertises 10.0.0.8, but its certificate {shown} is only for h9, 10.9.9.9; \
-         advertise a name from the certificate, or use a certificate for 10.0.0.8"
+        "this host advertises 10.0.0.8, but the certificate {shown} lacks that name. Use another \
+         certificate, or advertise one of these names: h9, 10.9.9.9"
     );
     assert_eq!(refused(config).await, (3, want));
 }

@@ -132,9 +132,9 @@ async fn used_forged_and_expired_tokens_are_rejected() {
 
     // Send the invalid join requests first, to check that they do not use up the valid token.
     let config = Site::new("h2").config(&[&url]);
-    let want = "this host has no certificate for the cluster; either pass --token (run `quorate \
-        cluster token` on a host in the cluster to get one), or pass --cert-file, --key-file and \
-        --trusted-ca-file";
+    let want = "this host has no certificate for the cluster. Run `quorate cluster token` on a \
+     host in the cluster, and pass the result with --token. To use your own certificate, pass \
+     --cert-file, --key-file and --trusted-ca-file";
     assert_eq!(refused(config).await, (3, want.to_owned()));
 
     let config = with(Site::new("h2").config(&[&url]), &Secret::from("abc"));
@@ -145,7 +145,7 @@ async fn used_forged_and_expired_tokens_are_rejected() {
     let parts: Vec<&str> = good.expose().split('.').collect();
     let [id, secret, authority] = parts.as_slice() else { panic!("three parts") };
     let unknown = format!(
-        "{join} rejects the certificate request of this host: the token is not valid in this \
+        "{join} did not issue a certificate: the token is not valid in this \
          cluster; create one with `quorate cluster token`"
     );
     let turned: String = secret.chars().rev().collect();
@@ -166,14 +166,14 @@ async fn used_forged_and_expired_tokens_are_rejected() {
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     let (code, said) = refused(with(Site::new("h2").config(&[&url]), &brief)).await;
     let want = format!(
-        "{join} rejects the certificate request of this host: the token expired on *-*-* *:* UTC; \
+        "{join} did not issue a certificate: the token expired on *-*-* *:* UTC; \
          create another with `quorate cluster token`"
     );
     assert!(code == 3 && fits(&said, &want), "{said}");
 
     let config = with(Site::new("h1").config(&[&url]), &good);
     let want = format!(
-        "{join} rejects the certificate request of this host: host name h1 is already used by \
+        "{join} did not issue a certificate: host name h1 is already used by \
          another agent; choose another name with `--hostname`"
     );
     assert_eq!(refused(config).await, (3, want));
@@ -182,7 +182,7 @@ async fn used_forged_and_expired_tokens_are_rejected() {
     until(&second, "known", |s| s.reason.is_none() && s.role != Role::Starting).await;
     let (code, said) = refused(with(Site::new("h3").config(&[&url]), &good)).await;
     let want = format!(
-        "{join} rejects the certificate request of this host: the token was used by h2 on *-*-* \
+        "{join} did not issue a certificate: the token was used by h2 on *-*-* \
          *:* UTC; create another with `quorate cluster token`"
     );
     assert!(code == 3 && fits(&said, &want), "{said}");
@@ -270,7 +270,7 @@ async fn only_voters_hold_the_ca_key() {
     let (port, state) = (first.client + 2, site.path("state"));
     let ask = async |path: &str, body: &str, own: bool| post(port, path, body, &state, own).await;
     let said = ask("/1/authority", r#"{"host":"h2"}"#, true).await;
-    assert!(said.contains("h2 has not proved that it is a member"), "{said}");
+    assert!(said.contains("h2 has not proved its membership"), "{said}");
     for (body, own) in [(r#"{"host":"h1"}"#, true), (r#"{"host":"h2"}"#, false)] {
         let said = ask("/1/authority", body, own).await;
         assert!(

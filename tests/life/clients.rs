@@ -55,7 +55,7 @@ fn named_etcd_must_exist_answer_and_support_learners() {
             "is version 3.3.27, but quorate needs 3.4.0 or later",
         ),
         (program("mute-etcd", ""), "does not print its version"),
-        (program("stuck-etcd", "exec sleep 60"), "does not print its version within 10 s"),
+        (program("stuck-etcd", "exec sleep 60"), "did not print its version within 10 s"),
         ("/nowhere/etcd".into(), "does not start: *"),
     ] {
         let mut command = host.command(&host.words(&[]));

@@ -235,7 +235,7 @@ fn data_of_another_member_is_rejected_without_a_quorum() {
     fs::rename(&away, theirs.join("etcd")).unwrap();
     for (host, folder) in [(one, &mine), (two, &theirs)] {
         let sentence = format!(
-            "cannot start etcd: its data in {} was replaced by another member's data; start the \
+            "cannot start etcd: its data in {} belongs to another member; start the \
              other members, so that this host can copy their data",
             folder.display()
         );

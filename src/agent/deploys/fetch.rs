@@ -20,7 +20,7 @@ pub(crate) async fn fetch(
         };
         data.extend(entry.value);
         if data.len() as u64 > record.size {
-            return Ok(Err("its stored data is larger than its record says".to_owned()));
+            return Ok(Err("the stored files are larger than expected".to_owned()));
         }
     }
     let directory = Directory::decode(data).map_err(|error| error.to_string());

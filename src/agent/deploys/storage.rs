@@ -105,7 +105,7 @@ impl Storage {
         read.filter(|one| one.v == VERSION).unwrap_or_else(|| {
             tracing::warn!(
                 path = %path.display(),
-                "ignoring a damaged file that says which deploy this host runs"
+                "cannot tell which deploy ran last, because a state file is damaged"
             );
             none
         })

@@ -64,8 +64,8 @@ struct Wanted {
     /// Recover after too many voters were lost. The cluster continues with the data of this host
     #[arg(long)]
     lost_quorum: bool,
-    /// Recover after all hosts got new addresses and can no longer find each other. The cluster
-    /// continues with the data of this host
+    /// Use this if all hosts have new addresses and cannot find each other. The cluster continues
+    /// with the data of this host
     #[arg(long)]
     addresses_changed: bool,
     /// Create a new cluster from a snapshot

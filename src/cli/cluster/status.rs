@@ -21,7 +21,7 @@ Main keys of the JSON output:
   at         time of the report, in seconds since 1970
   host       name of the reporting host
   role       role of the reporting host
-  reason     why the reporting host is waiting or blocked
+  reason     why this host is waiting or blocked
   cluster    state of the cluster
 
 Keys of `cluster`:
@@ -30,7 +30,7 @@ Keys of `cluster`:
   voters     current number of voters
   up         number of voters that answer
   quorum     true if the cluster has a quorum
-  tolerance  how many voter failures the quorum survives; null without a quorum
+  tolerance  how many voters can fail; null if there is no quorum
   leader     the host whose etcd is the leader
   decides    the host whose agent adds and removes members
   pending    the membership change that is in progress

@@ -20,7 +20,7 @@ Examples:
   quorate cluster token --deployer >token
                          create a token for a machine that only deploys
   quorate deploy --seeds https://h1:2379 --token-file token site/
-                         deploy from that machine
+                         deploy with this token
 
 The token identifies the cluster's CA, and the joining host trusts only this CA. The joining host \
 requests its certificate from a host given in --seeds. This request normally goes to port 2381, \

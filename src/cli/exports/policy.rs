@@ -22,7 +22,7 @@ use crate::yaml;
 const EXAMPLES: &str = "\
 Examples:
   quorate exports policy set policy.yaml
-  quorate exports policy check policy.yaml  list exports that the file denies
+  quorate exports policy check policy.yaml  list the exports that would be denied
   quorate exports policy show > policy.yaml
   quorate exports policy clear
 
@@ -51,7 +51,7 @@ enum Verb {
     /// Print the policy as YAML
     #[command(after_help = format!("Examples:\n  quorate exports policy show\n\n{EXIT_CODES}"))]
     Show(Ask),
-    /// Show which of the current exports a policy would deny, without setting the policy
+    /// Test a policy against the current exports, without setting it
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Check(WithFile),
     /// Set the policy

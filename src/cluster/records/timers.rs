@@ -68,8 +68,8 @@ impl Timers {
         let (cluster, asked) = (cluster?, asked?);
         (cluster != asked).then(|| {
             format!(
-                "the cluster uses --etcd-heartbeat {} and --etcd-election {}, set when it was \
-                 created; this member ignores its own values, {} and {}",
+                "the cluster uses --etcd-heartbeat {} and --etcd-election {}, which were fixed at \
+                 its creation. This member ignores its own values, {} and {}",
                 cluster.heartbeat, cluster.election, asked.heartbeat, asked.election
             )
         })
@@ -124,8 +124,8 @@ mod tests {
         let said = Timers::disregarded(Some(short), Some(usual)).unwrap();
         assert_eq!(
             said,
-            "the cluster uses --etcd-heartbeat 20 and --etcd-election 200, set when it was \
-             created; this member ignores its own values, 100 and 1000"
+            "the cluster uses --etcd-heartbeat 20 and --etcd-election 200, which were fixed at \
+             its creation. This member ignores its own values, 100 and 1000"
         );
     }
 

@@ -87,7 +87,7 @@ pub enum TlsError {
     )]
     BadToken,
     /// The cluster rejected this host's certificate request.
-    #[error("{url} rejects the certificate request of this host: {why}")]
+    #[error("{url} did not issue a certificate: {why}")]
     JoinRefused {
         /// The URL to which this host sent its certificate request.
         url: String,
@@ -121,8 +121,8 @@ pub enum TlsError {
     },
     /// This host advertises a name that its certificate lacks.
     #[error(
-        "this host advertises {name}, but its certificate {} is only for {presented}; advertise a \
-         name from the certificate, or use a certificate for {name}",
+        "this host advertises {name}, but the certificate {} lacks that name. Use another \
+         certificate, or advertise one of these names: {presented}",
         cert.display()
     )]
     NotForUs {
@@ -135,9 +135,9 @@ pub enum TlsError {
     },
     /// This host has no certificate.
     #[error(
-        "this host has no certificate for the cluster; either pass --token (run `quorate \
-         cluster token` on a host in the cluster to get one), or pass --cert-file, --key-file \
-         and --trusted-ca-file"
+        "this host has no certificate for the cluster. Run `quorate cluster token` on a host in \
+         the cluster, and pass the result with --token. To use your own certificate, pass \
+         --cert-file, --key-file and --trusted-ca-file"
     )]
     NoCertificate,
     /// This host has no certificate, because its cluster was created without TLS.
@@ -171,8 +171,8 @@ pub enum TlsError {
     },
     /// The seed's certificate names another host.
     #[error(
-        "the certificate of {url} is for {presented}, not for {host}; in --seeds, use a name from \
-         the certificate"
+        "the certificate of {url} does not contain the name {host}; in --seeds, use one of its \
+         names: {presented}"
     )]
     SeedOtherHost {
         /// The seed.
@@ -193,8 +193,8 @@ pub enum TlsError {
     },
     /// The seed accepts only TLS.
     #[error(
-        "{url} accepts only TLS, so use https://; also pass either --token (see `quorate \
-         cluster token`) or all of --cert-file, --key-file and --trusted-ca-file"
+        "{url} accepts only TLS. Use https://, and pass a token from `quorate cluster token` with \
+         --token. To use your own certificate, pass --cert-file, --key-file and --trusted-ca-file"
     )]
     SeedSpeaksTls {
         /// The seed.

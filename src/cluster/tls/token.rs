@@ -193,16 +193,10 @@ pub enum JoinRefusal {
         deployer: bool,
     },
     /// The request has neither a token nor a valid certificate for the requesting host.
-    #[error(
-        "the request has neither a join token nor a valid certificate for the requested host \
-     name"
-    )]
+    #[error("the request needs a join token, or a valid certificate for the same host name")]
     Stranger,
     /// The host is not a member, but requested a member certificate or the CA's key.
-    #[error(
-        "{host} has not proved that it is a member; only members may request a member certificate \
-         or the CA's key"
-    )]
+    #[error("only etcd members may make this request, and {host} has not proved its membership")]
     NoMember {
         /// The host.
         host: String,
@@ -224,8 +218,8 @@ pub enum JoinRefusal {
     },
     /// Another host has a certificate for the same key.
     #[error(
-        "another host already has a certificate with the same key; if you copied the state \
-         directory from that host, run `quorate state reset --new-identity` on the copy"
+        "another host already has a certificate with the same key. If this machine is a clone, \
+         run `quorate state reset --new-identity` on it"
     )]
     KeyOfOther,
     /// An operator has decommissioned the host.

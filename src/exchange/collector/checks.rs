@@ -75,13 +75,16 @@ pub(super) fn build(
 pub(super) fn check_fields(kind: &Kind, fields: &Fields) -> Result<(), (ReasonCode, String)> {
     for (name, value) in fields {
         let Some(known) = kind.fields().iter().find(|known| known.name == name) else {
-            return Err((ReasonCode::Xc07, format!("unknown field {}; not applied", shown(name))));
+            return Err((
+                ReasonCode::Xc07,
+                format!("unknown field `{}`; not applied", shown(name)),
+            ));
         };
         if !fits(known, value) {
             let (wanted, got) = (wanted(known.ty), got(value));
             return Err((
                 ReasonCode::Xc07,
-                format!("field {name} must be {wanted}, not {got}; not applied"),
+                format!("the field `{name}` must be {wanted}, not {got}; not applied"),
             ));
         }
     }
@@ -132,7 +135,7 @@ pub(super) fn consent_to_kind(
     let refused = |text: String| Err((ReasonCode::Xc06, format!("{text}; not applied")));
     if !allows(Consent::Power) {
         return refused(format!(
-            "kind {name} is dangerous; the rule must permit it with `allow: [power]`"
+            "`{name}` resources are dangerous; the rule must permit them with `allow: [power]`"
         ));
     }
     if allows(Consent::Unauthenticated) {
@@ -147,7 +150,8 @@ pub(super) fn consent_to_kind(
     match one.ruling {
         Ruling::Allowed(_) => Ok(()),
         _ => refused(format!(
-            "the export policy has no rule that allows kind {name} (see `quorate exports policy`)"
+            "the export policy has no rule that allows `{name}` resources (see `quorate exports \
+             policy`)"
         )),
     }
 }

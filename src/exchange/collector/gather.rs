@@ -102,7 +102,9 @@ fn consents(
         return Err((
             ReasonCode::Xc06,
             format!(
-                "kind {} is dangerous; the rule must permit it with `allow: [power]`; not applied",
+                "`{}` resources are dangerous; the rule must permit them with `allow: [power]`; \
+                 not \
+                 applied",
                 kind.name()
             ),
         ));

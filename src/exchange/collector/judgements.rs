@@ -214,7 +214,7 @@ impl Context<'_> {
             trace.say("to", format!("not for {}", me.host));
             return ignored(
                 ReasonCode::Xc14,
-                &format!("the export's `to` list does not include {}; ignored", me.host),
+                &format!("the export's field `to` does not include {}; ignored", me.host),
             );
         }
         trace.say("to", trace::to_us(&export.to, me));

@@ -83,8 +83,8 @@ pub(in crate::kind) enum Filling<'a> {
 /// for example, if the file changes while it is copied.
 #[derive(Debug, Error)]
 #[error(
-    "the source has an unexpected size; try again when no program is writing the source; to copy \
-     from /proc or /sys, use `exec`"
+    "the source has an unexpected size, so it may still be changing; try again, or use `exec` for \
+     files in /proc and /sys"
 )]
 pub(in crate::kind) struct Unsteady;
 

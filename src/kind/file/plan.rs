@@ -220,7 +220,7 @@ impl Action {
 /// the path in front of the error text.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Problem {
-    #[error("does not exist; to create it, add `state: exists`")]
+    #[error("the path does not exist; to create it, add `state: exists`")]
     NothingCreates,
     #[error(
         "is a directory; to manage it, end the path with a slash; to replace it, add \

@@ -261,7 +261,7 @@ async fn directory_is_created_without_its_parents() {
 async fn missing_file_without_content_is_an_error() {
     let scene = Scene::new();
     let error = scene.refused("f", &[("mode", "0600")]).await;
-    assert!(error.starts_with("~/f: does not exist; to create it"), "{error}");
+    assert!(error.starts_with("~/f: the path does not exist; to create it"), "{error}");
 }
 
 #[tokio::test]
@@ -313,7 +313,7 @@ async fn noop_changes_nothing_and_accepts_missing_files() {
         ("f", &[("content", "x")], "created"),
         ("d/", &[("state", "exists")], "directory created"),
         ("none/none/f", &[("content", "x")], "created"),
-        ("f", &[("mode", "0600")], "does not exist; to create it, add `state: exists`"),
+        ("f", &[("mode", "0600")], "the path does not exist; to create it, add `state: exists`"),
         (
             "f",
             &owner,

@@ -430,7 +430,7 @@ impl Head {
     pub(super) fn why_no_text(&self) -> &'static str {
         match self.cut {
             true => "is longer than 64 KiB; write it to a file, and use that file as `source`",
-            false => "is not UTF-8 text; have the command convert it, for instance with `iconv`",
+            false => "is not UTF-8 text; convert it in the command, for example with `iconv`",
         }
     }
 }

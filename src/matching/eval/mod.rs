@@ -292,7 +292,8 @@ impl<'v> Run<'v> {
         Ok(false)
     }
 
-    /// Charges the budget for a text of `bytes` bytes, then calls `make` to create the text.
+    /// Creates a text by calling `make`. The budget pays for the text first. `bytes` is the size of
+    /// the text.
     pub(super) fn made(&mut self, bytes: usize, make: impl FnOnce() -> String) -> Found<'v> {
         self.pay(bytes.saturating_mul(2))?;
         Ok(Val::Made(make().into()))

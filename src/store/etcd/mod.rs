@@ -240,13 +240,17 @@ impl EtcdStore {
     {
         let deadline = Instant::now() + CALL_TIMEOUT;
         let (mut limit, mut tries) = (ATTEMPT_TIMEOUT, 0);
-        let mut last = "no endpoint answers".to_owned();
+        let mut last = "no connection".to_owned();
         while Instant::now() < deadline {
             let Ok(bound) = timeout_at(deadline, self.acquire()).await else { break };
             let until = deadline.min(Instant::now() + limit);
             let failure = match timeout_at(until, request(bound.client())).await {
                 Ok(Ok((header, value))) if bound.owns(header.as_ref()) => return Ok(value),
-                Ok(Ok(_)) => Failure::Switch("an unexpected cluster or member answered".into()),
+                Ok(Ok(_)) => Failure::Switch(
+                    "the answer came from the wrong cluster or \
+                 member"
+                        .into(),
+                ),
                 Ok(Err(error)) => classify(&error),
                 Err(_) => Failure::Switch("the request timed out".into()),
             };
@@ -301,7 +305,7 @@ impl Store for EtcdStore {
     async fn watch(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError> {
         tracing::trace!(prefix, from, "watching a prefix in the store");
         let deadline = Instant::now() + CALL_TIMEOUT;
-        let mut last = StoreError::Unavailable("no endpoint answers".into());
+        let mut last = StoreError::Unavailable("no connection".into());
         while Instant::now() < deadline {
             let Ok(bound) = timeout_at(deadline, self.acquire()).await else { break };
             match watching::open(&self.endpoints, &bound, prefix, from).await {

@@ -49,7 +49,7 @@ pub(super) async fn open(
         Err(_) => return Err(Failure::Switch("the watch was not confirmed in time".into())),
     };
     if !bound.owns(first.header()) {
-        return Err(Failure::Switch("an unexpected cluster or member answered".into()));
+        return Err(Failure::Switch("the answer came from the wrong cluster or member".into()));
     }
     if first.canceled() {
         return Err(end_reason(&first));
@@ -86,7 +86,7 @@ async fn forward(
     loop {
         if let Some(response) = next.take() {
             if !bound.owns(response.header()) {
-                return Failure::Switch("an unexpected cluster or member answered".into());
+                return Failure::Switch("the answer came from the wrong cluster or member".into());
             }
             if response.canceled() {
                 return end_reason(&response);

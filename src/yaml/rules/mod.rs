@@ -170,7 +170,7 @@ fn check_kind(
     let kind = expect::kind(kinds, &format!("{rule}: "), name, span, sink)?;
     if kind.power() == Power::Powerful {
         let message = format!(
-            "this rule has no effect: collecting kind `{name}` needs a rule with `allow: \
+            "this rule has no effect: to collect `{name}` resources, write a rule with `allow: \
                  [power]`"
         );
         sink.add(Diagnostic::warning(span, message).with_help("remove the rule"));

@@ -56,8 +56,8 @@ enum Verb {
         /// Accept the new output without asking for confirmation
         #[arg(long)]
         yes: bool,
-        /// Record all output again, even if it still matches. The pages then show current values
-        /// where a chapter has the wildcard `[..]`
+        /// Record all output again, even if it still matches. This also updates the times and IDs
+        /// that the pages show
         #[arg(long)]
         fresh: bool,
     },

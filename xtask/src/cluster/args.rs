@@ -323,8 +323,7 @@ pub(crate) struct Logs {
 
 #[derive(clap::Args)]
 #[command(after_help = "Exits with the exit code of the command, or with 6 after a timeout. With \
-                  several nodes, exits with 1 if the command failed on all nodes, and with 8 \
-                  if it failed on some.")]
+ several nodes, the exit code is 1 if all of them failed, and 8 if only some failed.")]
 pub(crate) struct Exec {
     /// The nodes to run the command in; separate several with commas
     #[arg(required_unless_present = "all")]
@@ -349,7 +348,7 @@ Examples:
   cargo xtask cluster exec h1 -- quorate deploy --help   all flags
 
 Nodes accept deploys only if you started them with `cargo xtask cluster up --deploy DIR`.
-Exits with the exit code of `quorate deploy`.")]
+The exit code is that of `quorate deploy`.")]
 pub(crate) struct Deploy {
     /// The directory or single graph file to deploy
     #[arg(value_name = "DIR")]
@@ -380,7 +379,7 @@ pub(crate) enum CutVerb {
     Ring(CutArgs),
     /// Split the cluster into two halves, but let one node reach both
     Bridge {
-        /// The node that reaches both halves
+        /// The node that can still reach all other nodes
         #[arg(value_name = "H")]
         node: String,
         #[command(flatten)]
@@ -465,7 +464,7 @@ pub(crate) enum NodeVerb {
         #[arg(long, default_value_t = 1, conflicts_with = "nodes")]
         #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(names::MOST_NODES)))]
         count: u8,
-        /// Also raise the desired number of voters by the number of added nodes
+        /// Also raise the desired cluster size, so that each new node becomes a voter
         #[arg(long)]
         voter: bool,
         #[command(flatten)]

@@ -53,10 +53,13 @@ pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
     let line = |(reason, hosts): (&str, Vec<&str>)| {
         let first = hosts.first().copied().unwrap_or_default();
         let others = hosts.iter().take(NAMED).skip(1).copied().collect::<Vec<_>>().join(", ");
+        // A reason starts with a verb, such as "stays" or "waiting".
+        let is = if reason.starts_with("waiting ") { "is " } else { "" };
+        let said = format!("{first} {is}{reason}");
         match hosts.len().saturating_sub(NAMED) {
-            _ if others.is_empty() => format!("{first}: {reason}"),
-            0 => format!("{first}: {reason} (same for {others})"),
-            more => format!("{first}: {reason} (same for {others} and {more} more)"),
+            _ if others.is_empty() => said,
+            0 => format!("{said}. The same is true of {others}"),
+            more => format!("{said}. The same is true of {others} and {more} more"),
         }
     };
     groups.into_iter().map(line).collect()
@@ -149,9 +152,7 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
     if learner.stable {
         "waits for its turn to become a voter".into()
     } else {
-        "becomes a voter after its etcd has been ready for 10 s; this delay applies while any \
-         voter is unhealthy"
-            .into()
+        "must be ready for 10 s before it gets a vote, because a voter is unhealthy".into()
     }
 }
 

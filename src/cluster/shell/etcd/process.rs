@@ -133,7 +133,7 @@ async fn examine(path: PathBuf, hurry: bool) -> Result<Result<Program, String>, 
     let output = match output {
         Some(output) => output,
         None => timeout(ANSWER, asked(&path, None)).await.map_err(|_| {
-            refuse(format!("does not print its version within {} s", ANSWER.as_secs()))
+            refuse(format!("did not print its version within {} s", ANSWER.as_secs()))
         })?,
     };
     let output = output.map_err(|e| refuse(format!("does not start: {e}")))?;

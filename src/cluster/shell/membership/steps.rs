@@ -275,8 +275,8 @@ pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
             Err(error) => error.to_string(),
         };
         let what = match identity.phase {
-            Phase::Joining => "this host failed to join, and cannot report this to the cluster yet",
-            _ => "this host has lost its etcd data, and cannot report this to the cluster yet",
+            Phase::Joining => "this host failed to join, and cannot notify the cluster yet",
+            _ => "this host has lost its etcd data, and cannot notify the cluster yet",
         };
         tell.silent(format!("{what}: {why}"));
         tokio::time::sleep(AGAIN).await;

@@ -94,7 +94,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         && matches!(first, Start::Spawn | Start::FoundAgain)
         && let Some(why) = server.cannot_follow(&folder)
     {
-        tracing::warn!("{why}; for now, this host acts as a client and does not run etcd");
+        tracing::warn!("{why}. For now, this host acts as a client and does not run etcd");
         (server, listen) = (Server::Nowhere(why), Listen::default());
         first = startup::decide(StartFacts { server: startup::Server::Nowhere, ..facts });
     }
@@ -186,8 +186,8 @@ impl Server {
         let newer = (program.version.major, program.version.minor) > (last.major, last.minor);
         let first = program.version.step_before(last).filter(|_| newer)?;
         Some(format!(
-            "{} is version {}, but this host's data is from etcd {last}, which is too old for a \
-             direct upgrade; run etcd {first} on this data first",
+            "{} is version {}, but this host's data is from etcd {last}, which is too old. First \
+             upgrade the data with etcd {first}",
             program.path.display(),
             program.version
         ))

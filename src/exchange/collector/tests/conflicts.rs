@@ -109,7 +109,7 @@ fn unknown_record_holds_only_itself() {
     ];
     let found = files(exports, &["rule: r"]).run();
     let wanted = [
-        "XC07 file[a] from web1: unknown field colour; not applied (rule `r`)",
+        "XC07 file[a] from web1: unknown field `colour`; not applied (rule `r`)",
         "XC12 file[n] from web1: cannot read record version 9; ignored (rule `r`)",
         "XC12 warp[w] from web1: unknown kind; ignored",
     ];

@@ -351,8 +351,8 @@ fn unknown_kind_field_or_record_holds_only_itself() {
     let collection = collect(&exports, &[plain("file")]);
     assert_eq!(ids(&collection), ["file[/tmp/x]"]);
     let wanted = [
-        "XC07 file[a] from h1: unknown field colour; not applied",
-        "XC07 file[b] from h1: field content must be text, not a list; not applied",
+        "XC07 file[a] from h1: unknown field `colour`; not applied",
+        "XC07 file[b] from h1: the field `content` must be text, not a list; not applied",
         "XC07 file[e] from h1: invalid export in the store: the record has no fields; not applied",
         "XC12 file[d] from h1: cannot read record version 9; ignored",
         "XC12 warp[c] from h1: unknown kind; ignored",

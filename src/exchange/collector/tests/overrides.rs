@@ -148,7 +148,7 @@ fn value_of_single_expression_keeps_its_type() {
     assert_eq!(found.resources[0].fields.get("parents"), Some(&Value::Bool(true)));
     let wrong =
         files(vec![file("web1", "a", "/etc/a")], &["rule: r, set: {parents: \"{{ name }}\"}"]);
-    let wanted = "XC07 file[a] from web1: field parents must be true or false, not text; \
+    let wanted = "XC07 file[a] from web1: the field `parents` must be true or false, not text; \
         not applied (rule `r`)";
     assert_eq!(wrong.run().messages, [wanted]);
 }

@@ -90,7 +90,7 @@ fn powerful_kind_needs_authenticated_exporter() {
     let info = HostInfo { authenticated: true, ..HostInfo::default() };
     site.hosts.insert(host("deploy1"), info);
     let silent =
-        ["XC06 exec[x] from deploy1: the export policy has no rule that allows kind exec \
+        ["XC06 exec[x] from deploy1: the export policy has no rule that allows `exec` resources \
          (see `quorate exports policy`); not applied (rule `r`)"];
     assert_eq!(site.run().messages, silent);
     let all = || vec!["*".to_owned()];
@@ -201,7 +201,8 @@ fn unchecked_rule_consents_to_nothing() {
     let wanted = [
         "XC04 file[a] from web1: the rule has no target directory (set one with `within`); not \
          applied (rule `r`)",
-        "XC06 exec[x] from deploy1: kind exec is dangerous; the rule must permit it with `allow: \
+        "XC06 exec[x] from deploy1: `exec` resources are dangerous; the rule must permit them \
+         with `allow: \
          [power]`; not applied (rule `r`)",
     ];
     assert_eq!(site.run().messages, wanted);

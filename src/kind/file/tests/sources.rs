@@ -441,7 +441,7 @@ async fn planted_link_on_the_way_does_not_redirect_writes() {
     ];
     for (path, fields) in cases {
         let error = scene.go(path, fields).await.unwrap_err();
-        let said = "~/ann/.ssh is a symbolic link to ~/root, and its owner (user 1000)";
+        let said = "~/ann/.ssh is a symbolic link to ~/root. The link belongs to user 1000";
         assert!(error.contains(said), "{path} {fields:?}: {error}");
         assert!(error.ends_with("running `chown -h root ~/ann/.ssh`"), "{error}");
     }
@@ -449,7 +449,7 @@ async fn planted_link_on_the_way_does_not_redirect_writes() {
         crate::kind::atomic_write::replace(&scene.path("ann/.ssh/authorized_keys"), 0o600, |_| {
             Ok(())
         });
-    assert!(error.unwrap_err().contains("its owner (user 1000)"));
+    assert!(error.unwrap_err().contains("belongs to user 1000"));
     assert_eq!(scene.read("root/authorized_keys"), "root's");
     assert_eq!(scene.read("root/full/precious"), "untouched");
     let after = fs::metadata(scene.path("root/authorized_keys")).unwrap();

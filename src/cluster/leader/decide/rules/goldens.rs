@@ -159,8 +159,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         ),
         (
             outcome(seen(2), joins(Learner { stable: false, ..learner(9) })),
-            "h9 becomes a voter after its etcd has been ready for 10 s; this delay applies while \
-             any voter is unhealthy",
+            "h9 must be ready for 10 s before it gets a vote, because a voter is unhealthy",
         ),
         (outcome(seen(3), joins(learner(9))), "remove 9: the cluster already has enough voters"),
         (
@@ -315,7 +314,12 @@ fn hosts_with_the_same_reason_share_a_line() {
         std::iter::once(("h0".into(), "is dead".into())).chain(waits).collect()
     };
     assert_eq!(summed_up(&[]), Vec::<String>::new());
-    assert_eq!(summed_up(&held(1)), ["h0: is dead", "h1: waits"]);
-    assert_eq!(summed_up(&held(3)), ["h0: is dead", "h1: waits (same for h2, h3)"]);
-    assert_eq!(summed_up(&held(199)), ["h0: is dead", "h1: waits (same for h2, h3 and 196 more)"]);
+    assert_eq!(summed_up(&held(1)), ["h0 is dead", "h1 waits"]);
+    assert_eq!(summed_up(&held(3)), ["h0 is dead", "h1 waits. The same is true of h2, h3"]);
+    assert_eq!(
+        summed_up(&held(199)),
+        ["h0 is dead", "h1 waits. The same is true of h2, h3 and 196 more"]
+    );
+    let blocked = [("h4".to_owned(), "waiting for a leader".to_owned())];
+    assert_eq!(summed_up(&blocked), ["h4 is waiting for a leader"]);
 }
