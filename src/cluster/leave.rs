@@ -13,16 +13,16 @@ const LOOK: Duration = Duration::from_secs(3);
 const NOTE: Duration = Duration::from_secs(1);
 /// The time limit for moving the leadership. The move usually takes 0.1 s.
 const HAND_OVER: Duration = Duration::from_secs(2);
-/// How long the agent waits for the controller to remove this member. The same time limit applies
-/// to the step before, in which the agent writes its request to leave.
+/// How long the agent waits for the controller to remove this member. The agent also uses this time
+/// limit when it writes its request to leave.
 const REMOVAL: Duration = Duration::from_secs(10);
 /// How long the last voter waits for another host to take its place. That host may have to copy the
 /// data first.
 const SUCCESSION: Duration = Duration::from_secs(45);
-/// The time limit for [`Command::RemoveSelf`], which asks another voter to remove this member. The
-/// limit is just above the 7 s after which etcd itself gives up.
+/// The time limit for [`Command::RemoveSelf`], which asks another voter to remove this member.
+/// etcd's own timeout is 7 s, so this limit is slightly longer.
 const SELF_REMOVAL: Duration = Duration::from_secs(8);
-/// How long this host's etcd may take to exit by itself after it was removed from the cluster.
+/// How long the agent waits for a removed etcd member to exit by itself.
 const SETTLE: Duration = Duration::from_secs(1);
 /// How long etcd may take to exit after SIGTERM. In `Mode::Hurry`, the limit is `TERM_HURRY`
 /// instead.
@@ -80,7 +80,8 @@ pub enum Command {
     Kill,
     /// Log the progress.
     Tell(LeaveReport),
-    /// Finish the shutdown. This is the last command, and it never comes while etcd runs.
+    /// Finish the shutdown. This is the last command. The state machine never returns it while etcd
+    /// is running.
     Exit,
 }
 
@@ -120,7 +121,7 @@ pub enum Event {
     /// this member. If `removed` is false, the member may still exist, and its data may still be
     /// needed.
     ChildEnded {
-        /// This host's member is no longer in the cluster.
+        /// Whether the local etcd member was removed from the cluster.
         removed: bool,
     },
     /// The agent is already shutting down and has received another request to stop, for example a
@@ -489,7 +490,7 @@ mod tests {
                 ended |= matches!(event, Event::ChildEnded { .. });
                 now = ladder.until().unwrap_or(now);
                 let more = ladder.step(now, event);
-                // `Archive` must never come while etcd is still running.
+                // The state machine must never return `Archive` while etcd is still running.
                 assert!(!more.contains(&Command::Archive) || ended, "{mode:?} {seed} {said:?}");
                 said.extend(more);
             }

@@ -21,8 +21,8 @@ pub enum Recovery {
         peer: Vec<String>,
         /// Whether the addresses of all hosts have changed.
         ///
-        /// If this is true and `peer` is empty, `peer` defaults to the current peer URLs of the
-        /// agent that receives the recovery request.
+        /// If true, the agent that receives the recovery request uses its current peer URLs as the
+        /// default for `peer`.
         addresses_changed: bool,
     },
     /// Create a new cluster with the data of a snapshot.

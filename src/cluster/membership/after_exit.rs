@@ -5,9 +5,9 @@
 use crate::cluster::etcd::log::Class;
 use crate::cluster::state_folder::Phase;
 
-/// Once etcd has exited this many times in a row for the same reason, the agent stops restarting it
-/// quickly. The agent then either waits much longer, or archives etcd's data and joins as a new
-/// member.
+/// The limit on consecutive etcd exits that have the same cause. Below the limit, the agent usually
+/// restarts etcd after a short pause. At the limit, the agent either waits much longer, or archives
+/// etcd's data and joins as a new member.
 pub const TRIES: u32 = 5;
 
 /// Why etcd has exited.
@@ -60,14 +60,15 @@ pub fn next(end: EtcdExit) -> AfterExit {
         // If etcd cannot start during a join, cancel the join and ask to join again. The new member
         // has no data to lose, and an unfinished join blocks other hosts from joining.
         //
-        // A version error normally needs an operator. During a join, however, etcd can report a
+        // Normally, a person has to fix a version error. During a join, however, etcd can report a
         // version error merely because another member is down. So during a join, the agent treats a
         // version error like any other error, and retries.
         Cause::Logged(Class::Amnesia | Class::Disk) if joins => AfterExit::Rejoin("failed"),
         _ if joins && last => AfterExit::Rejoin("failed"),
         Cause::Logged(Class::Version) if !joins => AfterExit::Rest,
-        // This host's etcd and another member disagree about the member list. The other member may
-        // have just restarted and be briefly out of date. So rejoin only after repeated failures.
+        // This host's etcd and another member disagree about the member list. If the other member
+        // has just restarted, its list may be briefly out of date. So rejoin only after repeated
+        // failures.
         Cause::Logged(Class::StaleList) if last => AfterExit::Rejoin("stale"),
         Cause::Logged(Class::Amnesia | Class::Disk) if member && end.others => AfterExit::GiveUp,
         // A single panic may be transient. After five panics in a row, assume that the data are

@@ -45,7 +45,8 @@ pub struct Nomination {
 /// message, the state machine returns a [`Command`] with [`Wording::Heard`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The agent has started, and has decided what to do first, such as create or join a cluster.
+    /// The agent has started and has chosen its first action, such as creating or joining a
+    /// cluster.
     Begin {
         /// The first thing to do, as chosen by [`crate::cluster::startup::decide`].
         start: Start,
@@ -66,8 +67,8 @@ pub enum Event {
     /// The current command is blocked. For example, a member rejects this host, or a seed belongs
     /// to another cluster. The event's message gives the reason. The command keeps trying.
     Barred,
-    /// The lease that reserves this host's name in the store was lost or replaced. The host's offer
-    /// to run etcd used the same lease, and expires with it. So the agent must write the offer
+    /// The lease that reserves this host's name in the store was lost or replaced. When that lease
+    /// ends, the store deletes the host's offer to run etcd. So the agent must write the offer
     /// again.
     Claim,
     /// The controller asks this host to start etcd as a new member. `None` means that the store
@@ -101,7 +102,7 @@ pub enum Wording {
     Nothing,
     /// This text.
     Text(&'static str),
-    /// The message that came with the [`Event`] that the state machine has just handled.
+    /// The message of the most recently handled [`Event`].
     Heard,
     /// The reason why this host has no usable etcd program. There is no text if the host is
     /// configured as a client.

@@ -59,7 +59,7 @@ fn volunteer() -> Membership {
     one
 }
 
-/// A host whose etcd started at simulated time 0, and has not reported a leader yet.
+/// A host that started etcd at simulated time 0. etcd has not reported a leader yet.
 fn starting(phase: Phase) -> Membership {
     let founds = phase == Phase::Bootstrapping;
     let (mut one, said) = begun(if founds { Start::FoundAgain } else { Start::Spawn }, phase);
@@ -212,8 +212,8 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         assert_eq!(tell(&mut one, 2, &[Done, Unlisted]), [removed, Kill]);
     }
     // `Unlisted` is ignored while a host creates or joins a cluster. A joining host does not need
-    // this event. When the controller removes a joining host, the controller also deletes the
-    // host's nomination (the request to start etcd). The host notices that deletion.
+    // this event. The host notices its removal anyway, because the controller deletes the request
+    // to start etcd.
     for phase in [Phase::Bootstrapping, Phase::Joining] {
         assert_eq!(starting(phase).step(seconds(5), Unlisted), [], "{phase:?}");
     }
@@ -255,8 +255,8 @@ fn member_without_a_leader_waits_for_quorum() {
     for (phase, event, said) in [
         (Phase::Member, look(true, false, false), waits(few)),
         (Phase::Joining, look(true, false, true), waits(few)),
-        // Here the local etcd does not answer at all. If the other members have no quorum, a member
-        // reports that it is waiting. If they have a quorum, it reports nothing.
+        // Here the local etcd does not answer at all. In `Phase::Member`, this host reports that it
+        // is waiting if the other members have no quorum. With a quorum, this host reports nothing.
         (Phase::Member, mute(false), waits(few)),
         (Phase::Member, mute(true), vec![]),
         (Phase::Joining, mute(false), vec![]),

@@ -4,8 +4,8 @@
 //! Hosts may run different quorate versions. Parsing returns `None` for a record that this version
 //! cannot read. Use `#[serde(default)]` only for fields that older versions did not write.
 //!
-//! The clocks of hosts differ, so a deadline is never stored as a time of day. It is a number of
-//! seconds, counted from when a host first sees the record.
+//! The clocks of hosts differ, so a deadline is never stored as a time of day. Instead, a record
+//! stores a number of seconds. A host starts counting when it first sees the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -424,8 +424,8 @@ pub struct LeaveRecord {
     /// The member that has to leave.
     #[serde(with = "hex")]
     pub member: u64,
-    /// Why the member has to leave:
-    /// - `leave`: the host leaves on purpose.
+    /// The reason for removing the member, as one of these values:
+    /// - `leave`: the host is leaving the cluster on purpose.
     /// - `failed`: the host failed to join.
     /// - [`DISK_LOST`]: the host's etcd data is lost or unusable.
     /// - `requested on HOST`: an operator asked for the removal.

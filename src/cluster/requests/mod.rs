@@ -177,7 +177,7 @@ pub struct StoreAccess {
     pub alias: Option<(String, String)>,
     /// The trusted CA in PEM form.
     pub authority: Option<String>,
-    /// The certificate to present and its key, in PEM form.
+    /// The client certificate and its private key, in PEM form.
     pub certificate: Option<(String, Secret)>,
     /// The name of an etcd user and its password.
     pub user: Option<(String, Secret)>,

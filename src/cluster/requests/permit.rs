@@ -20,7 +20,7 @@ pub struct RequestContext {
     pub records: Records,
 }
 
-/// Describes an operator's request that is allowed: which member it affects, and what will change.
+/// An approved request from an operator. Says which member is affected and what will change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permitted {
     /// The host's member ID, if the host is a member.
@@ -122,7 +122,7 @@ pub fn exists(known: &RequestContext, host: &str) -> Result<(), String> {
 /// Checks that a host can leave. The host's own agent carries out the request.
 ///
 /// # Errors
-/// The reason for the rejection, in one sentence.
+/// If the request is rejected, the error gives the reason in one sentence.
 pub fn leave(known: &RequestContext, host: &str) -> Result<Permitted, String> {
     let place = known.place(host)?;
     if known.claim(host).is_none() {
@@ -151,7 +151,7 @@ pub fn leave(known: &RequestContext, host: &str) -> Result<Permitted, String> {
 /// Checks that the controller can remove a member without the help of that member's agent.
 ///
 /// # Errors
-/// The reason for the rejection, in one sentence.
+/// If the request is rejected, the error gives the reason in one sentence.
 pub fn remove(known: &RequestContext, host: &str, force: bool) -> Result<Permitted, String> {
     let (id, plan, mut notes) = match known.place(host)? {
         HostPosition::Outside => {
@@ -219,7 +219,7 @@ fn fewer(plan: &Plan) -> Vec<String> {
 /// already.
 ///
 /// # Errors
-/// The reason for the rejection, in one sentence.
+/// If the request is rejected, the error gives the reason in one sentence.
 pub fn move_leader(known: &RequestContext, host: &str) -> Result<Option<u64>, String> {
     known.quorum()?;
     match known.place(host)? {

@@ -31,8 +31,8 @@ const AWAY: Duration = Duration::from_secs(600);
 /// over.
 const LOOK: Duration = Duration::from_millis(300);
 
-/// Runs the shutdown steps for this host. `wish` is the shutdown mode, which says for example
-/// whether the host stays a member or leaves. If `wish` changes to a more urgent mode during the
+/// Runs the shutdown steps for this host. The parameter `wish` holds the shutdown mode, such as
+/// "stay a member" or "leave the cluster". If `wish` changes to a more urgent mode during the
 /// shutdown, the new mode takes effect immediately.
 pub(super) async fn run(
     agent: &Arc<Context>,
@@ -139,7 +139,7 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
     let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { return Event::Failed };
     let voters: Vec<_> = members.iter().filter(|m| !m.learner).collect();
     let alone = voters.len() == 1 && voters.iter().any(|m| m.id == serving.member);
-    // The last voter needs another host to replace it before it can leave. Simulate the
+    // The last voter can leave only after another host has become a voter. Simulate the
     // controller's decisions to find out whether a replacement would come.
     if alone
         && let Some(seen) = leader::observation(agent).await
@@ -266,8 +266,8 @@ async fn note_absence(agent: &Context) -> bool {
         why: "the agent was stopped".into(),
     };
     // An operator may have announced a longer absence with `quorate cluster away`. If so, keep that
-    // record. The record cannot be left over from an earlier absence, because the agent deletes the
-    // old record at startup.
+    // record. The agent deletes any old record at startup, so this record is not from an earlier
+    // absence.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

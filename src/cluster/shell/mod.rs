@@ -287,7 +287,7 @@ struct Signals {
     unlisted: Notify,
     /// Signals that the cluster may have changed, so the members must be probed again.
     news: Arc<Notify>,
-    /// Signals that this host's details have changed, so its key `host/NAME` must be written again.
+    /// This host's details have changed, so the agent must write the store key `host/NAME` again.
     reclaim: Notify,
     /// A caller wants a new status of the cluster.
     asked: Notify,

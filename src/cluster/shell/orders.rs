@@ -10,7 +10,7 @@ use crate::cluster::records::keys;
 use crate::cluster::records::keys::{OrderRecord, PerHost};
 use crate::store::{Compare, Entry, Op, Store, Txn};
 
-/// The pause after a request to the store has failed.
+/// How long to wait before retrying a failed request to the store.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// Carries out commands from other hosts until this future is dropped.
@@ -52,8 +52,8 @@ async fn take(store: &dyn Store, command: &Entry) -> bool {
     match store.txn(Txn { when, then }).await {
         Ok(done) if done.applied => true,
         Ok(done) if !done.repeated => false,
-        // Perhaps the store deleted the key, but its answer was lost. So check whether the key is
-        // gone.
+        // Perhaps the deletion succeeded and only the response was lost. So check whether the key
+        // is gone.
         _ => store.range(key).await.is_ok_and(|now| now.entries.iter().all(|one| one.key != *key)),
     }
 }

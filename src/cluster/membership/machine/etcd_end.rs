@@ -1,4 +1,4 @@
-//! Transitions of the state machine when etcd answers, does not answer, or exits.
+//! Defines how the state machine reacts when etcd answers, fails to answer, or exits.
 
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ impl Membership {
         }
     }
 
-    /// Kills an etcd that is still starting. This happens in three cases:
+    /// Kills an etcd that is still starting. The possible reasons are:
     /// - etcd has reported an unexpected cluster ID or member ID.
     /// - etcd has found no leader in time.
     /// - The controller has cancelled the join.
@@ -158,8 +158,8 @@ impl Membership {
             AfterExit::Rejoin(REMOVED) => {
                 (Command::Say(Role::Removed, Wording::Text(TAKEN_OUT)), self.archive(REMOVED))
             }
-            // Ask the controller to remove this member now. Only one host can join at a time, so
-            // the next host would otherwise have to wait for this join to time out.
+            // Ask the controller to remove this member now. Only one host can join at a time.
+            // Without the removal, the next host would have to wait until this attempt times out.
             AfterExit::Rejoin(FAILED) => {
                 (Command::Tell(Wording::Heard, Follows::AskAgain), self.give_up(FAILED))
             }

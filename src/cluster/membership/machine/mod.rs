@@ -38,8 +38,8 @@ pub(super) const REFUSED: Duration = Duration::from_secs(10);
 /// stayed down for a long time. With frequent restarts, the member might never stay down long
 /// enough. So the delay between restarts grows.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
-/// How many seconds a host waits after a failed join before it may try again, as `(initial,
-/// maximum)`. The time doubles with each failure.
+/// The initial and the maximum delay between attempts to join, in seconds. The delay doubles with
+/// each failure.
 const REST: (u64, u64) = (5, 300);
 
 /// Reasons why a host discards its etcd member. These strings appear in the names of data archives
@@ -129,8 +129,9 @@ pub struct Membership {
     /// The time at which to repeat the command in `in_hand`. Set after a write to the state
     /// directory has failed.
     retry: Option<Duration>,
-    /// The sequence number of the last nomination (the controller's request to start etcd) that
-    /// this host acted on. After a failed join, the host ignores the nomination with this number.
+    /// The sequence number of the last nomination that this host acted on. A nomination is the
+    /// controller's request to start etcd. After a failed join, the host ignores the nomination
+    /// with this number.
     failed: Option<i64>,
     /// How many times in a row the host had to discard its etcd member and start over.
     fails: u32,
@@ -181,9 +182,9 @@ impl Membership {
         }
     }
 
-    /// Whether the state machine needs to know this host's nomination. A nomination is the
-    /// controller's request to start etcd. While this function returns true, the caller must send
-    /// [`Event::Order`] for the current nomination and for each change to it.
+    /// Whether the state machine needs [`Event::Order`] from the I/O layer. That event says whether
+    /// the controller is asking this host to start etcd. As long as the result is true, the caller
+    /// must report the controller's current request and every later change.
     pub fn awaits_order(&self) -> bool {
         match self.stage {
             Stage::Offered { .. } => true,
@@ -195,9 +196,9 @@ impl Membership {
     /// Whether the state machine needs [`Event::Claim`] from the I/O layer. True while the host
     /// offers to run etcd.
     ///
-    /// The offer is stored with the lease that reserves this host's name. If that lease ends, the
-    /// offer disappears. [`Event::Claim`] reports that the lease was lost or replaced. The state
-    /// machine then writes the offer again.
+    /// In the store, the offer is attached to the lease that reserves this host's name. If that
+    /// lease ends, the offer disappears. [`Event::Claim`] reports that the lease was lost or
+    /// replaced. The state machine then writes the offer again.
     pub fn awaits_claim(&self) -> bool {
         matches!(self.stage, Stage::Offered { .. })
     }

@@ -49,8 +49,8 @@ pub(crate) struct Private {
     /// An open descriptor of the directory that contains the sockets. Clients connect through
     /// `/proc/self/fd`, since the path of a socket is limited to about a hundred bytes.
     _sockets: File,
-    /// Temporary certificates for this etcd. The old cluster may have had authentication enabled.
-    /// In that case, the recovery needs these certificates to connect as `root`.
+    /// Temporary certificates for this etcd. The recovery needs them to connect as `root` if
+    /// authentication is enabled in the existing data.
     secured: Option<tls::throwaway::Throwaway>,
     /// The client URL. etcd starts to answer at this URL only after a leader has been elected.
     pub(crate) url: String,
@@ -60,7 +60,7 @@ pub(crate) struct Private {
 }
 
 impl Private {
-    /// Starts etcd, with `further` appended to the usual arguments.
+    /// Starts etcd. The parameter `further` holds extra arguments, which follow the usual ones.
     pub(crate) async fn start(
         folder: &StateFolder,
         etcd: &process::Program,
@@ -131,7 +131,8 @@ impl Private {
         self.until(asked, |probe| probe.leader == probe.member).await
     }
 
-    /// Waits until etcd has read the list of members from its log, and this member is in the list.
+    /// Waits until the member list contains the given ID. etcd loads this list from its log, so the
+    /// function also waits for the list to stop changing.
     pub(crate) async fn lists(&self, member: u64) -> Result<Vec<Member>, String> {
         let (mut last, mut same) = (Vec::new(), 0);
         let read = |members: &Vec<Member>| {

@@ -99,8 +99,9 @@ impl Found {
     }
 }
 
-/// Finds etcd: first at the path `given`, then at `QUORATE_ETCD`, then on `PATH`. Fails if `given`
-/// or `QUORATE_ETCD` names an unusable program.
+/// Finds the etcd program. A path from the caller takes precedence over `QUORATE_ETCD`. If neither
+/// is set, the function searches `PATH`. Fails if the caller or `QUORATE_ETCD` names an unusable
+/// program.
 ///
 /// The function runs `etcd --version` to check the program. If `hurry` is false, this command runs
 /// at the lowest CPU priority, and is repeated at normal priority if it takes too long.
@@ -252,8 +253,8 @@ impl Running {
     /// Sends a signal to the child, if it still runs.
     pub(crate) fn signal(&self, signal: Signal) {
         // `try_send` fails if the channel is closed or full, and both cases are harmless. A closed
-        // channel means that the child has exited. The channel has four slots, and the agent sends
-        // only SIGTERM and SIGKILL. So a full channel means that the agent has repeated a signal.
+        // channel means that the child has exited. A full channel means that the agent has repeated
+        // a signal: there are four slots, but only two signals (SIGTERM and SIGKILL).
         self.orders.try_send(signal).ok();
     }
 
@@ -293,8 +294,8 @@ pub(crate) async fn spawn(spawner: &Spawner, start: Start<'_>) -> io::Result<Run
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
-        // etcd gets its own process group: a ^C at the terminal must not end it before the agent
-        // has moved the leadership.
+        // Give etcd its own process group, so that a ^C at the terminal does not stop etcd. If this
+        // member is the leader, another voter must become the leader before etcd stops.
         .process_group(0)
         .kill_on_drop(true);
     let child = spawner.spawn(command).await?;

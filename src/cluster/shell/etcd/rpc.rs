@@ -118,9 +118,9 @@ impl Rpc {
     /// etcd has found a leader. etcd 3.6 and later serve only the member list on this port. For
     /// these versions, the function fills in only the cluster ID and the member ID.
     ///
-    /// Versions before 3.6 also serve the status on this port. But etcd 3.4 panics if it gets a
-    /// status request before it has read its own member entry from its log. So the function
-    /// requests the status only after the member list contains `id`.
+    /// Versions before 3.6 also serve the status on this port. But etcd 3.4 panics if a status
+    /// request arrives before the local member's entry has been loaded from the log. So the
+    /// function requests the status only after the member list contains `id`.
     pub(crate) async fn probe_early(&self, url: &str, id: u64) -> Option<MemberStatus> {
         let (cluster, members) = self.members_early(url).await?;
         if members.iter().all(|one| one.id != id) {
@@ -294,7 +294,7 @@ impl Rpc {
     }
 }
 
-/// Returns the cluster ID and the member list from the member that `client` is connected to.
+/// Asks etcd for the cluster ID and the member list, using the given client.
 pub(crate) async fn listed(mut client: Client) -> Option<(u64, Vec<Member>)> {
     let list = timeout(PROBE * 2, client.member_list()).await.ok()?.ok()?;
     let cluster = list.header().map(ResponseHeader::cluster_id)?;

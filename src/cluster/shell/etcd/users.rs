@@ -67,7 +67,7 @@ impl From<Error> for AuthRefusal {
     }
 }
 
-/// Treats an error as success if it says that etcd is already in the requested state.
+/// Returns `Ok` if the request succeeded, or if etcd was already in the requested state.
 fn done<T>(answer: Result<T, Error>) -> Result<(), String> {
     match answer.map_err(AuthRefusal::from) {
         Ok(_) | Err(AuthRefusal::Already) => Ok(()),

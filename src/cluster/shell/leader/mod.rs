@@ -68,7 +68,7 @@ enum LookOutcome {
     Acted,
 }
 
-/// The data that the controller works with while it checks the cluster once.
+/// The data that the controller uses during one check of the cluster.
 struct ClusterLook<'a> {
     agent: &'a Context,
     store: &'a EtcdStore,
@@ -460,7 +460,8 @@ async fn go_on(
     Ok(LookOutcome::Acted)
 }
 
-/// Carries out the membership change described in `ticket`, and any changes that follow directly.
+/// Carries out the membership change described in `ticket`. After a promotion, this function may
+/// also add the next learner.
 async fn order(
     look: &ClusterLook<'_>,
     ticket: &ChangeRecord,
@@ -477,7 +478,7 @@ async fn order(
 /// start to add the next learner immediately. In that case, this function returns the ticket for
 /// adding that learner, and the ticket's revision.
 ///
-/// If the request to etcd fails, etcd may still have applied it. The controller's next check shows
+/// An error from etcd does not prove that the change failed. The controller's next check shows
 /// whether the membership has changed.
 async fn order_one(
     look: &ClusterLook<'_>,

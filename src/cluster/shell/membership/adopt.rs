@@ -1,7 +1,8 @@
 //! Handles an etcd in which the key `cluster` is still missing. There are two cases:
 //!
-//! - If agents run this etcd, the cluster is brand new, and its creator will write the key soon.
-//! - If the etcd is external, the first agent that connects writes the key.
+//! - Agents started this etcd. The cluster is then brand new, and its creator will write the key
+//!   soon.
+//! - The etcd is external. The first agent that connects then writes the key.
 
 use std::time::Duration;
 
@@ -40,9 +41,9 @@ pub(crate) async fn written(agent: &Context, revision: i64) -> Option<ClusterRec
 /// Returns the cluster record of an external etcd, and writes the record if it is missing. Returns
 /// `None` if a request fails.
 ///
-/// Also returns `None` if any member has a name of the form `HOST-ID`. Such a name shows that an
-/// agent started the member, so the etcd is not external after all. If agents run the etcd, only
-/// the host that created the cluster may write the record.
+/// Also returns `None` if any member has a name of the form `HOST-ID`. Agents give such names to
+/// the members that they start. If agents run the etcd, only the host that created the cluster may
+/// write the record.
 pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     if agent.rpc.names(&agent.endpoints.urls()).await?.iter().any(|n| is_member_name(n)) {
         return None;
@@ -50,8 +51,8 @@ pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     let record = ClusterRecord {
         v: keys::VERSION,
         uuid: uuid::Uuid::new_v4().to_string(),
-        // Leave the token empty. Agents need it only to start an etcd member, and they start no
-        // members for an external etcd.
+        // Leave the token empty. Agents need it only to start an etcd member. With an external
+        // etcd, agents never start a member.
         token: String::new(),
         created: now_seconds(),
         epoch: 0,

@@ -32,8 +32,9 @@ use crate::cluster::startup::Start;
 struct EventWithWords {
     event: Event,
     words: Option<String>,
-    /// The agent's reservation of its host name. Set only for the event that says "this host has
-    /// offered to run etcd". The offer expires together with this reservation.
+    /// The agent's reservation of its host name. This field is set only in the result of
+    /// [`Command::Offer`], which offers to run etcd on this host. The offer expires together with
+    /// this reservation.
     claim: Option<NameClaim>,
 }
 
@@ -49,8 +50,7 @@ impl EventWithWords {
     }
 }
 
-/// A channel through which a running [`Command`] tells the state machine what the command is
-/// waiting for.
+/// A channel to the state machine. A running [`Command`] uses it to report the cause of a delay.
 #[derive(Clone)]
 pub(super) struct Tell(mpsc::UnboundedSender<EventWithWords>);
 
@@ -129,8 +129,8 @@ struct MembershipRunner<'a> {
     revision: Option<i64>,
     nomination: Option<NominateRecord>,
     /// The agent's reservation of its host name. This field is set when the agent offers to run
-    /// etcd. The offer expires together with the reservation. The future `lost` completes when the
-    /// reservation expires or is replaced.
+    /// etcd. The offer expires together with the reservation. The next field, `lost`, holds a
+    /// future that completes when the reservation expires or is replaced.
     held: Option<NameClaim>,
     lost: Option<BoxFuture<'a, ()>>,
 }

@@ -3,7 +3,7 @@
 //! - creating a cluster, or finding an existing one
 //! - telling the controller that this host can run etcd
 //! - preparing to join, after the controller has added this host
-//! - giving up this host's etcd member
+//! - discarding the local etcd member
 //!
 //! Before etcd starts, these steps save the member list, etcd's cluster token and this host's
 //! [`Phase`].
@@ -99,8 +99,8 @@ fn known(agent: &Context) -> Vec<Url> {
     urls.iter().filter_map(|url| Url::parse("--seeds", url, CLIENT_PORT).ok()).collect()
 }
 
-/// Reads the cluster record, and checks that the state directory belongs to that cluster. A
-/// directory that belongs to no cluster yet passes the check.
+/// Reads the cluster record, and checks that the state directory belongs to that cluster. The check
+/// also succeeds if the directory does not yet belong to any cluster.
 ///
 /// After a successful check, the function saves the cluster's UUID in the directory, along with
 /// etcd's cluster ID, token and timeouts.

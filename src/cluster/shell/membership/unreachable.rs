@@ -44,9 +44,9 @@ fn sentence(seeds: &[Url], found: &[ProbeResult]) -> String {
         seeds.iter().zip(found).map(|(seed, found)| clause(seed, *found)).collect();
     let mut text = format!("cannot connect to the cluster, retrying: {}", clauses.join("; "));
     let refused = || seeds.iter().zip(found).filter(|(_, found)| **found == ProbeResult::Refused);
-    // Suggest fixes for the two likely causes of a refused connection. The seed's agent may be
-    // standalone, and so not listen for clients at all. Or the seed may listen only on loopback,
-    // which is the default.
+    // Suggest fixes for the two likely causes of a refused connection. The seed may run a
+    // standalone agent, which does not listen for clients at all. Or the seed may listen only on
+    // loopback, which is the default.
     if refused().any(|(seed, _)| !seed.is_loopback()) {
         text.push_str(
             ". Check that the agent on the seed host was started with `--ideal-cluster-size` and \

@@ -23,14 +23,14 @@ mod restore;
 /// How long the other members may take to answer.
 const ASK: Duration = Duration::from_secs(3);
 
-/// The file in the state directory to which an agent writes the result of its recovery.
+/// An agent writes the result of its recovery to this file in the state directory.
 const OUTCOME: &str = "recovery.json";
 
 /// Recovers the cluster while this host's agent is stopped. `path` is the agent's state directory.
 /// This function starts its own async runtime.
 ///
 /// # Errors
-/// The same as for [`run`].
+/// Fails if the state directory cannot be opened, the runtime cannot start, or [`run`] fails.
 pub fn offline(path: &Path, host: &HostName, wanted: &Recovery) -> Result<String, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|why| why.to_string())?;
@@ -75,8 +75,8 @@ pub fn outcome(path: &Path, request: &str) -> Option<Outcome> {
 /// Runs the recovery. Returns one sentence about the result.
 ///
 /// # Errors
-/// The error says in one sentence why the recovery failed. The etcd data is unchanged, unless the
-/// error says otherwise.
+/// If the recovery fails, the error gives the reason in one sentence. The etcd data is unchanged,
+/// unless the error says otherwise.
 pub async fn run(folder: &StateFolder, wanted: &Recovery) -> Result<String, Failure> {
     let found = process::find(None, true).await.and_then(process::Found::program);
     let etcd = found.map_err(|why| why.to_string())?;

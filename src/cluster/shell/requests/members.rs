@@ -61,8 +61,8 @@ async fn order(
     match agent.store.txn(writes::order(host, &record, claim)).await {
         // The store client sends a transaction again if the response is lost. The first attempt may
         // have succeeded, and the target agent may have obeyed the command and exited. The second
-        // attempt then fails, because the transaction requires that agent to be running. So treat a
-        // repeated transaction as a success, even if it was not applied.
+        // attempt then fails, because the transaction applies only while the target agent is
+        // running. So treat a repeated transaction as a success, even if it was not applied.
         Ok(done) if done.applied || done.repeated => Ok(()),
         Ok(_) => Err(format!("the agent of {host} has just restarted; try again")),
         Err(error) => Err(error.to_string()),

@@ -122,8 +122,8 @@ async fn records(agent: &Context) -> Option<Records> {
 /// controller publishes this state in the store, as an [`Explanation`].
 ///
 /// During an election, the controller may write an explanation with the state "no quorum". But a
-/// read from the store succeeds only with a quorum. So if this function reads "no quorum", the
-/// explanation is outdated. The function then waits briefly for a newer explanation.
+/// successful read from the store proves that the cluster has a quorum now. So an explanation that
+/// still says "no quorum" is outdated. The function then waits briefly for a newer explanation.
 async fn context(agent: &Context) -> Result<RequestContext, Answer> {
     for look in 1..=LOOKS {
         let Some(records) = records(agent).await else {

@@ -25,8 +25,8 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             // recovery would fail on that host.
             //
             // The option `--from HOST` avoids this failure. With that option, the recovery uses the
-            // data of HOST and needs no answers from the voters. So on a host with `--cert-file`,
-            // `--from` defaults to this host. The default applies only if `lost()` has confirmed
+            // data of HOST and needs no answers from the voters. So `--from` defaults to this host
+            // if the agent uses `--cert-file`. The default applies only if `lost()` has confirmed
             // that the quorum is lost.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
@@ -60,8 +60,8 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
 }
 
 /// Checks that the quorum is lost. Returns `Ok(true)` if this is confirmed, and an error if the
-/// recovery must not run. `Ok(false)` means that the running agent cannot tell. The recovery then
-/// makes this check after the agent has stopped.
+/// recovery must not run. `Ok(false)` means that the running agent cannot tell. In that case, the
+/// recovery code checks the quorum once the agent has stopped.
 async fn lost(agent: &Context, named: &Option<String>) -> Result<bool, String> {
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
     if view.quorum {

@@ -115,8 +115,8 @@ async fn contact(
         let listed = identity.member.is_some_and(|own| members.iter().any(|m| m.id == own));
         let led = probe.is_some_and(|probe| probe.leader != 0);
         if identity.member.is_some() && !listed && !led {
-            // Ignore this answer. The host that answered has no leader, so its member list may be
-            // too old to include this member.
+            // Ignore this answer. The local member is missing from the list, but a list from an
+            // etcd without a leader may be out of date.
             continue;
         }
         // Try to start etcd if this member is in the member list of at least one host. If the

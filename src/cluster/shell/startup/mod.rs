@@ -63,8 +63,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     folder.note_name(config.named)?;
     folder.note_options(options::render(&config.flags))?;
     // `server()` finds the etcd program and checks its version, usually at the lowest CPU priority.
-    // Use normal priority if this host creates the cluster or is already a member, because other
-    // hosts may be waiting for this host.
+    // Use normal priority if this host creates the cluster or is already a member. In both cases, a
+    // slow start could delay other hosts.
     let hurry = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
     let mut server = server(&config, hurry).await?;
     match &server {
@@ -140,8 +140,8 @@ fn store(agent: &Context) -> Result<(), StartError> {
 /// Stops this host from creating a second cluster when a seed's name resolves to the wrong address.
 ///
 /// A host ignores seeds that point to its own address, and creates a cluster if no seed remains.
-/// Suppose the only seed of h2 is h1, but on h2 the name h1 resolves to 127.0.1.1. Without this
-/// check, h2 would ignore that seed and create a cluster of its own.
+/// Suppose the name of the only seed wrongly resolves to 127.0.1.1. Without this check, the host
+/// would ignore that seed and create a cluster of its own.
 fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<(), StartError> {
     let lonely = matches!(first, Start::Found | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
     if let (true, Some(seed)) = (lonely, mistaken) {
@@ -420,8 +420,8 @@ async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<
 /// shutdown:
 ///
 /// - `loops`: all tasks that are not named below. They end last.
-/// - `deciding`: the controller, and the task that claims the host name. They end before the agent
-///   releases the name, so that the name is not claimed again.
+/// - `deciding`: the controller, and the task that claims the host name. Both tasks end before the
+///   agent releases the name. Otherwise, the name could be claimed again.
 /// - `keeping`: the task that runs the local etcd member. It ends first.
 fn begin(agent: &Arc<Context>, first: Start) -> (Tasks, Tasks, Tasks) {
     let (mut loops, mut deciding, mut keeping) =

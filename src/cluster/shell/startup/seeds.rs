@@ -102,8 +102,8 @@ fn leads_to(seed: &Url, found: &[SocketAddr], listen: &[SocketAddr], names: &Nam
     }
 }
 
-/// Whether `address` belongs to this host. Only a local address can be bound, so the function tests
-/// it by binding a socket.
+/// Whether `address` belongs to this host. The function tries to bind a socket, which works only
+/// for a local address.
 fn is_here(address: IpAddr) -> bool {
     TcpListener::bind((address, 0)).is_ok()
 }

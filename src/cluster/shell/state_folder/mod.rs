@@ -172,7 +172,7 @@ impl StateFolder {
     /// Records whether the user chose the host name explicitly.
     ///
     /// # Errors
-    /// The identity cannot be written.
+    /// Fails if `identity.json` cannot be written.
     pub fn note_name(&self, chosen: bool) -> Result<(), StartError> {
         let noted = self.update(|identity| identity.named = Some(chosen));
         noted.map(drop).map_err(io_error("cannot write", &self.identity_file()))
@@ -181,19 +181,19 @@ impl StateFolder {
     /// Records the cluster options that the agent was started with.
     ///
     /// # Errors
-    /// The identity cannot be written.
+    /// Fails if `identity.json` cannot be written.
     pub fn note_options(&self, options: Vec<String>) -> Result<(), StartError> {
         let noted = self.update(|identity| identity.options = options);
         noted.map(drop).map_err(io_error("cannot write", &self.identity_file()))
     }
 
-    /// Rejects the start of a standalone agent if the directory belongs to a cluster. In the
+    /// Prevents a standalone agent from starting if the directory belongs to a cluster. In the
     /// cluster, this host may have created files from the exports of other hosts. A standalone
     /// agent cannot see those exports. It would treat the files as unmanaged, and `purge` could
     /// delete them.
     ///
     /// # Errors
-    /// The directory belongs to a cluster.
+    /// Fails if the directory belongs to a cluster.
     pub fn refuse_alone(&self) -> Result<(), StartError> {
         let identity = self.identity();
         if !identity.is_of_cluster() {
@@ -394,8 +394,8 @@ const STICKY: u32 = 0o1000;
 fn lock(path: PathBuf, made: Vec<PathBuf>) -> Result<Taken, StartError> {
     let file = path.join("lock");
     // If another agent fails to start, it may delete the lock file. This agent may have opened the
-    // file just before, and would then lock a deleted file. Such a lock does not keep other agents
-    // out, so the loop tries again.
+    // file just before the deletion, and would then lock a deleted file. Such a lock does not keep
+    // other agents out, so the loop tries again.
     loop {
         let there = file.exists();
         // Do not truncate the file: it may describe another agent that holds the lock.
