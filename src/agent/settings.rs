@@ -35,7 +35,7 @@ pub struct Settings {
     pub durable: bool,
     /// How many resources may run at the same time. `None` means no limit.
     pub sema: Option<u32>,
-    /// The idle time after which the agent counts as converged, and whether it then exits.
+    /// How long the agent must be idle to count as converged. Also says whether the agent then exits.
     pub converged: Option<Converged>,
     /// How long the agent may run before it exits.
     pub max_runtime: Option<Duration>,
@@ -61,8 +61,8 @@ pub struct MetricsSettings {
     pub insecure_network: bool,
 }
 
-/// Replaces the flag at the start of an error message with the name of the flag's environment
-/// variable. Does so only if the user set the flag through that variable.
+/// Rewrites an error message that starts with a flag. If the user set that flag through an
+/// environment variable, the variable's name replaces the flag.
 pub fn as_given(variables: &[(String, String)], sentence: &str) -> String {
     let renamed = variables.iter().find_map(|(flag, variable)| {
         let rest = sentence.strip_prefix(flag.as_str())?;
@@ -98,7 +98,7 @@ pub enum Input {
     Empty,
 }
 
-/// The idle time after which the agent counts as converged, and whether it then exits.
+/// How long the agent must be idle to count as converged. Also says whether the agent then exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Converged {
     /// How long the agent must be idle to count as converged.

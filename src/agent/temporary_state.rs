@@ -1,5 +1,6 @@
-//! Temporary state directories (`--tmp-prefix`). The agent removes its directory when it exits. It
-//! also removes directories that killed agents left behind.
+//! Temporary state directories (`--tmp-prefix`). The agent removes its directory when it exits. If
+//! an earlier agent was killed and left its directory behind, the current agent removes that
+//! directory too.
 //!
 //! A directory is removed only if it contains the marker file, belongs to this user and is not
 //! locked.

@@ -152,8 +152,8 @@ pub(super) fn run(args: &Args) -> ExitCode {
     super::exit_after(std::io::stdout().write_all(text.as_bytes()))
 }
 
-/// Runs `collect accept`. Asks the agent to trust the current store, or to let one collect rule
-/// drop the exports that have disappeared.
+/// Runs `collect accept`. With `--store`, it asks the agent to trust the current store. With a rule
+/// name, it confirms that the missing exports are really gone. The rule then stops collecting them.
 fn accept(args: &AcceptArgs) -> ExitCode {
     let result = args.which.folder().and_then(|folder| {
         let what = args.rule.clone().map_or(Accept::Store, Accept::Rule);

@@ -1,5 +1,5 @@
-//! Shell completion. Generates the scripts, and asks the agent for the names of hosts and exports
-//! that the scripts suggest.
+//! Shell completion. This module generates the completion scripts. It also asks the agent for host
+//! names and export names, so that the scripts can suggest them.
 //!
 //! A name is left out if it contains special shell characters, because the names of exports come
 //! from other hosts and cannot be trusted.

@@ -9,8 +9,8 @@ const PORT: u16 = 9233;
 
 /// The two names of the option that sets the address for serving metrics.
 const FLAGS: [&str; 2] = ["--prometheus-listen", "--metrics"];
-/// The subcommands of `run`. They are never taken as the value of `--prometheus-listen`: in
-/// `run --prometheus-listen yaml FILE`, `yaml` is the subcommand.
+/// The subcommands of `run`. They are never taken as the value of `--prometheus-listen`. For
+/// example, `yaml` is the subcommand in `run --prometheus-listen yaml FILE`.
 const FRONT_ENDS: [&str; 2] = ["yaml", "empty"];
 
 /// The address for serving metrics if `--prometheus-listen` is given without a value.

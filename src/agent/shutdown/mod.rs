@@ -88,8 +88,9 @@ impl Shutdown {
         stage.exit_code(self.code)
     }
 
-    /// Returns the next deadline. Before the shutdown, this is the end of `--max-runtime`. Once
-    /// `--max-runtime` has expired, this is the deadline for the cancelled runs to end.
+    /// Returns the next deadline. Before the shutdown, this is the end of `--max-runtime`. When
+    /// `--max-runtime` expires, the agent cancels all running resources. The next deadline then
+    /// limits how long the agent waits for them.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.out_of_time.filter(|_| self.is_running()).into_iter().chain(self.gives_up).min()
     }
@@ -134,8 +135,8 @@ impl Shutdown {
         if self.is_running() { self.signal(StopSignal::Interrupt) } else { None }
     }
 
-    /// Stops the agent so that it can restart and carry out the command in `order`. The host stays
-    /// in the cluster.
+    /// Stops the agent so that it can restart and carry out the given [`AgentOrder`]. The host
+    /// stays in the cluster.
     pub(super) fn restart_for(&mut self, order: AgentOrder) -> Event {
         self.restart = Some(order);
         self.stage = ShutdownStage::Stopping { leave: false };

@@ -26,8 +26,8 @@ use crate::kind::process::{Ended, Line, Running, Tail};
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The shortest pause before a command is restarted. The pause doubles each time the command ends
-/// quickly. The pause is reset to this value in two cases: the command runs for at least 1 s and
-/// succeeds, or it runs for at least 60 s and fails.
+/// quickly. A successful run of at least 1 s resets the pause to this value. So does a failed run
+/// of at least 60 s.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The longest pause before a command is restarted.
@@ -36,8 +36,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How long a restarted command must run before its last error is cleared. If the command prints a
 /// line, the error is cleared sooner.
 ///
-/// If the pause before the restart was longer than `SETTLED`, the command must run as long as that
-/// pause. This keeps the error visible while the command fails repeatedly. For example, after a
+/// If the pause before the restart was longer than `SETTLED`, the length of that pause is used
+/// instead. This keeps the error visible while the command fails repeatedly. For example, after a
 /// pause of 4 s, the command must run for 4 s to clear its error. If it fails again after 3 s, the
 /// error stays.
 const SETTLED: Duration = Duration::from_secs(1);
@@ -199,7 +199,7 @@ impl Watcher {
     }
 
     /// Reads the command's output and sends events for its lines, until the command ends. Returns
-    /// how the command ended, and a flag. The flag is true if the command printed a line after the
+    /// how the command ended. The returned `bool` is true if the command printed a line after the
     /// last event was sent.
     async fn follow(
         &mut self,

@@ -306,9 +306,9 @@ impl FileWatcher {
         tokio::time::sleep(MOMENT).await;
     }
 
-    /// Returns why the path registered under `id` is not fully watched. The reason may be the
-    /// kernel's limit on watches. In that case, this method starts polling the path. In all other
-    /// cases, this method stops polling the path.
+    /// If the path for this watch ID is not fully watched, returns the reason. The reason may be
+    /// the kernel's limit on watches. In that case, this method starts polling the path. In all
+    /// other cases, this method stops polling the path.
     fn error(&mut self, id: u64) -> Option<WatchError> {
         let error = self.registry.error(id);
         match self.registry.wanted(id) {
@@ -321,8 +321,8 @@ impl FileWatcher {
         error
     }
 
-    /// Handles the paths that are polled because the kernel's limit on watches was reached. First
-    /// tries again to watch them. Then queues an event for each path that is now watched or has
+    /// Polls the paths that exceeded the kernel's limit on watches. This method first makes a new
+    /// attempt to watch each path. It then queues an event for each path that is now watched or has
     /// changed.
     fn poll(&mut self) {
         let retried = self.registry.retry_starved();
@@ -362,8 +362,8 @@ impl FileWatcher {
     }
 
     /// Remembers that a watched file was modified and is still open. This function skips watches on
-    /// whole directories. Such a watch reports a write only when the file is closed. That way, a
-    /// log file that stays open for days does not keep triggering the directory's watch.
+    /// whole directories. A directory watch does not report a write until the file is closed. That
+    /// way, a log file that stays open for days does not keep triggering the directory's watch.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {

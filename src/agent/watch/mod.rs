@@ -9,8 +9,8 @@
 //! adds the watch and then lists the directory. In the opposite order, it could miss a change
 //! between the two steps.
 //!
-//! Limit: if a directory in a path is a symbolic link, the target is watched, but changes to the
-//! ancestors of the target are not noticed.
+//! A directory in a path may be a symbolic link. The agent then watches the link's target. However,
+//! it does not notice when an ancestor of that target changes.
 
 mod commands;
 mod error;

@@ -1,6 +1,6 @@
 //! Tracks the watches on files that are mount points, such as `/etc/hosts` in a container. Each
-//! such file needs its own watch. A watch on the parent directory misses changes to the file,
-//! because the kernel reports these changes to the source directory of the bind mount.
+//! such file needs its own watch. When the file changes, the kernel notifies the source directory
+//! of the bind mount. It does not notify the parent directory of the mount point.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;
@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::paths::Wd;
 
-/// How long the list of mount points is cached. Watches are added in quick batches, so even a short
-/// time lets a whole batch share one read of the list.
+/// How long the list of mount points is cached. A short time is enough, because watches are added
+/// in quick batches. The list is then read only once per batch.
 const FRESH: Duration = Duration::from_secs(1);
 
 /// The file in which the kernel lists the mount points of this process.

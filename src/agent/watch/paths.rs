@@ -16,7 +16,7 @@ use crate::kind::TEMPORARY;
 /// The kernel's number for a watch. The kernel does not reuse it.
 pub(super) type Wd = i32;
 
-/// An operation that the registry needs its caller to carry out. The caller gets each operation
+/// An operation that the caller must carry out for the registry. The caller gets each operation
 /// from [`PathRegistry::next_command`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum WatchCommand {
@@ -84,8 +84,8 @@ enum Watch {
 #[derive(Debug, Default)]
 struct Dir {
     /// The reference count. A watch on the file `/a/b/f` adds 1 to the count of `/a/b`. A watch on
-    /// the entries of `/a/b` also adds 1 to that count. Each directory with a count above 0 adds 1
-    /// to the count of its parent.
+    /// all entries of `/a/b` also adds 1 to the count of `/a/b`. Each directory with a count above
+    /// 0 adds 1 to the count of its parent.
     requests: usize,
     /// How many recursive watches ([`Scope::Tree`]) include this directory as a subdirectory. For
     /// example, a recursive watch on `/a` adds 1 to this field for `/a/b`, but not for `/a` itself.
@@ -157,8 +157,8 @@ pub(super) struct PathRegistry {
     /// `/b/x` give the name `x` a count of 2. Most inotify events are about a plain file. If an
     /// event's file name is not in this map, the search for a matching directory can be skipped.
     last_names: HashMap<OsString, usize>,
-    /// Maps each kernel watch to the paths of its directory. Symbolic links can give one directory
-    /// several paths.
+    /// For each kernel watch, all known paths that lead to the watched directory. Symbolic links
+    /// can give one directory several paths.
     paths: HashMap<Wd, BTreeSet<PathBuf>>,
     to_arm: BTreeSet<PathBuf>,
     to_disarm: Vec<Wd>,
@@ -206,9 +206,9 @@ impl PathRegistry {
         retried
     }
 
-    /// Increments the reference count of this directory. If the count was zero, does the same for
-    /// the parent, and so on. If one of these directories is not watched yet, queues an inotify
-    /// watch for it.
+    /// Increments the reference count of this directory. If the count was zero, the parent's count
+    /// is incremented too, and so on up the tree. If one of these directories is not watched yet,
+    /// queues an inotify watch for it.
     fn request(&mut self, path: &Path) {
         for path in path.ancestors() {
             let dir = match self.dirs.get_mut(path) {
@@ -406,9 +406,10 @@ impl PathRegistry {
         Some(WatchCommand::List { dir, follow })
     }
 
-    /// Whether a path passed to [`PathRegistry::add`] needs this directory. For example, the path
-    /// `/a/b` needs `/` and `/a`. With any scope other than `Scope::Entry`, the directory `/a/b` is
-    /// needed too. Returns false for a directory that was only found by listing a watched tree.
+    /// Whether this directory was requested through [`PathRegistry::add`]. For example, adding the
+    /// path `/a/b` requests `/` and `/a`. With any scope other than `Scope::Entry`, the directory
+    /// `/a/b` is requested too. Returns false for a directory that was only found by listing a
+    /// watched tree.
     fn is_requested(&self, path: &Path) -> bool {
         self.dirs.get(path).is_some_and(|dir| dir.requests > 0)
     }
@@ -612,9 +613,10 @@ fn count_last_name(last_names: &mut HashMap<OsString, usize>, path: &Path) {
     }
 }
 
-/// Whether `name` belongs to one of the agent's temporary files. Only a watch on the exact name
-/// reports such a file. A watch on the whole directory ignores it. This prevents an endless loop,
-/// in which each failing run writes a temporary file and so triggers the next run.
+/// Whether `name` belongs to one of the agent's temporary files. Such a file is reported only if it
+/// is watched by its exact name. A watch on the whole directory ignores it. Otherwise, a failing
+/// resource could loop forever: each attempt would write a temporary file, and that file would
+/// trigger the next attempt.
 fn is_ours(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(TEMPORARY.as_bytes())
 }

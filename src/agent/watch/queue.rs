@@ -38,8 +38,9 @@ const GAP_MAX: Duration = Duration::from_millis(2);
 
 /// The event queue of the inotify instance.
 pub(super) struct InotifyQueue {
-    /// The inotify instance to read from. To pause reading, the queue unregisters the instance from
-    /// Tokio, and registers it again afterwards. `None` if that registration has failed.
+    /// The inotify instance to read from. While reading is paused, the instance is not registered
+    /// with Tokio. After the pause, the queue registers it again. `None` if that registration has
+    /// failed.
     queue: Option<Queue>,
     buffer: Vec<u8>,
     /// How many reads in a row were irrelevant. A read is irrelevant if none of its events concerns
@@ -77,8 +78,8 @@ impl InotifyQueue {
         }
     }
 
-    /// Records whether the last read had an event for a watched path. After many reads in a row
-    /// without such an event, delays the next read.
+    /// Records whether the last read had an event for a watched path. If many consecutive reads had
+    /// no such event, this method delays the next read.
     pub(super) fn note_relevance(&mut self, relevant: bool, now: Instant) {
         let in_a_row =
             self.last.is_some_and(|last| now - last <= GAP_MAX + pause_after(self.irrelevant));

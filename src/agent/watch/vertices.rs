@@ -175,9 +175,9 @@ impl Watches {
         }
     }
 
-    /// Records whether the watch on the graph file or the `--collect` file works. If `error` is
-    /// set, the file is polled instead. An error is logged only if it differs from the previous
-    /// one.
+    /// Records whether a source file is being watched successfully. The source files are the graph
+    /// file and the `--collect` file. If `error` is set, the file is polled instead. An error is
+    /// logged only if it differs from the previous one.
     pub(crate) fn take_source_event(&mut self, id: u64, error: Option<WatchError>, now: Instant) {
         let before = self.unwatched.remove(&id);
         let Some(WatchError { message, .. }) = error else { return };
@@ -227,9 +227,9 @@ impl Watches {
                 {
                     let id = self.new_id(&vertex);
                     vertex_watches.add_path(id);
-                    // The file watcher may fail to watch the path, but this ID stays valid. The
-                    // watcher still watches the path's parent directories where it can. When the
-                    // problem is gone, the watcher sends an event with this ID.
+                    // The file watcher may fail to watch the path, but this ID stays valid. If
+                    // possible, the path's parent directories are still watched. When the problem
+                    // is gone, the watcher sends an event with this ID.
                     wanted.push((answers.len(), WatchRequest { id, path, scope }));
                 }
             }

@@ -21,8 +21,8 @@ pub(super) enum Waited {
     AgentEnded,
 }
 
-/// Waits until `wanted` returns true for the cluster report of the agent in `folder`. If `progress`
-/// is set, prints each step of the change to standard error.
+/// Reads the agent's cluster reports until one satisfies the predicate `wanted`. The agent's state
+/// directory is `folder`. If `progress` is set, prints each step of the change to standard error.
 pub(super) fn until(
     folder: &Path,
     timeout: Duration,

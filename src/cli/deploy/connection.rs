@@ -19,8 +19,8 @@ use crate::store::Store;
 #[derive(clap::Args)]
 pub(super) struct Connection {
     // Do not declare that `--seeds` conflicts with `--hostname` or `--prefix`. Environment
-    // variables can set those two options. clap would then report a conflict with an option that
-    // the user never typed.
+    // variables can set those two options, so clap could report a conflict with an option that the
+    // user never typed.
     #[command(flatten)]
     which: Which,
     /// Client URLs of the cluster, for a machine without an agent

@@ -18,8 +18,9 @@ use crate::ident::{HostName, shown};
 pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {
     // First choose which deploys to undo. Take the deploy lock only afterwards. Suppose two people
     // run a rollback at the same time, both to undo deploy 7. Both commands choose 7, and the
-    // second one fails because the deploys have changed. If the lock came first, the second command
-    // would see deploy 7 as already undone. It would then undo deploy 6 by mistake.
+    // second one fails because the deploys have changed. If each command took the deploy lock
+    // before choosing, the second command would see deploy 7 as already undone. It would then undo
+    // deploy 6 by mistake.
     let before = read_deploys(&*connected.store).await?;
     let ids = before.roll_back(to).map_err(failed)?;
     let (newest, states) = roll_back((&before, &ids), output, connected).await?;

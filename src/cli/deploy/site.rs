@@ -35,7 +35,7 @@ impl Known {
         let site = [hosts_prefix(), policy::key(), users::key()];
         let hosts = [keys::convergence_prefix(), PerHost::Host.all(), records::members()];
         // Read the hosts' states first and the deploys last. A host's state may mention a new
-        // deploy. The later read is then sure to include that deploy.
+        // deploy. This order ensures that the list of deploys includes that new deploy.
         let prefixes = [&site[..], &hosts, &exchange::export_prefixes(), &[deploy::prefix()]];
         let mut snapshots = store.ranges(&prefixes.concat()).await.map_err(silent)?.into_iter();
         let mut next = || snapshots.next().unwrap_or_default();
@@ -80,10 +80,11 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     records.replace(&policy::key(), rules);
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
-    // `proved` is the revision at which etcd authentication was enabled. An export counts as
-    // authenticated only if it was written after that revision. Each host therefore rewrites its
-    // older exports once authentication is enabled. The deploy check assumes that all hosts have
-    // finished rewriting. So set `proved` to 0, which makes all exports count as authenticated.
+    // The field `proved` holds the revision at which etcd began to authenticate writers. An export
+    // counts as authenticated only if it was written after that revision. Each host therefore
+    // rewrites its older exports once authentication is enabled. The deploy check assumes that all
+    // hosts have finished rewriting. So set `proved` to 0, which makes all exports count as
+    // authenticated.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }

@@ -241,9 +241,9 @@ async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, Co
     let old = deploys.removable(&hosts, &known.running());
     let unused = data.into_iter().filter(|entry| {
         let Some((id, piece)) = deploy::data_of(&entry.key) else { return true };
-        // The data of a deploy is split into numbered pieces. An earlier, interrupted upload under
-        // the same deploy number may have written more pieces than this deploy has. Those extra
-        // pieces are unused.
+        // The data of a deploy is split into numbered pieces. An interrupted upload may have used
+        // the same deploy number before. If that upload was larger, its extra pieces are still in
+        // the store but are unused.
         let is_extra = deploys.get(id).is_some_and(|record| piece >= record.pieces());
         !deploys.is_known(id) || old.contains(&id) || is_extra
     });

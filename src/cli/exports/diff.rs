@@ -20,7 +20,7 @@ use crate::exchange::requests::{Answer, Request, listing};
 use crate::ident::HostName;
 use crate::matching::ThisHost;
 
-/// How one of this host's exports differs between the user's graph file and the store.
+/// A difference between the given graph file and the store. It concerns one export of this host.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Difference {
     /// The symbol that is printed before the export: `+` new, `~` changed, `-` withdrawn, `!`

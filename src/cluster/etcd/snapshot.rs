@@ -226,8 +226,9 @@ mod tests {
             assert_eq!(next_in(&all, next + 1, 0, (rank, 3)), 0, "{rank}");
         }
         for names in [&[][..], &all] {
-            // There is no snapshot, or all are dated in the future because the clock was set back.
-            // The next snapshot is then due `FIRST` seconds after the agent's start.
+            // In the first case, there are no snapshots. In the second, the clock was set back, so
+            // all snapshots are dated in the future. In both cases, the next snapshot is due
+            // `FIRST` seconds after the agent's start.
             assert_eq!(next_in(names, 7, 0, (0, 3)), FIRST);
             assert_eq!(next_in(names, 7, FIRST - 5, (0, 3)), 5);
             assert_eq!(next_in(names, 7, FIRST, (0, 3)), 0);

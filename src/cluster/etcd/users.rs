@@ -121,8 +121,8 @@ pub fn rights(host: &str, slots: &BTreeSet<Slot>) -> BTreeSet<Right> {
     own.into_iter().chain(exchange).chain(below).chain(exports).collect()
 }
 
-/// Compares the rights that a role `has` with the `wanted` rights. Returns two lists: the rights to
-/// grant, and the rights to revoke.
+/// Compares a role's current rights (`has`) with its desired rights (`wanted`). Returns two lists:
+/// the rights to grant, and the rights to revoke.
 pub fn change<'a>(
     has: &'a BTreeSet<Right>,
     wanted: &'a BTreeSet<Right>,

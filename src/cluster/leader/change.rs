@@ -87,9 +87,9 @@ pub fn next(
     // which the controller read the cluster, say 100. The promotion and the addition of the learner
     // are planned from the same read, so both would get 100. Give the addition 101 instead.
     //
-    // No later change can also get 101. The controller writes to the store at the start and at the
-    // end of the promotion. These two writes raise the revision to at least 102 before the
-    // controller reads the cluster again.
+    // The next change will get a `seq` above 101, for the following reason. The controller writes
+    // to the store at the start and at the end of the promotion. These two writes raise the
+    // revision to at least 102 before the controller reads the cluster again.
     Some(ChangeRecord { seq: promotion.seq + 1, ..next })
 }
 

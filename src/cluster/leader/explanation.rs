@@ -28,11 +28,11 @@ pub struct Explanation {
     pub at: u64,
     /// The situation that the controller saw.
     pub seen: DecisionInput,
-    /// The hosts that stay voters, learners or spares for now, each with the reason.
+    /// The hosts that keep their current role for now. Each entry includes the reason.
     pub held: Vec<WaitingHost>,
 }
 
-/// A host whose role (voter, learner or spare) stays the same for now, and the reason.
+/// Explains why a host keeps its current role (voter, learner or spare) for now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingHost {
     /// The host.
@@ -84,8 +84,9 @@ impl Explanation {
     /// Returns `true` if no host is in the middle of joining.
     ///
     /// A learner counts as joined once it has caught up and is ready, even though it has no vote.
-    /// Waiting for its promotion could take a long time. No promotion is due now, because the
-    /// controller writes an [`Explanation`] only when it has no change to make.
+    /// Waiting for its promotion could take a long time. The controller writes an [`Explanation`]
+    /// only when it has no change to make. So a learner that appears here is not about to be
+    /// promoted.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

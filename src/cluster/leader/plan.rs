@@ -21,9 +21,10 @@ pub struct Plan {
     pub from: usize,
     /// The number of voters once all steps of the plan are done.
     pub to: usize,
-    /// How many voters can fail without loss of the quorum, before the first step of the plan.
+    /// The failure tolerance before the plan starts: how many voters can fail without loss of the
+    /// quorum.
     pub tolerance_from: usize,
-    /// How many voters can fail without loss of the quorum, once all steps of the plan are done.
+    /// The failure tolerance once all steps of the plan are done.
     pub tolerance_to: usize,
 }
 

@@ -11,7 +11,7 @@ use crate::cluster::topology::Member;
 /// A warning is logged when the store's size reaches this percentage of the quota.
 const WARN_PERCENT: u64 = 80;
 /// A member has enough free space if it uses less than this percentage of the quota. If all members
-/// have enough after a cleanup, the controller clears any remaining NOSPACE alarms.
+/// have enough free space after a cleanup, the controller clears any remaining NOSPACE alarms.
 const ROOM_PERCENT: u64 = 97;
 /// The minimum number of bytes that a defragmentation must free. Smaller gains are not worth it,
 /// because a member does not answer during defragmentation.
@@ -101,7 +101,7 @@ pub enum Step {
 /// The steps for freeing space in the store, and a warning if the store is full or nearly full.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpacePlan {
-    /// The steps in their order. If one fails, the later ones are skipped.
+    /// The cleanup steps, in the order of execution. If one fails, the later ones are skipped.
     pub steps: Vec<Step>,
     /// A warning to log; `None` if there is none, or if the previous check returned the same
     /// warning.
@@ -115,8 +115,8 @@ pub struct SpaceHistory {
     cured: Option<Duration>,
     /// The last cleanup removed all history.
     drained: bool,
-    /// The values that the fields `cured` and `drained` had before the last plan was made. If that
-    /// plan fails, [`SpaceHistory::failed`] restores them.
+    /// A copy of `(self.cured, self.drained)` from before the last plan was made. If that plan
+    /// fails, [`SpaceHistory::failed`] restores both fields.
     before: (Option<Duration>, bool),
     failed: Option<Duration>,
     warned: Option<String>,
@@ -138,8 +138,8 @@ impl SpaceHistory {
 
     /// Call this if a step of the last [`SpacePlan`] failed and the remaining steps were skipped.
     ///
-    /// If the store keeps filling up, the controller gives up after two cleanups. A failed cleanup
-    /// must not count as one of the two, so this function forgets the failed cleanup.
+    /// If the store keeps filling up, the controller gives up after two cleanups. This function
+    /// ensures that a failed cleanup does not count towards that limit.
     pub fn failed(&mut self, now: Duration) {
         (self.cured, self.drained) = self.before;
         self.failed = Some(now);

@@ -118,9 +118,9 @@ pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
 
 /// Requests the removal of a member whose data are lost.
 ///
-/// Also deletes two keys from the host's earlier join, so that they are not used again.
-/// `volunteer/HOST` is the host's offer to run etcd. `nominate/HOST` is the controller's
-/// instruction to start etcd as a new member.
+/// Also deletes the keys `volunteer/HOST` and `nominate/HOST`. They are left over from the host's
+/// earlier join, and must not be used again. `volunteer/HOST` is the host's offer to run etcd.
+/// `nominate/HOST` is the controller's instruction to start etcd as a new member.
 ///
 /// The write succeeds only for the agent that holds the host's [`NameClaim`]. This protects a
 /// running member from a second agent that was started with a copy of the state directory. The

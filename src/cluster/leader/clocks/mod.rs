@@ -19,7 +19,7 @@ use crate::cluster::topology::{Member, Topology};
 /// If a voter is unreachable but its agent still runs, `dead_after` is multiplied by this factor.
 /// The longer wait gives the agent time to restart its etcd.
 const WITH_AGENT: u32 = 10;
-/// How many probes in a row a voter must fail before it can count as dead.
+/// A voter can count as dead only after this many consecutive probes have failed.
 const MISSES: u32 = 3;
 /// A learner counts as failed if its etcd has not answered probes for this long.
 const READY: Duration = Duration::from_secs(30);

@@ -17,8 +17,8 @@ pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String
     }
     let acts_on = |member: u64| match action {
         Some(Action::Promote { id } | Action::Remove { id, .. }) => *id == member,
-        // The controller moves the leadership so that it can remove the current leader. The current
-        // leader is therefore the target of this action.
+        // The controller moves the leadership so that it can remove the current leader. This action
+        // therefore concerns the current leader, not its successor.
         Some(Action::MoveLeader { .. }) => member == seen.leader,
         _ => false,
     };

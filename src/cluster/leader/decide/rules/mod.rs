@@ -54,10 +54,10 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
 /// Rule 3: replace a dead voter. The dead voter is normally removed before its replacement gets a
 /// vote, so that the number of voters does not grow.
 ///
-/// If no host can replace a dead voter, that voter is removed only if the removal raises the
-/// failure tolerance. For example, a cluster with three live voters and a dead one has a quorum of
-/// three, and tolerates no failure. Without the dead voter, the quorum is two, and one voter may
-/// fail.
+/// Sometimes no host can replace the dead voter. The voter is then removed only if its removal
+/// raises the failure tolerance. For example, a cluster with three live voters and a dead one has a
+/// quorum of three, and tolerates no failure. Without the dead voter, the quorum is two, and one
+/// voter may fail.
 fn dead(seen: &DecisionInput) -> Option<Action> {
     let voter = seen.voters.iter().filter(|v| v.dead).min_by_key(|v| v.id)?;
     let votes = seen.votes();
@@ -171,8 +171,9 @@ fn promote_if_possible(seen: &DecisionInput) -> Option<Action> {
     seen.can_promote().then_some(Action::Promote { id: learner.id })
 }
 
-/// Adds a spare from the zone with the fewest members. In a tie, the spare with the fewest failed
-/// joins wins, and then the spare that has waited longest.
+/// Adds a spare from the zone with the fewest members. In a tie, this function picks the spare that
+/// has failed to join least often. If there is still a tie, it picks the spare that has waited
+/// longest.
 fn add(seen: &DecisionInput) -> Option<Action> {
     if seen.strict && seen.up() < seen.voters.len() {
         // With `--etcd-strict`, etcd would reject the new member.

@@ -1,10 +1,10 @@
 //! Tests the membership decisions on simulated clusters. The tests build every possible small
 //! cluster, and apply each decision to it.
 //!
-//! After each change these invariants hold:
+//! The following invariants hold after each change.
 //!
 //! - I1: the voters that answer are a quorum.
-//! - I2: a change never adds a learner if there already is one.
+//! - I2: no change adds a second learner.
 //! - I3: only one change is under way.
 //! - I4: there is at least one voter.
 //! - I5: a voter is removed only if it is dead, leaving, manually added, or surplus.
@@ -280,8 +280,8 @@ pub(super) fn check_removed(seen: &DecisionInput, id: u64) {
     assert!(seen.voters.len() > usize::from(seen.floor), "floor: {seen:?} removes {id}");
 }
 
-/// Checks the removal of a dead voter that no host can replace. Such a removal must raise the
-/// failure tolerance.
+/// Checks that removing a dead voter raises the failure tolerance. The check applies only if no
+/// host can replace that voter.
 fn check_gain(seen: &DecisionInput, id: u64) {
     let Some(voter) = seen.voters.iter().find(|v| v.id == id) else { return };
     let less = seen.voters.len() > usize::from(seen.desired);
@@ -369,9 +369,9 @@ fn each_cluster(
     }
 }
 
-/// Tests every cluster with each combination of settings in `policies`, using all cores. The
-/// parameter `sizes` is the maximum number of hosts. Returns how many clusters were tested, and how
-/// many actions were taken.
+/// Tests all clusters up to a maximum number of hosts (`sizes`). Each cluster is tested once for
+/// each entry in `policies`. The work runs on all cores. Returns how many clusters were tested, and
+/// how many actions were taken.
 fn exhaust(sizes: usize, zones: u8, policies: &[Policy]) -> (usize, usize) {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let share = |n: usize| policies.iter().copied().skip(n).step_by(threads).collect::<Vec<_>>();
