@@ -14,7 +14,7 @@ pub struct StartFacts {
     pub data: DataOwner,
     /// The state directory belongs to a cluster.
     pub knows_cluster: bool,
-    /// `--seeds` names at least one other host.
+    /// Whether `--seeds` contains at least one other host.
     pub seeds: bool,
     /// What the agent learned when it asked other hosts for the member list.
     pub contact: Contact,
@@ -70,22 +70,22 @@ pub enum Server {
 pub enum DataOwner {
     /// The directory has no etcd data.
     None,
-    /// The data belong to this member, as far as this can be checked.
+    /// The data belong to this member, as far as the agent can tell.
     Ours,
     /// The data belong to another member: somebody has replaced the directory.
     Foreign,
 }
 
 impl DataOwner {
-    /// Describes what is wrong with the etcd data, for an error message. The text completes the
-    /// sentence "the data …", for example with "is missing".
+    /// Describes what is wrong with the etcd data, for an error message. The caller must supply the
+    /// subject, because the text starts with a verb, as in "is missing".
     pub fn found_instead(self) -> &'static str {
         if self == DataOwner::Foreign { "belongs to another member" } else { "is missing" }
     }
 }
 
-/// The result of asking for the member list at startup. The agent asks the seeds, and the URLs that
-/// it saved in an earlier run.
+/// The result of asking for the member list at startup. The agent sends the request both to the
+/// seeds and to the URLs saved in an earlier run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contact {
     /// No host answers.
@@ -96,7 +96,7 @@ pub enum Contact {
     Answers(Listed),
 }
 
-/// Whether the cluster's member list contains this host's member.
+/// Whether this host is in the cluster's member list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listed {
     /// The member list contains this host's member ID.

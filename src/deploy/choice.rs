@@ -62,7 +62,7 @@ pub enum Refused {
         }
     )]
     Other {
-        /// The newest deploy that was not rolled back, and who stored it.
+        /// The number and the author of the newest deploy that was not rolled back.
         newest: Option<(u64, String)>,
         /// The deploy number given in `--after`.
         after: u64,
@@ -182,7 +182,7 @@ impl Deploys {
     ///
     /// If the host's current deploy is missing from the store, the host keeps running it. There are
     /// two exceptions. First, the host switches if a deploy with a higher number targets it.
-    /// Second, the host stops running the missing deploy if `accepted` is true. That flag means
+    /// Second, the host gives up its current deploy if the flag `accepted` is true. That flag means
     /// that an operator has accepted the loss of the deploy.
     pub fn next_for(
         &self,

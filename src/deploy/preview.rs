@@ -19,8 +19,8 @@ use crate::matching::ThisHost;
 use crate::planner::{self, Input, Overrides, Planner};
 use crate::spec::Value;
 
-/// The simulated time that passes between computing a host's old graph and its new graph. One year
-/// is long enough for the timers of all collect rules to expire.
+/// After computing a host's old graph, the preview advances its clock by this much, and then
+/// computes the new graph. One year is long enough for the timers of all collect rules to expire.
 const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
 /// The maximum number of times that the preview advances its clock to skip a delay. Such delays
 /// come from the `wait` setting of collect rules.
@@ -33,8 +33,8 @@ pub struct Scene {
     /// The export policy and the host labels.
     pub site: Arc<Site>,
     /// The exports that are published now. If a host is in [`Self::hosts`], the preview ignores
-    /// that host's published exports. It computes the host's exports from the host's graph file
-    /// instead.
+    /// that host's published exports. Instead, the preview computes them from the host's graph
+    /// file.
     pub exports: Exports,
     /// For each host, its parsed graph file before and after the deploy.
     pub hosts: BTreeMap<HostName, Programs>,
@@ -112,9 +112,9 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
                 continue;
             }
             let address = crate::exchange::Address { channel, kind, from: host.clone(), name };
-            // Treat this simulated export as authenticated. An export counts as authenticated if
-            // its revision is at least the revision at which etcd authentication was enabled. So
-            // use the highest possible revision.
+            // Treat this simulated export as authenticated. An export is authenticated if its
+            // revision shows that it was written with etcd authentication enabled. So use the
+            // highest possible revision.
             let (content, revision) = (Content::Fields(fields), i64::MAX);
             let export = Export { address: address.clone(), content, revision, labels, to };
             all.insert(address, Arc::new(export));

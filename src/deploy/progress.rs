@@ -42,10 +42,10 @@ impl KnownHost {
 /// The state of one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HostState {
-    /// The host runs its deploy, and nothing failed.
+    /// The host has applied its deploy without any failure.
     Converged(Option<u64>),
-    /// The host has not finished applying its deploy. Hosts that have finished also count as busy
-    /// until they all see the same exports.
+    /// The host has not finished applying its deploy. If the finished hosts see different exports,
+    /// their graphs may still change, so they are reported as busy too.
     Busy,
     /// The host runs its deploy, but some resources have failed.
     Failed {
@@ -54,7 +54,7 @@ pub enum HostState {
         /// The names of the first few resources that failed.
         names: Vec<String>,
     },
-    /// The host has rejected the deploy that it should run.
+    /// The host has rejected its assigned deploy.
     Rejected {
         /// The reason.
         why: String,

@@ -57,7 +57,7 @@ impl FromStr for Step {
 /// hosts fails, the rollout stops there, before it reaches any new host.
 ///
 /// # Errors
-/// No host is online.
+/// Fails if no host is online.
 pub fn stages(
     steps: &[Step],
     mut online: Vec<HostName>,

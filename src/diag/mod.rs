@@ -63,7 +63,7 @@ impl Diagnostic {
         self
     }
 
-    /// Adds a related place.
+    /// Adds another source location with a label, such as `first declared here`.
     #[must_use]
     pub fn with_related(mut self, span: Span, label: impl Into<String>) -> Self {
         self.related.push((span, label.into()));
@@ -93,8 +93,8 @@ pub fn nearest<'a>(typed: &str, candidates: impl IntoIterator<Item = &'a str>) -
     let allowed = (length / 3).max(1);
     let mut best: Option<(usize, &str)> = None;
     for candidate in candidates {
-        // Reading a candidate counts towards `MAX_COMPARISON_COST`, even if the candidate is then
-        // skipped.
+        // Every candidate uses up part of `MAX_COMPARISON_COST`, because even a skipped one must be
+        // read.
         match work.checked_sub(candidate.len()) {
             Some(rest) => work = rest,
             None => break,
@@ -135,9 +135,9 @@ pub fn suggest<'a>(
     Some(format!("{what}: {}", list.join(", ")))
 }
 
-/// The maximum work to spend on finding a "did you mean" hint for a mistyped name. Reading a
-/// character costs 1, and so does comparing two characters. The limit is enough for thousands of
-/// names of usual length. Without a limit, comparing two huge names would take days.
+/// The maximum work to spend on finding a "did you mean" hint for a mistyped name. One unit of work
+/// is reading one character or comparing two characters. The limit is enough for thousands of names
+/// of usual length. Without a limit, comparing two huge names would take days.
 const MAX_COMPARISON_COST: usize = 4_000_000;
 
 /// The maximum number of names in a hint. They fill about two lines of a terminal.

@@ -121,9 +121,9 @@ fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
             limit = indent.limit();
         }
     }
-    // The loop found no key that makes the line secret. To be safe, hide the line in two cases:
-    // - The loop stopped at the size limit `ABOVE_BYTES` before reaching the outermost key.
-    // - The line has no `key:` of its own, and is not nested under any key.
+    // The loop found no key that makes the line secret. To be safe, hide the line in two cases.
+    // In the first case, the outermost key lies beyond the search limit `ABOVE_BYTES`.
+    // In the second case, the line has no `key:` of its own, and is not nested under any key.
     (limit > 0 && from > 0) || (is_text && !is_covered)
 }
 
@@ -150,7 +150,8 @@ impl Indent {
     /// must start to the left of that column.
     ///
     /// Usually, the limit is this line's own indentation. For a list item, YAML allows the parent
-    /// key to start in the same column as the dash. So the limit is then the column after the dash.
+    /// key to start in the same column as the dash. The limit for a list item is therefore the
+    /// column after the dash.
     fn limit(&self) -> usize {
         self.item.map_or(self.field, |item| item + 1)
     }

@@ -94,8 +94,9 @@ impl Engine {
         }
     }
 
-    /// Rebuilds each vertex's predecessors and successors from the edges of the new graph. Discards
-    /// a pending refresh if its sender no longer notifies the receiving vertex.
+    /// Rebuilds each vertex's predecessors and successors from the edges of the new graph. If one
+    /// vertex no longer notifies another, any pending refresh from the first to the second is
+    /// discarded.
     fn link(&mut self, new: &Graph) {
         for slot in &mut self.slots {
             slot.unlink();

@@ -98,9 +98,9 @@ impl Locks {
         });
     }
 
-    /// Returns the waiting vertices that could take this lock now. For example, if the lock allows
-    /// 3 holders and has 1, these are the first 2 vertices in its queue. Each item holds a vertex's
-    /// queue number ([`Ticket`]) and the vertex's index.
+    /// Returns the waiting vertices that could take this lock now. For example, if the lock has
+    /// room for 2 more holders, the result is the first 2 vertices in the queue. Each item holds a
+    /// vertex's queue number ([`Ticket`]) and the vertex's index.
     fn first_in_queue(&self, one: &Semaphore) -> impl Iterator<Item = (Ticket, usize)> {
         let lock = self.by_semaphore.get(one);
         let count = usize::try_from(one.count()).unwrap_or(usize::MAX);

@@ -44,7 +44,7 @@ use crate::ident::ResourceId;
 /// Whether runs may start, and how far a shutdown has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
-    /// The engine starts each vertex as soon as it is ready.
+    /// As soon as a vertex is ready, the engine starts it.
     Going,
     /// The engine starts no new run until it is resumed.
     Paused,
@@ -85,8 +85,8 @@ pub struct Engine {
     /// Set when a routine check, such as a poll, has made a change or ended in a new error.
     check_found_work: bool,
     mode: Mode,
-    /// False while resources from other hosts have yet to arrive. The engine cannot converge until
-    /// this flag is true.
+    /// True if all expected resources from other hosts have arrived. The engine cannot converge
+    /// until this flag is true.
     complete: bool,
     convergence: ConvergenceTimer,
     /// Refreshes that were still pending before the agent restarted. Each pair holds the notifying

@@ -11,8 +11,8 @@ pub(super) struct Run {
     /// vertex must run again.
     pub(super) covered_reasons: u64,
     /// True if the resource changed earlier, and the resources that depend on it have not been
-    /// notified yet. When a run starts, the engine moves this flag here from the vertex's field
-    /// `pending_change`.
+    /// notified yet. When a run starts, the engine copies this flag from the vertex, and clears it
+    /// on the vertex.
     pub(super) pending_change: bool,
     /// True if a dependency of this resource changed or recovered during this run.
     pub(super) predecessor_changed: bool,

@@ -54,10 +54,9 @@ impl Engine {
         self.check_found_work |= was_check && (ended.timed_out || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // The previous run changed the resource, and a watch event followed. The event seemed
-            // to report only that change, so the engine started this run without applying the rate
-            // limit. But this run found more work or failed. So count the event against the rate
-            // limit now.
+            // The engine assumed that this run was triggered by an echo: a watch event that the
+            // previous run caused. Echoes are exempt from the rate limit. But this run found more
+            // work or failed, so count the event against the rate limit after all.
             bucket.take_in_advance(now);
         }
         match end.result {
@@ -82,8 +81,8 @@ impl Engine {
         let changed = slot.counts_as_change(ended, &outcome);
         let recovered = std::mem::take(&mut slot.was_troubled);
         // If this run changed something, the watch will report that change as an event, called an
-        // echo. A polled resource has no watch, and so it has no echo. Also, expect no second echo
-        // if this run was itself triggered by an echo.
+        // echo. A polled resource has no watch, and so it has no echo. If an echo triggered this
+        // run, treat the next event as an ordinary event.
         slot.expects_echo =
             matches!(outcome, Outcome::Changed(_)) && slot.poll.is_none() && !ended.from_echo;
         slot.last = Some(Ok(outcome));
@@ -133,9 +132,9 @@ impl Engine {
     /// Handles the end of a run whose vertex was removed or replaced in the meantime. Returns
     /// `false` for other runs.
     ///
-    /// The result of the run is discarded. But if the run made a change and the vertex was
-    /// replaced, the successors still need a notification. The new vertex notifies them after its
-    /// next successful run.
+    /// The result of the run is discarded. But the run may have made a change that the successors
+    /// need to know about. If the vertex was replaced, the new vertex notifies them of that change
+    /// after its next successful run.
     fn removed_run_finished(&mut self, end: &RunEnd) -> bool {
         let resource = &end.vertex.resource;
         match self.removed_runs.get(resource) {

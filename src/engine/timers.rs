@@ -10,7 +10,7 @@ use crate::ident::ResourceId;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Timers {
     slots: BTreeSet<(Timestamp, usize)>,
-    /// The deadlines of vertices that are still running, although they were removed or replaced.
+    /// The deadlines of unfinished runs whose vertices were removed or replaced.
     removed_runs: BTreeSet<(Timestamp, ResourceId)>,
     /// The requested wake-up time; `None` once the wake-up has arrived.
     requested: Option<Timestamp>,
@@ -19,8 +19,9 @@ pub(super) struct Timers {
 impl Timers {
     /// Sets the timer of the vertex with index `at` to the time `new`. `None` cancels the timer.
     ///
-    /// Each vertex also stores the time of its own timer, and `alarm` points to that field. This
-    /// function reads the field to find the old timer, and then sets the field to `new`.
+    /// Each vertex also has a field with the time of its own timer. The parameter `alarm` points to
+    /// that field. This function reads the field to find the old timer, and then sets the field to
+    /// `new`.
     pub(super) fn set_timer(
         &mut self,
         at: usize,

@@ -25,8 +25,8 @@ pub struct Validity {
 impl Validity {
     /// The validity period of a certificate that is issued now and lasts `lifetime` seconds.
     pub fn new(now: u64, lifetime: u64) -> Self {
-        // Backdate the certificate, because the clocks of other hosts may be behind. For a
-        // short-lived certificate, as in tests, go back no more than `lifetime` seconds.
+        // Backdate the certificate, because the clocks of other hosts may be behind. Never backdate
+        // it by more than its lifetime, which can be short in tests.
         let back = BACKDATED.min(lifetime);
         Validity { from: now.saturating_sub(back), until: now.saturating_add(lifetime) }
     }

@@ -21,9 +21,9 @@ pub enum TlsError {
     /// Two flags contradict each other.
     #[error("{one} and {other} cannot be used together")]
     Excludes {
-        /// One of the two conflicting flags.
+        /// The first of the two conflicting flags.
         one: &'static str,
-        /// The flag that conflicts with the flag in the field `one`.
+        /// The second of the two conflicting flags.
         other: &'static str,
     },
     /// A URL has `http`, but another option needs TLS.
@@ -130,7 +130,7 @@ pub enum TlsError {
         cert: PathBuf,
         /// The names in the certificate.
         presented: String,
-        /// The name that this host needs but its certificate lacks.
+        /// The required name that is missing from this host's certificate.
         name: String,
     },
     /// This host has no certificate.

@@ -8,9 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::PREFIX;
 
-/// During a CA replacement, the old CA approves the new CA by issuing a certificate for the new
-/// CA's key. This constant is the DNS name in that certificate. No host can request a certificate
-/// with this name.
+/// To approve its replacement, the old CA issues a certificate for the replacement's key. This
+/// constant is the DNS name in that certificate. No host can request a certificate with this name.
 pub const CONFIRMED: &str = "_authority.host.quorate";
 
 /// The store key of the [`AuthorityRecord`].
@@ -39,9 +38,10 @@ pub struct AuthorityRecord {
     pub stage: Stage,
     /// The certificate of the new CA, in PEM form.
     pub certificate: String,
-    /// Proof that the old CA approves the new CA: a certificate that holds the new CA's public key
-    /// and is signed by the old CA. Hosts check this proof before they trust the new CA. Without
-    /// the check, anybody with write access to the store could make the hosts trust another CA.
+    /// Proof that the old CA approves its replacement. The proof is a certificate for the new
+    /// public key, signed by the old CA. Hosts check this proof before they trust the new CA.
+    /// Without the check, anybody with write access to the store could make the hosts trust another
+    /// CA.
     pub confirmed: String,
     /// The host on which an operator started the replacement.
     pub by: String,

@@ -55,9 +55,10 @@ impl Token {
 
     /// Returns the store record for a deployer token.
     ///
-    /// A deployer token must not work as a join token, but older agents ignore the record's field
-    /// `deployer`. So this function adds a prefix to the secret before hashing it. An older agent
-    /// does not add the prefix, gets a different hash, and rejects the token.
+    /// A deployer token must not work as a join token. Older agents ignore the record's `deployer`
+    /// field, and could therefore confuse the two kinds of token. So this function adds a prefix to
+    /// the secret before hashing it. An older agent does not add the prefix, gets a different hash,
+    /// and rejects the token.
     pub fn deployer_record(&self, by: &str, until: u64, limit: u16) -> TokenRecord {
         let hash = deployer_hash(&self.secret);
         TokenRecord { hash, deployer: true, ..self.record(by, until, limit) }

@@ -44,7 +44,7 @@ pub struct MemberStatus {
     pub version: Option<Version>,
     /// The size of the member's data on disk.
     pub db_bytes: u64,
-    /// How many of `db_bytes` are in use.
+    /// The part of `db_bytes` that is in use.
     pub db_used_bytes: u64,
     /// Whether any member of the cluster has run out of space. If so, the store rejects writes.
     pub full: bool,

@@ -42,8 +42,8 @@ pub struct Records {
     pub controller: Option<Versioned<ControllerRecord>>,
     /// The change of membership that is under way.
     pub change: Option<Versioned<ChangeRecord>>,
-    /// The record in which the controller explains why it currently leaves the membership as it is.
-    /// This is the largest record, so it is kept unparsed until needed.
+    /// The record in which the controller explains why it is not changing the membership at the
+    /// moment. This is the largest record, so it is kept unparsed until needed.
     pub decision: Option<Entry>,
     /// The client URLs of the voters.
     pub endpoints: Option<Versioned<EndpointsRecord>>,
@@ -63,7 +63,7 @@ pub struct Records {
     pub quarantined: ByHost<QuarantineRecord>,
     /// The site settings of each host: its labels, and whether it is decommissioned.
     pub site: ByHost<SiteRecord>,
-    /// The IDs of the members whose public key is recorded in the store, as a hash.
+    /// The IDs of the members for which the store holds a hash of the public key.
     pub noted: BTreeSet<u64>,
 }
 

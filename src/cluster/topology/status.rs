@@ -1,5 +1,5 @@
-//! The state of the cluster as `quorate status --json` shows it under the keys `role`, `reason` and
-//! `cluster`.
+//! The state of the cluster. `quorate status --json` shows this state under the keys `role`,
+//! `reason` and `cluster`.
 
 use std::collections::BTreeMap;
 
@@ -73,8 +73,8 @@ pub struct MemberView {
     /// require the member to have a leader.
     #[serde(default)]
     pub answers: bool,
-    /// When this host last saw the member start or stop answering, in seconds since 1970. Used only
-    /// for display.
+    /// When this host last saw a change in whether the member answers. The time is in seconds since
+    /// 1970, and is used only for display.
     #[serde(default)]
     pub since: u64,
     /// The member is the leader.
@@ -109,7 +109,7 @@ pub struct ClusterView {
     pub uuid: String,
     /// The host whose etcd is the leader.
     pub leader: Option<String>,
-    /// The desired size; `None` until it was read from the store.
+    /// The desired size; `None` until it has been read from the store.
     pub desired: Option<u16>,
     /// More than half of the voters answer and follow one leader.
     pub quorum: bool,
@@ -177,10 +177,10 @@ impl ClusterView {
         self.quorum && self.note.is_none() && self.members.iter().all(well)
     }
 
-    /// Sets each member's field `since`, the time of its last change of state. The parameter
+    /// Records when each member last changed its state ([`MemberView::since`]). The parameter
     /// `earlier` is the previous view of the cluster. If a member is new, or has started or stopped
-    /// answering, its `since` is set to the current time. All other members keep the `since`
-    /// that they had in the previous view.
+    /// answering, its timestamp is set to the current time. All other members keep their timestamps
+    /// from the previous view.
     pub fn remember(&mut self, earlier: &ClusterView, now: u64) {
         for member in &mut self.members {
             let known = earlier.members.iter().find(|one| one.id == member.id);
@@ -190,8 +190,8 @@ impl ClusterView {
     }
 
     /// Returns a note about unreachable voters, or `None` if there is nothing to report. The note
-    /// says which voters are missing and since when. If too few voters are up for a quorum, it adds
-    /// how many more are needed and how to recover.
+    /// says which voters are missing and since when. If too few voters remain to form a quorum, the
+    /// note also says how many more are needed and how to recover.
     pub fn missing(&self) -> Option<String> {
         let Votes { voters, up: present } = self.votes();
         let gone: Vec<String> = self

@@ -149,7 +149,7 @@ fn program(directory: &Directory, host: &HostName) -> Arc<Program> {
     read.unwrap_or_else(|refused| panic!("{}", refused.report)).0.program
 }
 
-/// The parts of an agent that decide what it publishes and runs.
+/// The parts of an agent that decide which exports to publish and which graph to run.
 struct SimulatedHost {
     me: ThisHost,
     program: Arc<Program>,

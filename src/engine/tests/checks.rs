@@ -201,8 +201,8 @@ impl Model {
         Ok(())
     }
 
-    /// Whether there is no work left. A vertex counts as work if it is pending or running. It also
-    /// counts if it waits for a retry and its number of retries is limited.
+    /// Whether there is no work left. A vertex counts as work if it is pending or running. Waiting
+    /// for a retry is work too, unless the vertex has unlimited retries.
     pub(super) fn is_quiet(&self) -> bool {
         let busy = |(id, state): (&ResourceId, State)| {
             matches!(state, State::Pending | State::Running)

@@ -207,9 +207,9 @@ fn events_caused_by_a_run_itself_need_no_token() {
     assert_eq!(healed, 5);
 }
 
-/// After a run has changed a resource, the engine assumes that the run caused the next watch event.
-/// The engine normally does not count that event against the rate limit. In this test, however,
-/// each event comes from an edit by another program. The engine must count these events.
+/// When a run changes a resource, the engine attributes the next watch event to that change. The
+/// engine normally does not count that event against the rate limit. In this test, however, each
+/// event comes from an edit by another program. The engine must count these events.
 #[test]
 fn foreign_event_mistaken_for_an_echo_costs_a_token() {
     let mut world = TestEngine::settled("a@limit/5000/4");

@@ -111,8 +111,8 @@ pub(super) struct ModelVertex {
     expects_echo: bool,
     next_from_echo: bool,
     pub(super) poll: Option<Timestamp>,
-    /// Set if the current or next run is only a routine check, such as a poll, and should find
-    /// nothing to change.
+    /// True if the current or next run is only a routine check, such as a poll. Such a check should
+    /// find nothing to change.
     routine_check: bool,
     used: u32,
     pub(super) retry_at: Option<Timestamp>,
@@ -448,8 +448,8 @@ impl Model {
         self.graph = Some(graph.clone());
     }
 
-    /// Creates the state of a new vertex. The field `generation` of its ID is 0 at first. The model
-    /// later takes the real value from the engine's `Watch` command.
+    /// Creates the state of a new vertex. The vertex starts with generation 0 as a placeholder. The
+    /// model later takes the real value from the engine's `Watch` command.
     fn new_vertex(&self, id: &ResourceId, spec: &Vertex) -> ModelVertex {
         ModelVertex {
             vertex: VertexId { resource: id.clone(), generation: 0 },

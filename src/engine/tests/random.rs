@@ -104,8 +104,8 @@ fn op(dice: &mut Dice) -> Op {
     }
 }
 
-/// Describes a test graph. The field `versions` says which variant of each vertex the graph
-/// contains, or `None` if the vertex is left out.
+/// Describes a test graph. The `versions` field selects a variant of each vertex. An entry of
+/// `None` leaves the vertex out of the graph.
 #[derive(Clone, Default)]
 struct Plan {
     versions: [Option<i64>; NAMES.len()],
@@ -285,8 +285,8 @@ impl Schedule {
 
     /// Picks a vertex that has no active watch, and reports to the engine that the watch is set up.
     ///
-    /// If all watches are active, this function sometimes reports one of them a second time. A real
-    /// agent does the same after it has replaced a watch.
+    /// If all watches are active, this function sometimes repeats that report for one vertex. A
+    /// real agent does the same after it has replaced a watch.
     fn arm(&mut self, pick: usize) -> Result<(), String> {
         let vertices = self.model.vertices();
         let unarmed: Vec<_> = vertices.iter().filter(|(_, armed)| !armed).collect();
@@ -372,9 +372,9 @@ impl Schedule {
         Err("the engine never converges".into())
     }
 
-    /// Runs the final checks of a test case. First every run is made to fail, then every run is
-    /// made to succeed. The engine must converge both times. Finally the engine is stopped, and
-    /// must report the stop exactly once.
+    /// Runs the final checks of a test case. The test first simulates a failure of every resource,
+    /// and then lets every resource succeed. The engine must converge both times. Finally the
+    /// engine is stopped, and must report the stop exactly once.
     fn finish_schedule(&mut self) -> Result<(), String> {
         if !self.model.stopping && self.model.graph.is_some() {
             self.send(Event::Resume)?;

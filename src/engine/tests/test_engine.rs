@@ -63,7 +63,8 @@ pub(super) fn receive(graph: &mut Graph, from: &str, to: &str) {
     receiver.receives.insert("in".to_owned(), receive);
 }
 
-/// Builds the fields that a run sends, with `number` under the key `out`.
+/// Builds the values that a resource sends to other resources. The only key is `out`, and it holds
+/// the given number.
 pub(super) fn sent(number: i64) -> Fields {
     Fields::from([("out".to_owned(), Value::Int(number))])
 }
@@ -73,7 +74,7 @@ pub(super) fn sent(number: i64) -> Fields {
 /// - `a!` is a vertex with the meta parameter `noop`.
 /// - `a*` is a vertex that acts like a timer: each of its watch events is treated as a change.
 /// - `a>b` is an edge, and `a>>b` is one that notifies.
-/// - `b<a` makes b receive a value from a.
+/// - `b<a` makes vertex `b` receive a value from vertex `a`.
 /// - `a@retry/3,delay/500` sets meta parameters, with times in milliseconds.
 pub(super) fn graph(text: &str) -> Graph {
     let mut graph = Graph::default();

@@ -40,8 +40,8 @@ pub struct Keep {
     /// Whether to keep the instance ID, the keys and the passwords. This must be false for a
     /// directory that was copied from another host.
     pub identity: bool,
-    /// Whether to keep this host's certificates, and data from other hosts such as their exports. A
-    /// host needs these files to rejoin a cluster that was restored from a snapshot.
+    /// Whether to keep this host's certificates and the data (such as exports) that came from other
+    /// hosts. A host needs these files to rejoin a cluster that was restored from a snapshot.
     pub others: bool,
 }
 

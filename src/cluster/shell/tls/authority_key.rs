@@ -83,8 +83,8 @@ async fn enter(agent: &Context) {
     }
 }
 
-/// Asks the other members for the key of a CA. To select the current CA, pass `None` as `of`. To
-/// select the CA that will replace it, pass the hash of the new CA's public key.
+/// Asks the other members for the key of a CA. The second argument selects the CA. Pass `None` for
+/// the current CA. For its replacement, pass the hash of the new public key.
 pub(super) async fn ask_for_key(agent: &Context, of: Option<&str>) -> Result<Secret, String> {
     let request = KeyRequest { host: agent.tls.host.clone(), of: of.map(str::to_owned) };
     let grant: KeyGrant = renewal::anybody(agent, join::AUTHORITY, &request).await?;

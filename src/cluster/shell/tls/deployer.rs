@@ -47,7 +47,7 @@ impl Deployer {
     /// Gets a new certificate for the same key.
     ///
     /// # Errors
-    /// No seed answers, or the certificate was revoked.
+    /// Fails if none of the seeds responds, or if the certificate was revoked.
     pub async fn renew(
         &self,
         seeds: &[String],

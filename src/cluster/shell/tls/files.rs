@@ -97,9 +97,9 @@ pub(super) fn load_client(
         }
         Err(why) => return Err(bad(why.to_string())),
     }
-    // To verify a certificate, rustls needs a host name to compare it with. If `names` is empty,
-    // pass "localhost" and ignore the resulting name error. The issuer and the dates are still
-    // verified, because rustls checks them before the name.
+    // rustls needs a host name to verify a certificate. If `names` is empty, pass "localhost" and
+    // ignore the resulting name error. The issuer and the dates are still verified, because rustls
+    // checks them before the name.
     let asked = if names.is_empty() { &["localhost".to_owned()] } else { names };
     for name in asked {
         match check::judge(&chain, Arc::clone(&roots), name, now) {

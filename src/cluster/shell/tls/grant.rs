@@ -82,8 +82,9 @@ impl Asker {
         check::key_digest(self.shown.first()?)
     }
 
-    /// Whether `name` resolves to the sender's source address. For a sender on this machine, any
-    /// local address counts as a match, because all agents on a machine share its addresses.
+    /// Whether `name` resolves to the sender's source address. If the sender is on this machine,
+    /// `name` may resolve to any local address. Agents on the same machine share all local
+    /// addresses.
     async fn is_at(&self, name: &str) -> bool {
         let found: Vec<IpAddr> = match name.parse() {
             Ok(address) => vec![address],
@@ -103,7 +104,8 @@ fn is_local(address: IpAddr) -> bool {
     address.is_loopback() || UdpSocket::bind((address, 0)).is_ok()
 }
 
-/// Rejects hosts that were decommissioned, and keys whose certificates were revoked.
+/// Rejects the host if it was decommissioned, or if a certificate for one of the given keys was
+/// revoked.
 pub(super) async fn in_service(agent: &Context, host: &str, keys: &[&str]) -> Result<(), Denied> {
     let site = PerHost::Site.of(host);
     let said: Option<SiteRecord> = one(agent, &site).await?.and_then(|it| keys::read(&it.value));
@@ -120,8 +122,8 @@ pub(super) async fn in_service(agent: &Context, host: &str, keys: &[&str]) -> Re
 
 /// Returns the DNS names and addresses that the operator listed with `--shared` when creating this
 /// join token. These names may appear in the certificates of several hosts, such as hosts behind
-/// one NAT address. This function does not check that the token is valid. That happens later,
-/// before a certificate is issued.
+/// one NAT address. This function does not check that the token is valid. The token is checked
+/// later, before a certificate is issued.
 pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, Denied> {
     let id = token.split_once('.').map_or(token, |(id, _)| id);
     let record: Option<TokenRecord> =

@@ -61,8 +61,8 @@ impl Credentials {
     pub(super) fn accept(&self, grant: Grant) -> Result<(), String> {
         let Some(asking) = &self.asking else { return Ok(()) };
         let own = Some((grant.certificate, asking.key.clone()));
-        // If this host already trusts the CA that issued the new certificate, keep the list of
-        // trusted CAs. Otherwise, trust the CA in the response.
+        // Keep the list of trusted CAs if the new certificate is valid under that list. Otherwise,
+        // replace the list with the CA that the voter sent.
         let known = self.material().map(|known| Material { own: own.clone(), ..known });
         let holds = |one: &Material| one.check(&names::identity(&self.host), now_seconds()).is_ok();
         let material = known.filter(holds).unwrap_or(Material { authority: grant.authority, own });

@@ -106,8 +106,9 @@ async fn listen(agent: Arc<Context>, at: SocketAddr, refusals: Arc<Refusals>) {
     }
 }
 
-/// Chooses the connection to close when the limit is reached: the oldest connection from the
-/// address with the most connections. `from` must be sorted oldest first, and must not be empty.
+/// Chooses which client to disconnect when the limit is reached. Finds the address with the most
+/// clients, and picks the oldest client at that address. `from` must be sorted oldest first, and
+/// must not be empty.
 fn crowding(from: &[IpAddr]) -> usize {
     let count = |one: &IpAddr| from.iter().filter(|other| *other == one).count();
     let most = from.iter().map(count).max().unwrap_or_default();

@@ -286,7 +286,8 @@ const AUTHORITY_KEY: &str = "authority.key";
 /// The CA key that this host archived when it stopped being a member. If this host later creates a
 /// new cluster, it restores the key and keeps using the same CA.
 const FORMER_KEY: &str = "authority.key.former";
-/// The SHA-256 of each CA that was replaced while this host ran, one per line.
+/// A file with one SHA-256 per line. Each hash identifies a CA that was replaced while this host
+/// was running.
 const REPLACED: &str = "authorities.replaced";
 const NEXT_KEY: &str = "next.key";
 const OPERATOR_CERT: &str = "operator.crt";

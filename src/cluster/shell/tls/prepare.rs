@@ -148,7 +148,7 @@ fn of_authority(
 /// The join token identifies a CA by its hash. If the token's CA did not issue this host's
 /// certificate, either the certificate or the token is outdated. The file [`REPLACED`] lists the
 /// CAs that this host knows to be outdated. If the token's CA is not in that file, the function
-/// treats that CA as the cluster's new CA, and returns true.
+/// assumes that the certificate is outdated, and returns true.
 fn is_replaced(credentials: &Credentials, material: &Material, flags: &TlsFlags) -> bool {
     let Ok(Some(token)) = token(flags) else { return false };
     let older = std::fs::read_to_string(credentials.folder.join(REPLACED)).unwrap_or_default();
@@ -179,8 +179,8 @@ fn read(credentials: &Credentials, name: &str) -> Result<Option<Secret>, TlsErro
     }
 }
 
-/// Returns the certificate that was issued to this host, if it is still valid. If it has expired
-/// and this host has the CA's key, issues and returns a new certificate.
+/// Returns the certificate that was issued to this host, if it is still valid. If the certificate
+/// has expired, a host with the CA's key issues itself a new one, which is returned instead.
 fn issued(
     credentials: &Credentials,
     may_ask: bool,

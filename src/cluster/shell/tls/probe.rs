@@ -39,8 +39,8 @@ pub(super) struct Shown<'a> {
 }
 
 /// Finds out why a seed (the URL through which this host joins) did not answer an etcd request.
-/// Tries a TLS handshake, and then the etcd password. Returns the configuration error that these
-/// attempts reveal, if any.
+/// First attempts a TLS handshake, and then tests the etcd password. Returns the configuration
+/// error that these attempts reveal, if any.
 pub(super) async fn verdict(seed: &Url, shown: &Shown<'_>) -> Option<TlsError> {
     // Open a plain TCP connection first. If the seed is down, this avoids the cost of setting up
     // TLS.

@@ -114,8 +114,8 @@ fn list(signer: &Secret, keys: &[String], now: u64) -> Result<Vec<u8>, String> {
     Ok(signed.der().to_vec())
 }
 
-/// Returns the serial number of the certificates for a public key. `rcgen` derives the number from
-/// the key's SHA-256, so all certificates for that key have the same number.
+/// Computes a certificate's serial number from the SHA-256 of its public key, as `rcgen` does. All
+/// certificates for the same key therefore have the same number.
 fn serial(key: &str) -> Option<SerialNumber> {
     let mut bytes = unhex(key).filter(|bytes| bytes.len() >= SERIAL)?;
     bytes.truncate(SERIAL);

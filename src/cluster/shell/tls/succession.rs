@@ -24,8 +24,8 @@ use crate::store::{Op, Store, Txn};
 /// after each failure. A step can fail because another host has not done its part yet.
 const AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
-/// Watches for a replacement of the cluster's CA, and does this host's share of the work. Runs
-/// until this future is dropped.
+/// Watches for a replacement of the cluster's CA, and does this host's share of the work. The
+/// returned future runs until it is dropped.
 pub(super) async fn follow(agent: &Arc<Context>) {
     let wake = Arc::new(Notify::new());
     let watched = topology::rouse(Arc::clone(&agent.store), succession::key(), Arc::clone(&wake));
@@ -58,8 +58,8 @@ async fn record(agent: &Context) -> Result<Option<AuthorityRecord>, String> {
     Ok(entry.and_then(|entry| keys::read(&entry.value)))
 }
 
-/// Does this host's work for the current stage of the CA replacement. The error says what is still
-/// missing.
+/// Performs this host's part in the current stage of the CA replacement. The error says what is
+/// still missing.
 async fn keep_up(agent: &Context) -> Result<(), String> {
     let tls = &agent.tls;
     let Some(record) = record(agent).await? else { return Ok(()) };
@@ -161,7 +161,7 @@ fn key_digest(pem: &str) -> Result<String, String> {
     check::key_digest(&first(pem)?).ok_or_else(|| "the certificate has no key".to_owned())
 }
 
-/// Returns the CAs in a PEM text: the SHA-256 of each one, and its text.
+/// Splits `pem` into CA certificates. Returns the SHA-256 and the PEM text of each certificate.
 fn trusted(pem: &str) -> Result<Vec<(String, String)>, String> {
     const END: &str = "-----END CERTIFICATE-----\n";
     let parts = pem.split_inclusive(END).filter(|part| part.contains("BEGIN CERTIFICATE"));
@@ -198,8 +198,8 @@ impl Credentials {
     ///
     /// The list lets a restarting agent recognize an outdated join token. Suppose the token names
     /// one CA, but another CA issued the host's certificate. Normally, the agent concludes that the
-    /// certificate is outdated, and joins again. But if the token's CA is on the list, it is the
-    /// token that is outdated, and the agent keeps the certificate.
+    /// certificate is outdated, and joins again. But if the token's CA is on the list, the agent
+    /// treats the token as outdated and keeps the certificate.
     fn note_replaced(&self, authorities: &[(String, String)]) -> Result<(), String> {
         let file = self.folder.join(REPLACED);
         let noted = std::fs::read_to_string(&file).unwrap_or_default();
@@ -240,8 +240,8 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
     let next = match (step, found) {
         (Step::Show, found) => return view(agent, found).await,
         // Resume an unfinished replacement if some member can supply the new CA's key. The key can
-        // be lost if the host that created it fails. Without the key, the next match arm starts
-        // over with another CA.
+        // be lost if the host that created it fails. Without the key, the call to `begun` below
+        // restarts the replacement with another CA.
         (Step::Begin, Some(found))
             if found.stage < Stage::Done && key_of(agent, &found).await.is_ok() =>
         {

@@ -87,7 +87,7 @@ pub(super) async fn member_statuses(agent: &Context) -> BTreeMap<String, MemberS
 /// records yet, or if the local etcd does not answer.
 ///
 /// The caller must have just fetched `records` with a linearizable read. Such a read makes the
-/// local etcd catch up with the leader, so its member list is up to date too.
+/// local etcd catch up with the leader, so the local member list is up to date too.
 pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -> Option<Topology> {
     records.cluster.as_ref()?;
     let (cluster, members) = agent.rpc.members(&agent.own_url).await?;
@@ -116,8 +116,8 @@ pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notif
         if (!failed || store.range(&prefix).await.is_ok())
             && let Ok(mut changes) = store.watch(&prefix, NOW).await
         {
-            // Signal `wake` only after the watch has started. Otherwise, the woken task could miss
-            // a change.
+            // Wake the waiting task only after the watch has started. Otherwise, that task could
+            // miss a change.
             wake.notify_one();
             while let Some(Ok(_)) = changes.recv().await {
                 wake.notify_one();

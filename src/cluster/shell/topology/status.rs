@@ -32,8 +32,8 @@ const LOOK: Duration = Duration::from_secs(1);
 const SELDOM: Duration = Duration::from_secs(60);
 /// After a probe, the cluster status is considered up to date for this long.
 const MOMENT: Duration = Duration::from_millis(200);
-/// How many probes in a row must find this host missing from etcd's member list. Only then does the
-/// agent treat the host as removed. One probe is not enough, because a list may be outdated.
+/// If this host is missing from etcd's member list in this many consecutive probes, the agent
+/// treats the host as removed. One probe is not enough, because a list may be outdated.
 const UNLISTED: u32 = 3;
 
 /// When the members are probed next.
@@ -96,8 +96,8 @@ pub(in crate::cluster::shell) async fn run(agent: Arc<Context>) {
             missed = if unlisted(&agent, &view).await { missed + 1 } else { 0 };
             if missed >= UNLISTED {
                 // Notify the membership state machine that this host was removed from the cluster.
-                // The state machine ignores notifications while it starts etcd, so repeat the
-                // notification after every probe.
+                // Do this after every probe, because the state machine ignores notifications while
+                // it starts etcd.
                 agent.signals.unlisted.notify_one();
             }
             agent.status.send_if_modified(|status| {
