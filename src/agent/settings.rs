@@ -35,7 +35,7 @@ pub struct Settings {
     pub durable: bool,
     /// How many resources may run at the same time. `None` means no limit.
     pub sema: Option<u32>,
-    /// How long the agent must be idle to count as converged. Also says whether the agent then exits.
+    /// The settings for detecting that the agent has converged, and for exiting afterwards.
     pub converged: Option<Converged>,
     /// How long the agent may run before it exits.
     pub max_runtime: Option<Duration>,
@@ -98,7 +98,7 @@ pub enum Input {
     Empty,
 }
 
-/// How long the agent must be idle to count as converged. Also says whether the agent then exits.
+/// The settings for detecting that the agent has converged, and for exiting afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Converged {
     /// How long the agent must be idle to count as converged.
