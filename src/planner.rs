@@ -220,8 +220,8 @@ impl Planner {
 
     /// Replaces local resources in the current graph by their edited versions. Returns `None` if
     /// the edit may affect other resources; the caller must then use [`Planner::step`]. Do not call
-    /// this if the graph file has collect rules: editing a local resource can change what they
-    /// collect.
+    /// this method if the graph file has collect rules. Editing a local resource can change what
+    /// those rules collect.
     pub(crate) fn amend(
         &mut self,
         resources: &[ResourceSpec],
@@ -307,7 +307,8 @@ impl Planner {
     }
 }
 
-/// Compiles the whole graph. `here` is the part of the program that applies on this host.
+/// Compiles the whole graph. The first parameter is the part of the program that applies on this
+/// host.
 fn compile(
     here: &Arc<Program>,
     collected: &[Collected],
@@ -346,8 +347,8 @@ pub(crate) fn explain(
     trace::explain(collector::Input { applied: collected, ..input })
 }
 
-/// Returns a warning if a `hosts` list names this host in the wrong case, such as `Web1` for
-/// `web1`.
+/// Returns a warning if this host's name has the wrong capitalization in a `hosts` list. An example
+/// is `Web1` instead of `web1`.
 fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
     let host = &me.host;
     program.name_in_other_case(me).map(|name| {

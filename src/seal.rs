@@ -38,7 +38,7 @@ const PRIVATE_PREFIX: &str = "x25519-seed:";
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublicKey([u8; KEY_BYTES]);
 
-/// The private key of a host. Only this host can open the data that was sealed for it.
+/// The private key of a host. This key is needed to open data that was sealed for the host.
 #[derive(Clone)]
 pub struct PrivateKey {
     seed: Zeroizing<[u8; KEY_BYTES]>,
@@ -152,7 +152,8 @@ impl PrivateKey {
         cipher.decrypt(&Nonce::default(), payload).ok().map(Zeroizing::new)
     }
 
-    /// Derives a secret with HKDF from this private key, `label` and the byte strings in `parts`.
+    /// Derives a secret with HKDF from three inputs: this private key, the label, and the byte
+    /// strings in `parts`.
     fn derive(&self, label: &[u8], parts: &[&[u8]]) -> Zeroizing<[u8; KEY_BYTES]> {
         let mut all = Zeroizing::new(Vec::new());
         for part in parts {

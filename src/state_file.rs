@@ -45,7 +45,7 @@ pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Resu
 /// Calls [`write()`] on a separate thread, so that the async runtime is not blocked.
 ///
 /// # Errors
-/// As [`write()`].
+/// Fails in the same cases as [`write()`].
 pub(crate) async fn write_from_task(
     path: &Path,
     content: Vec<u8>,

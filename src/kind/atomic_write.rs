@@ -2,8 +2,8 @@
 //! original. This module also chooses the path of a resource's state file, which holds data that
 //! must survive a restart.
 //!
-//! Only regular files are replaced. If the path is a symbolic link, neither the link nor its target
-//! is changed.
+//! A write fails if the path holds anything other than a regular file. For example, a write to a
+//! symbolic link changes neither the link nor its target.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, BufWriter, ErrorKind, Read, Write};
@@ -248,8 +248,8 @@ pub(super) fn state_file(state_dir: &Path, id: &ResourceId) -> PathBuf {
     state_dir.join("kinds").join(id.kind()).join(name)
 }
 
-/// Writes the state file of a resource. Only the agent's user can read it. The error is a message
-/// for the user.
+/// Writes the state file of a resource. Only the agent's user can read the file. The error is a
+/// message for the user.
 pub(super) fn write_state(path: &Path, bytes: &[u8]) -> Result<(), String> {
     if let Some(parent) = path.parent() {
         let mut builder = fs::DirBuilder::new();

@@ -44,7 +44,7 @@ impl<'a> From<&'a PathBuf> for ConfinedPath<'a> {
 #[error("XC04: {what} outside {within}/. The collect rule allows only that directory; {remedy}")]
 struct Outside {
     within: String,
-    /// The start of the message: `the path leads` or `the symbolic link PATH leads`.
+    /// The first words of the error message. They blame either the path or a symbolic link.
     what: String,
     remedy: &'static str,
 }

@@ -2,9 +2,10 @@
 //! all later operations on the file use that handle.
 //!
 //! A symbolic link in the path is followed only if it is trusted. A link is trusted if it belongs
-//! to root or to the agent's user. A link is also trusted if its directory belongs to one of these
-//! two users, and only the owner can write there. Without this check, a user who owns a directory
-//! in the path could use a link to redirect the agent to any file.
+//! to root or to the agent's user. A link is also trusted if it is in a safe directory. A safe
+//! directory belongs to root or to the agent's user, and is writable only by its owner. Without
+//! this check, a user who owns a directory in the path could use a link to redirect the agent to
+//! any file.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
@@ -56,8 +57,8 @@ pub(super) struct ForeignLink {
     owner: u32,
 }
 
-/// The flags for opening a directory whose handle is only passed to calls such as `openat`. With
-/// these flags, the agent needs no read permission on the directory.
+/// The flags for opening a directory without reading it. The handle serves as the base directory in
+/// calls such as `openat`. With these flags, the agent needs no read permission on the directory.
 pub(super) fn passage() -> OFlag {
     OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC
 }
@@ -101,8 +102,8 @@ struct Kept {
     turn: Asked,
 }
 
-/// Whether a worker thread has requested the lock for the directory that it keeps open. The lock
-/// stops two threads from modifying the same directory at the same time.
+/// Whether a worker thread has requested the lock on its cached directory. The lock stops two
+/// threads from modifying the same directory at the same time.
 #[derive(Debug)]
 enum Asked {
     Not,
@@ -165,9 +166,9 @@ impl<'a> OpenDirectory<'a> {
 
     /// Opens the parent directory of `at`, like [`OpenDirectory::to`], but uses the cache `ways`.
     ///
-    /// The cached handle is reused if it was opened for the same parent directory and the same
-    /// `at.within` (the directory that the path must stay inside). Otherwise a new handle replaces
-    /// the cached one.
+    /// The path may be confined to a directory, `at.within`. The cached handle is reused if both
+    /// the parent directory and this confinement are unchanged. Otherwise a new handle replaces the
+    /// cached one.
     pub(super) fn along(at: ConfinedPath<'a>, ways: &OpenDirectories) -> io::Result<Self> {
         let (parent, name) = split(at.path);
         let Some(hand) = &ways.0 else { return OpenDirectory::to(at) };
@@ -234,8 +235,9 @@ pub(super) fn file(path: &Path) -> io::Result<File> {
     straight(path, reading(), |path| walk(path, reading())).map(File::from)
 }
 
-/// Opens a path with one system call, which is enough for nearly all paths. If the path contains a
-/// symbolic link, or the kernel lacks `openat2`, calls `otherwise` to open the parts one by one.
+/// Opens a path with one system call, which is enough for nearly all paths. That call fails if the
+/// path contains a symbolic link, or if the kernel lacks `openat2`. The fallback closure then opens
+/// the parts of the path one by one.
 fn straight(
     path: &Path,
     flags: OFlag,
@@ -436,9 +438,9 @@ pub(super) fn unnamed(dir: BorrowedFd<'_>, mode: Mode) -> Option<File> {
     openat(dir, ".", flags, mode).map(File::from).ok()
 }
 
-/// Resolves the symbolic links in `path` one by one, and returns the whole path after each step.
-/// For example, if `/a` links to `/b`, and `/b` links to `/c`, then `/a/f` gives `/b/f` and `/c/f`.
-/// A caller that watches `path` must watch these results too.
+/// Resolves the symbolic links in `path` one by one. Returns a list of paths, one for each resolved
+/// link. For example, if `/a` links to `/b`, and `/b` links to `/c`, then `/a/f` gives `/b/f` and
+/// `/c/f`. A caller that watches `path` must watch these results too.
 pub(crate) fn led_to(path: &Path) -> Vec<PathBuf> {
     let (mut all, mut path) = (Vec::new(), path.to_path_buf());
     while all.len() < LINKS_MAX {

@@ -79,9 +79,8 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
 
 /// Describes what this `kv` does to its key, so that conflicts with other resources can be found.
 ///
-/// A `kv` with `skiplessthan` never counts as a conflict. Such a `kv` tolerates other writers: it
-/// skips the write if its own value is less than the stored value. A refresh still forces the
-/// write.
+/// A `kv` with `skiplessthan` never counts as a conflict. Such a resource tolerates other writers,
+/// because it does not overwrite a greater value. A refresh still forces the write.
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     match str_field(fields, "value") {
         _ if flag(fields, "skiplessthan") => Vec::new(),
@@ -110,9 +109,8 @@ fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
 }
 
-/// How a `kv` compares values for the field `skiplessthan`: as numbers, as text, or not at all.
-/// With `skiplessthan`, the `kv` skips the write if its own value is less than the stored value. A
-/// refresh forces the write.
+/// How a `kv` compares values for the field `skiplessthan`: as numbers, as text, or not at all. If
+/// that field is true, the resource does not overwrite a greater value, except during a refresh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Skip {
     Never,
@@ -169,7 +167,7 @@ enum Tried {
     Done(Outcome),
     /// The store rejected the write, because the key changed after the read.
     ///
-    /// The write may have taken effect despite the rejection. Suppose the store applies the write,
+    /// An earlier copy of the same request may have succeeded. Suppose the store applies the write,
     /// but its response is lost. The client then repeats the request, and the store rejects this
     /// duplicate.
     ///
@@ -180,9 +178,8 @@ enum Tried {
 }
 
 impl Kv {
-    /// Decides how to change the key, given its current value. With the field `skiplessthan`, the
-    /// `kv` skips the write if its own value is less than the stored value. A refresh forces the
-    /// write.
+    /// Decides how to change the key, given its current value. If the field `skiplessthan` is true,
+    /// the resource does not overwrite a greater value, except during a refresh.
     fn plan(&self, stored: Option<&[u8]>, refresh: bool) -> Action {
         let Some(wanted) = &self.value else {
             return if stored.is_some() { Action::Remove } else { Action::Leave };

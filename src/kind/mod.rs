@@ -2,7 +2,8 @@
 //!
 //! Each kind is described by a [`Kind`] value, which lists its fields and functions. The kind's
 //! module also contains the code that plans and makes changes. To add a kind, write its module and
-//! list the kind in [`all`]. A kind knows neither the graph nor other resources.
+//! list the kind in [`all`]. The code of a kind works on a single resource, and does not depend on
+//! the graph's structure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -169,8 +170,8 @@ impl Kind {
 
     /// The fields that say where a resource acts, such as `path`. These fields cannot be set with
     /// `recv`, because the agent needs all paths before any resource runs. The agent uses the paths
-    /// to add automatic edges. It also checks the path of a collected resource: the path must be
-    /// inside the directory that the collect rule allows.
+    /// to add automatic edges. The agent also checks that each collected resource stays inside the
+    /// directory allowed by its collect rule.
     pub fn places(&self) -> &'static [&'static str] {
         self.places
     }
@@ -203,10 +204,10 @@ impl Kind {
     /// `None` if the resource manages a whole file or directory. In that case, [`Resource::hints`]
     /// gives the path.
     ///
-    /// The result is used to detect that two resources manage the same thing. For example, suppose
-    /// a collected resource has written a key, and its export is then withdrawn. The collecting
-    /// host is about to remove the key. If another resource still manages that key, the host must
-    /// keep the key.
+    /// The result is used to detect that two resources manage the same thing. This matters, for
+    /// example, when the export of a collected `kv` resource is withdrawn. The collecting host is
+    /// then about to remove the resource's key. If another resource still manages that key, the
+    /// host must keep the key.
     pub fn subject(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.subject)(id, fields)
     }
@@ -325,7 +326,7 @@ pub struct Context {
     pub outbox: SentValues,
     /// The paths that the resources of the graph manage.
     pub managed: PathsInGraph,
-    /// Prevents a resource from running again because of a file that it wrote itself. The resource
+    /// Keeps a resource's own writes from triggering another run of that resource. The resource
     /// writes a temporary file and renames it to the target path. This field makes the file watcher
     /// ignore that rename. Use this field only if no other user can write to the temporary file.
     /// Otherwise, a change that another user made before the rename would go unnoticed.
@@ -337,7 +338,7 @@ pub struct Context {
     /// and normalized. A collect rule can set this directory, so that an exporting host cannot
     /// choose a path outside it.
     pub within: Option<Arc<Path>>,
-    /// When this token is cancelled, the run kills the processes that it started and returns soon.
+    /// Cancelling this token makes the run kill its processes and return soon.
     pub cancel: CancellationToken,
 }
 

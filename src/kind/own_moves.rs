@@ -3,8 +3,8 @@
 //! Otherwise, the rename would look like a change by another program.
 //!
 //! Before a run renames a temporary file, it registers ("announces") the temporary name here. The
-//! resource then ignores the event for this one rename, and no others. Other resources that watch
-//! the same path still get the event.
+//! resource then ignores only the event that this rename causes. Other resources that watch the
+//! same path still get the event.
 
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};

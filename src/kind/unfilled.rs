@@ -1,4 +1,5 @@
-//! A substitute for a resource that is still waiting for a value from another resource.
+//! A resource may need a value that has not been sent yet. This module provides a substitute that
+//! runs instead of that resource.
 //!
 //! Without this substitute, the resource would run with incomplete settings. For instance, a `kv`
 //! resource with no value would delete its key from the store.
@@ -24,9 +25,9 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
     Arc::new(Unfilled { why, planned })
 }
 
-/// Creates the substitute for a resource whose `recv` value cannot be sent. For example, a
-/// command's output may be too long to send. The substitute runs instead of the receiving resource,
-/// and fails. The error message ends with the text `why`.
+/// Creates a substitute for a receiving resource. Running the substitute fails. Use this function
+/// when the sender cannot send the value. For example, a command's output may be too long to send.
+/// The error message ends with the text `why`.
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
     let why = format!("`{field}` comes from {from}, whose `{key}` {why}");
     Arc::new(Unfilled { planned: why.clone(), why })

@@ -17,8 +17,8 @@ pub enum Scope {
     Export,
     /// The template can read only `me` (this host).
     Host,
-    /// The template can read `me` (this host) and `exports`, the list of all exports that a
-    /// `gather` rule combines.
+    /// The template can read the variables `me` (this host) and `exports` (everything that a
+    /// `gather` rule combines).
     Gather,
 }
 

@@ -34,7 +34,8 @@ impl<'a> Vars<'a> {
     }
 
     /// Provides the variables for a rule that combines many exports into one resource. The variable
-    /// `exports` lists `subjects` in the given order, and `me` describes this host.
+    /// `exports` contains the given subjects, in the same order. The variable `me` describes this
+    /// host.
     pub fn of_all(subjects: &[Subject<'a>], me: &'a ThisHost) -> Self {
         Vars { me, exports: Exports::All(subjects.to_vec()) }
     }

@@ -77,7 +77,8 @@ pub struct Link {
     pub from: String,
     /// The ID of the resource that runs second.
     pub to: String,
-    /// Whether quorate added the edge automatically, from a managed directory to a path inside it.
+    /// Whether quorate added the edge automatically. Such an edge leads from a managed directory to
+    /// a path inside that directory.
     pub automatic: bool,
     /// Whether a change in `from` refreshes `to`.
     pub notify: bool,
@@ -115,7 +116,7 @@ pub fn of(
         edges.insert((from.clone(), to.clone()), link);
     }
     // An edge in the graph file can refer to a resource that is missing on this host. `graph` omits
-    // such edges. Take them from `program`, so that the picture shows the missing resources.
+    // such edges. Take these edges from `program`, so that the picture shows the missing resources.
     for spec in &program.edges {
         for end in [&spec.from, &spec.to] {
             nodes.entry(end.clone()).or_insert_with(|| node(end, Standing::Awaited));

@@ -58,8 +58,7 @@ pub struct FullRule {
     pub after: Vec<Reference>,
     /// The collected resources run before the resources in this list.
     pub before: Vec<Reference>,
-    /// Resources that run after the collected resources, and are refreshed when a collected
-    /// resource changes.
+    /// Like `before`, but a change in a collected resource also refreshes everything in this list.
     pub notify: Vec<Reference>,
     /// If set, the rule combines all selected exports into a single resource.
     pub gather: Option<Gather>,
@@ -270,8 +269,8 @@ impl Consent {
 /// Which host wins if several hosts export one resource with different values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Conflict {
-    /// No host wins. A collecting host that already applies one version of the resource keeps that
-    /// version, as long as some host still exports it.
+    /// No host wins. Suppose the collecting host has already applied one version of the resource.
+    /// That version stays in use as long as some host still exports it.
     Hold,
     /// The most recently published export wins.
     Newest,
@@ -365,7 +364,7 @@ pub struct Terms {
     pub set: BTreeMap<String, Value>,
     /// The fields that are published. `None` means all fields.
     pub only: Option<Vec<String>>,
-    /// The fields that only the hosts in `to` can read.
+    /// The fields to encrypt. Only the recipient hosts (the `to` list) can read them.
     pub seal: BTreeSet<String>,
     /// When the export expires.
     pub lifetime: Lifetime,

@@ -162,9 +162,9 @@ impl Follower<'_> {
         let mut changes = Vec::new();
         if there.entries.iter().any(|entry| entry.revision >= next) {
             let changed = self.store.changed(self.prefix, next).await?;
-            // The keys and the changed values come from two separate reads, which may have
-            // different revisions. Resume the watch after the older revision, so that no change
-            // between the two reads is lost.
+            // The keys and the changed values come from two separate requests. Each request may see
+            // a different revision of the store. Resume the watch after the older revision, so that
+            // no change between the two requests is lost.
             revision = revision.min(changed.revision);
             changes.extend(changed.entries.into_iter().map(Change::Put));
         }

@@ -120,7 +120,8 @@ pub struct Committed {
     pub applied: bool,
     /// Whether the transaction was sent more than once, because an attempt got no usable answer. If
     /// so, `applied: false` does not prove that nothing was written. The first attempt may have
-    /// succeeded. Its writes can then make the conditions fail in the second attempt.
+    /// succeeded and changed the keys. The second attempt may then find that the conditions no
+    /// longer hold.
     pub repeated: bool,
     /// The revision of the store after the transaction.
     pub revision: i64,

@@ -142,8 +142,8 @@ impl Settings {
         Outcome::WouldChange(format!("`{}` executed", self.command))
     }
 
-    /// Runs the command and `donecmd`. If both succeed, saves `times` for comparison in the next
-    /// run.
+    /// Runs the command and `donecmd`. If both succeed, this method saves the given modification
+    /// times for comparison in the next run.
     async fn perform(&self, cx: &Context, times: Times) -> Result<Ended, String> {
         let ended = self.start(&self.command, cx).await?;
         if ended.code != Some(0) {

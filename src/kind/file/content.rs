@@ -56,7 +56,7 @@ impl<'a> Material<'a> {
         }
     }
 
-    /// The mode that the file gets from its sources if the resource declares no mode:
+    /// The mode to use if the resource declares none. It depends on where the content comes from.
     ///
     /// - A copy gets the permissions of its source.
     /// - A new file made of fragments gets the permissions that all fragments share.

@@ -30,7 +30,7 @@ use crate::kind::directory::{
 /// The number of bytes compared at a time.
 const COMPARE_CHUNK: usize = 64 << 10;
 
-/// The permission bits of a file that everyone may read and execute, but only its owner may write.
+/// The mode `rwxr-xr-x`: everyone may read and execute, but only the owner may write.
 const OTHERS_READ: u32 = 0o755;
 
 /// The number of bytes to copy between two checks for cancellation.
@@ -70,8 +70,8 @@ pub(in crate::kind) struct EntryInfo {
 /// The new content of a file.
 pub(in crate::kind) enum Filling<'a> {
     Bytes(&'a [u8]),
-    /// The data of an open file, from its current position to its end. There must be exactly
-    /// `bytes` bytes.
+    /// The data of an open file, from its current position to its end. The length of this data must
+    /// equal the field `bytes`.
     File {
         file: &'a mut File,
         bytes: u64,
@@ -388,8 +388,8 @@ fn pour(from: &mut File, to: &mut File, bytes: u64, cancel: &CancellationToken) 
     ends(from)
 }
 
-/// Measures the next section of a sparse file, up to `left` bytes. For a hole, seeks past it and
-/// returns `(length, 0)`. For data, returns `(0, length)`.
+/// Measures the next section of a sparse file. The parameter `left` is the maximum length, in
+/// bytes. For a hole, seeks past it and returns `(length, 0)`. For data, returns `(0, length)`.
 fn stretch(file: &mut File, left: u64) -> io::Result<(u64, u64)> {
     let start = file.stream_position()?;
     let end = start + left;
@@ -400,8 +400,9 @@ fn stretch(file: &mut File, left: u64) -> io::Result<(u64, u64)> {
     };
     let data = seek(rustix::fs::SeekFrom::Data(start))?;
     if data > start {
-        // The seek skipped some bytes, which normally means a hole in the sparse file. But it also
-        // happens if the file was truncated during the copy. Check the size to detect that case.
+        // The seek skipped some bytes, which normally means a hole in the sparse file. But the seek
+        // also skips bytes if the file was truncated during the copy. Check the size to detect that
+        // case.
         if file.metadata()?.len() < data {
             return Err(io::Error::other(Unsteady));
         }
@@ -440,9 +441,9 @@ fn first_mode(rights: Rights, new: bool) -> Mode {
 /// Gives a newly created file its wanted owner and mode. The parameter `first` is the mode that was
 /// passed to `open`. `chown` comes before `chmod`, because `chown` clears the set-id bits.
 fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<()> {
-    // There is nothing to do if no owner or group is wanted and the file was created with the
-    // wanted mode. Check the actual mode, because the umask or the directory's default ACL may have
-    // removed bits.
+    // If the resource sets neither owner nor group, only the mode matters. The file may already
+    // have the wanted mode from `open`. Check the actual mode, because the umask or the directory's
+    // default ACL may have removed bits.
     let asked = ids == Ids::default() && mode == Some(first.bits());
     if asked && file.metadata()?.mode() & MODE_MASK == first.bits() {
         return Ok(());

@@ -11,8 +11,8 @@
 //!
 //! A symbolic link at the end of the path, or inside a managed directory, is never followed. A link
 //! earlier in the path is followed only if it is trusted. A link is trusted if root or the agent's
-//! user owns it. A link is also trusted if its directory belongs to one of these two users, and
-//! only the owner can write there.
+//! user owns it. A link is also trusted if it is in a safe directory. A safe directory belongs to
+//! root or to the agent's user, and is writable only by its owner.
 
 mod content;
 mod effects;

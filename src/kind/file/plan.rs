@@ -369,8 +369,9 @@ fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
 }
 
 /// Returns the owner and the mode that must be set. Each result is `None` if it does not need to be
-/// set. The caller must set the owner first, because a change of owner clears the set-id bits. So
-/// if the owner changes, a mode with these bits is always returned.
+/// set. The caller must set the owner first, because a change of owner clears the set-id bits. If
+/// the wanted mode has set-id bits, the caller must restore them after that change. In that case,
+/// this function returns the mode even if the file already has it.
 pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
     let Rights { ids, mode } = rights;
     let change = Ids {

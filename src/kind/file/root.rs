@@ -274,7 +274,8 @@ mod tests {
     /// environment variable tells the child process which directory contains the mount.
     const BOUND: &str = "QUORATE_TEST_BOUND";
 
-    /// This test needs the permission to mount. It mounts in a separate namespace.
+    /// This test needs the permission to mount. It creates its bind mount in a separate mount
+    /// namespace.
     #[test]
     fn bind_mount_is_not_removed() {
         if let Some(dir) = std::env::var_os(BOUND).map(PathBuf::from) {

@@ -1,9 +1,9 @@
 //! Keeps `purge` from removing files that may have been collected from other hosts.
 //!
-//! Suppose a host loses its state directory. Until the exports arrive again, the files that the
-//! host collected earlier look unmanaged. So the first purge removes nothing, and saves a list of
-//! all unmanaged files. Later purges skip the files on that list. Once the exports have arrived,
-//! the list is deleted and `purge` works normally.
+//! Suppose a host loses its state directory. The host then no longer knows which files it has
+//! collected. These files look unmanaged until the exports arrive again. So the first purge removes
+//! nothing, and saves a list of all unmanaged files. Later purges skip the files on that list. Once
+//! the exports have arrived, the list is deleted and `purge` works normally.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;

@@ -143,8 +143,8 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
-    /// Builds the result from an exit status and the last bytes of output. For callers that read
-    /// the output themselves.
+    /// Builds the result from an exit status and the last bytes of output. Use this function if you
+    /// read the command's output yourself.
     pub(crate) fn of(status: ExitStatus, tail: &Tail) -> Self {
         let (code, signal) = (status.code(), status.signal());
         Ended { code, signal, tail: tail.text(), ..Ended::default() }

@@ -61,7 +61,7 @@ const fn pipe(
 }
 
 impl Pipe {
-    /// Returns a sentence for error messages that says which arguments the filter takes.
+    /// Describes the filter's arguments, for use in an error message.
     pub(crate) fn usage(&self) -> String {
         match self.takes {
             [] => format!("the filter `{}` takes no arguments", self.name),
@@ -209,8 +209,8 @@ fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
         return Err(wrong("`map` accepts only the name of a filter without required arguments"));
     }
     // The argument `default` replaces each missing attribute, and must be a single text or number.
-    // If a list were allowed, `map` could replace each of n items by a list of n items. Repeating
-    // that would make the result grow exponentially.
+    // A list as the default would allow exponential growth: each call of `map` could turn every
+    // item into a whole list.
     given[2].as_ref().map(scalar).transpose()?;
     let mut made = Vec::new();
     for item in run.items(of)?.iter() {

@@ -27,7 +27,7 @@ const BUDGET: usize = 16 << 20;
 /// How many units of [`BUDGET`] one evaluation step costs. Reading or creating one list item costs
 /// the same.
 pub(super) const STEP: usize = 32;
-/// How many units of [`BUDGET`] it costs to scan one byte, for example in a substring search.
+/// The cost of scanning one byte, in units of [`BUDGET`]. A substring search is one such scan.
 pub(super) const SLOW: usize = 4;
 
 /// The maximum size of a field value or of JSON output, in bytes.
@@ -292,8 +292,8 @@ impl<'v> Run<'v> {
         Ok(false)
     }
 
-    /// Creates a text by calling `make`. The budget pays for the text first. `bytes` is the size of
-    /// the text.
+    /// Creates a text by calling `make`. The cost is first deducted from the budget. The parameter
+    /// `bytes` is the size of the text.
     pub(super) fn made(&mut self, bytes: usize, make: impl FnOnce() -> String) -> Found<'v> {
         self.pay(bytes.saturating_mul(2))?;
         Ok(Val::Made(make().into()))

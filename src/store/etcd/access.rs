@@ -96,8 +96,8 @@ impl Access {
         self.guard().host = Some(credentials(authority, own));
     }
 
-    /// The credentials from [`Access::set_host_credentials`]. If there are none, the credentials
-    /// from [`Access::set_tls`].
+    /// Returns the credentials from [`Access::set_host_credentials`]. If none were set, this method
+    /// returns the credentials from [`Access::set_tls`].
     pub fn host_credentials(&self) -> Option<Credentials> {
         let inner = self.guard();
         inner.host.as_ref().or(inner.client.as_ref()).cloned()

@@ -283,7 +283,7 @@ impl Endpoints {
         None
     }
 
-    /// Reads the URLs of the voters from this member.
+    /// Asks the given member for the client URLs of all voters, and stores these URLs.
     async fn update_voters(&self, bound: &Bound) {
         let mut client = bound.client();
         if let Ok(Ok(list)) = timeout(PROBE_TIMEOUT, client.member_list()).await

@@ -50,10 +50,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// member can block a write for 7 s. The short limit lets the call retry instead of waiting that
 /// long.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
-/// The number of short attempts per call. Each short attempt has the time limit
-/// [`ATTEMPT_TIMEOUT`]. Together, the short attempts take about as long as a leader election. So
-/// the call reaches a new leader quickly. For each later attempt, the time limit doubles, in case
-/// the store is just slow.
+/// How many attempts of a call use the short time limit [`ATTEMPT_TIMEOUT`]. Together, these
+/// attempts take about as long as a leader election. So the call reaches a new leader quickly. For
+/// each later attempt, the time limit doubles, in case the store is just slow.
 const SHORT_ATTEMPTS: u32 = 4;
 /// The maximum size of an answer from etcd. The client library's default of 4 MiB is too small for
 /// some pages of a range.
@@ -352,7 +351,7 @@ impl Store for EtcdStore {
     async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError> {
         self.call(|mut client: Client| async move {
             // `lease_keep_alive` renews the lease once and waits for etcd's answer. The library
-            // hides that answer's header, so return `None` as the header.
+            // does not expose the response header, so this closure returns `None` instead.
             client.lease_keep_alive(lease.0).await?;
             Ok((None, ()))
         })
@@ -416,8 +415,8 @@ fn next_page_size(sizes: impl Iterator<Item = usize>) -> i64 {
     i64::try_from(PAGE_BYTES / largest).unwrap_or(MAX_PAGE).clamp(1, MAX_PAGE)
 }
 
-/// Returns the end of the range of all keys that start with `prefix`. Returns `\0` if the range has
-/// no upper bound; for etcd, this value means "up to the last key".
+/// Returns the exclusive upper bound for keys with the given prefix. Returns `\0` if there is no
+/// upper bound; for etcd, this value means "up to the last key".
 fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

@@ -106,8 +106,9 @@ async fn forward(
             Ok(Err(error)) => return classify(&error),
             // A progress request got no answer, but the watch may still be healthy. A watch often
             // starts at a revision that does not exist yet. Until that revision exists, etcd
-            // ignores the watch's progress requests (since 3.4.38, 3.5.22 and 3.6.2). So test the
-            // member with a read, and keep the watch if the member answers.
+            // ignores the watch's progress requests (since 3.4.38, 3.5.22 and 3.6.2). Silence
+            // therefore does not prove that the member is down. Send a read request to find out. If
+            // the member answers, continue watching.
             Err(_) if asked => match bound.answers().await {
                 true => asked = false,
                 false => return Failure::Switch("timed out while watching for changes".into()),

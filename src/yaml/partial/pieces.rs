@@ -1,12 +1,13 @@
 //! Cuts a large text into pieces, reads them independently, and joins the results.
 //!
 //! Each cut should lie between two entries of a list. This module guesses from the indentation
-//! where to cut. The parser then checks each guess. Suppose a cut seems to lie in the list under
-//! `resources:` and `file:`. The piece after the cut gets these two keys as its first lines. The
-//! piece before the cut gets a dummy entry (`- ~`) as its last line.
+//! where to cut. The parser then checks each guess. For example, take a cut in the `file:` list,
+//! which is nested in `resources:`. The piece after the cut gets these two keys as its first lines.
+//! The piece before the cut gets a dummy entry (`- ~`) as its last line.
 //!
-//! A cut is confirmed if the parser reads the dummy entry as the last item of the `file:` list,
-//! with the expected indentation. The next piece then parses exactly as it would in the whole text.
+//! After parsing, the dummy entry must be the last item of the `file:` list. It must also have the
+//! expected indentation. If both checks pass, the guess was right. The next piece then parses
+//! exactly as it would in the whole text.
 //!
 //! If a guess was wrong, or there is any error or warning, the caller must parse the text in one go
 //! instead. Only that full parse reports mistakes.
@@ -36,8 +37,7 @@ pub struct Piece<'a> {
     lines: usize,
     /// The list that contains the first entry of the piece. `None` for the first piece.
     above: Option<KeyPath<'a>>,
-    /// The YAML list that continues from the end of this piece into the next piece. `None` for the
-    /// last piece.
+    /// The list that contains the first entry of the next piece. `None` for the last piece.
     below: Option<KeyPath<'a>>,
 }
 
@@ -108,8 +108,8 @@ impl<'a> KeyPath<'a> {
         format!("{:1$}- ~\n", "", self.dash)
     }
 
-    /// Checks that the document starts with the list at this key path. The first entry of that list
-    /// must be on the line that starts at the byte offset `at`.
+    /// Checks that the document starts with the keys of this path, followed by a list. The first
+    /// entry of that list must be on the line that starts at the byte offset `at`.
     fn begins(self, text: &str, root: &Node, at: usize) -> Option<()> {
         let mut node = root;
         for (name, _) in self.keys() {
@@ -143,9 +143,9 @@ impl<'a> KeyPath<'a> {
         (starts == [at] && dash == self.dash).then_some(())
     }
 
-    /// The number of extra YAML nodes that the parser counts when [`KeyPath::heading`] is prepended
-    /// to a [`Piece`]. The top-level map is one node. Each prepended line, such as `file:`, adds
-    /// two more: a key and its value.
+    /// The number of extra YAML nodes in the lines that are prepended to a [`Piece`]. These lines
+    /// come from [`KeyPath::heading`]. The top-level map is one node. Each prepended line, such as
+    /// `file:`, adds two more: a key and its value.
     fn values(self) -> usize {
         1 + 2 * self.keys().count()
     }

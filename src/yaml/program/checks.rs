@@ -160,8 +160,8 @@ impl Names<'_> {
     }
 
     /// Checks the entries in a rule's `after`, `before` and `notify`. Each entry refers to a rule
-    /// or to a resource. A rule must be declared. A resource is valid if this host applies it, or
-    /// collects resources of that kind.
+    /// or to a resource. A referenced rule must be declared. A referenced resource must either be
+    /// applied on this host, or have a kind that this host collects.
     fn check_references(&self, rule: &FullRule, sink: &mut Findings) {
         for reference in rule.after.iter().chain(&rule.before).chain(&rule.notify) {
             let known = match reference {

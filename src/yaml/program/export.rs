@@ -25,7 +25,7 @@ const LABEL_MAX: usize = 128;
 /// The maximum length of a channel name, in bytes.
 const CHANNEL_MAX: usize = 32;
 
-/// Reads the export settings from a map. The key `when` defaults to `ready`.
+/// Reads the export settings from a map. The setting `when: ready` is the default.
 pub(crate) fn read(kind: &Kind, entries: &[Entry], sink: &mut Findings) -> Terms {
     let mut terms = (*Terms::ready()).clone();
     for Entry { key, value } in entries {
@@ -205,7 +205,7 @@ fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
                 }
             }
         }
-        // `to` is invalid, which was already reported.
+        // The `to` setting is invalid. That error was already reported.
         _ => {}
     }
 }

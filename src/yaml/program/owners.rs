@@ -9,7 +9,8 @@ use crate::graph::ResourceSpec;
 use crate::kind::{Aspect, Conflict, Kind, conflict};
 use crate::yaml::findings::Findings;
 
-/// A resource that manages a file or a store key, and the properties that it sets there.
+/// A resource that manages a file or a store key. The field `aspects` holds the properties that the
+/// resource sets.
 struct Owner<'a> {
     spec: &'a ResourceSpec,
     aspects: Vec<Aspect>,

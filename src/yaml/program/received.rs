@@ -119,8 +119,8 @@ fn stays(kind: &Kind, field: &FieldDef, key: &Key, sink: &mut Findings) -> bool 
     false
 }
 
-/// Whether `field` has the type of the value that it receives from `sender`. Reports an error if
-/// the types differ.
+/// Whether the receiving field and the sent value have the same type. Reports an error if the types
+/// differ.
 fn fits(kind: &Kind, field: &FieldDef, sender: &Sender<'_>, sink: &mut Findings) -> bool {
     let (sent, span) = &sender.key;
     if field.ty == sent.ty {

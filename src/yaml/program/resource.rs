@@ -57,8 +57,8 @@ pub(crate) const COMMON_KEYS: [&str; 6] = ["name", "meta", "recv", "hidden", "ex
 /// decoder.
 const ACCIDENTAL_META: [&str; 4] = ["base", "edgeable", "groupable", "reversible"];
 
-/// Reads one resource, such as one item of the list under `file:`. If the resource has a name, adds
-/// the resource to `specs`.
+/// Reads one resource, such as one item of the list under `file:`. The resource is added to `specs`
+/// if it has a name.
 pub(crate) fn read(
     kinds: &[&Kind],
     kind: &Kind,
@@ -128,11 +128,11 @@ fn check_name(name: &str, exported: bool, span: Span, sink: &mut Findings) {
     sink.add(Diagnostic::error(span, wrong));
 }
 
-/// The keys of a resource that were read so far.
+/// Collects the settings of a resource while its keys are being read.
 #[derive(Default)]
 struct Draft {
     name: Option<(String, Span)>,
-    /// True if the name is invalid. The error has then already been reported.
+    /// True if the name was reported as invalid.
     name_refused: bool,
     meta: Option<Meta>,
     receives: BTreeMap<String, ReceiveSpec>,

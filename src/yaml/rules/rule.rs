@@ -1,5 +1,6 @@
-//! Reads a collect rule in quorate's own format (a "full rule"). Reports settings that can never
-//! work, and settings that would select more exports than the user probably expects.
+//! Reads a collect rule in quorate's own format (a "full rule"). This module reports any setting
+//! that can never work. It also reports any setting that would select more exports than the user
+//! probably expects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -338,7 +339,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the key `max_drop` or `hold`. `max_drop` is the percentage of exports that may
     /// disappear at once. If a larger share disappears, the rule keeps its previous exports for a
-    /// while. The key `hold` says for how long.
+    /// while. The `hold` setting is the length of that period.
     fn shrinking(&mut self, key: &str, value: &Node, expect: &mut Expect) {
         let Some(text) = scalar::text(key, value, self.sink) else { return };
         if key == "hold" {

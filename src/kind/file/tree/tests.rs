@@ -195,8 +195,8 @@ enum Node {
 
 type Model = BTreeMap<PathBuf, Node>;
 
-/// Lists the entries of `model` as a real run would see them, and compares the content of each file
-/// with `source`.
+/// Simulates a scan of the directory tree in `model`. For each file, the result says whether
+/// `source` has the same content.
 fn survey(model: &Model, source: &Model) -> BTreeMap<PathBuf, Found> {
     let one = |(path, node): (&PathBuf, &Node)| {
         let (thing, mode) = match node {
