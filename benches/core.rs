@@ -19,8 +19,8 @@ fn main() {
     divan::main();
 }
 
-/// The text of a graph with `n` files of 100 bytes each. The callback `before` maps the index of a
-/// file to the indexes of the files that must run before it.
+/// The text of a graph with `n` files of 100 bytes each. The call `before(i)` returns the indexes
+/// of the files that file `i` depends on.
 fn text(n: usize, before: impl Fn(usize) -> Vec<usize>) -> String {
     let mut text = "graph: bench\nresources:\n  file:\n".to_owned();
     let write = "writing to a string cannot fail";

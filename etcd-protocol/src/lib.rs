@@ -2,8 +2,8 @@
 //!
 //! The build script of `etcd-client` usually generates this code with `tonic-prost-build` and the
 //! program `protoc`, which few machines have. This crate replaces `tonic-prost-build` in the
-//! workspace. It has the functions that the build script calls, but copies the files from
-//! `generated/`.
+//! workspace. It offers the functions that the build script needs. Instead of generating code, it
+//! copies the files from `generated/`.
 //!
 //! The build fails if the protocol files of `etcd-client` have changed since `generated/` was made.
 //! In that case, run `etcd-protocol/generate`.

@@ -42,16 +42,16 @@ impl Agent {
         }
     }
 
-    /// Whether this host still has to learn which deploy it runs. Until it knows, it must not
-    /// publish its list of exports, which is still empty. Publishing an empty list would withdraw
-    /// all exports that the agent published before its restart.
+    /// Whether this host still has to learn which deploy it runs. While the deploy is unknown, the
+    /// list of exports is still empty and must not be published. Publishing an empty list would
+    /// withdraw all exports that the agent published before its restart.
     pub(super) fn is_undecided(&self) -> bool {
         let is_undecided = self.deploys.as_ref().is_some_and(|deploys| deploys.is_undecided);
         is_undecided && self.executor.running.generation == 0
     }
 
-    /// Applies a deploy. If the deploy is invalid, the previous deploy stays active, and its graph
-    /// still follows changes to the exports of other hosts.
+    /// Applies a deploy. If the deploy is invalid, the previous deploy stays active. The active
+    /// graph is still updated when other hosts change their exports.
     pub(super) async fn take_deploy(&mut self, prepared: Prepared) {
         let Some(deploys) = &mut self.deploys else { return };
         let Some(loaded) = deploys.tries(prepared) else { return };
@@ -117,9 +117,9 @@ impl Agent {
         self.report_completeness().await;
         if !is_amended {
             // The agent delays some exports until their resource runs. Forget the delayed exports
-            // of the old graph. Otherwise, running a resource in the new graph would publish its
-            // old export. That could leak a secret: the new graph may encrypt a field that the old
-            // export has in plain text.
+            // of the old graph. Otherwise, the agent would publish an outdated export when the
+            // resource runs in the new graph. Suppose that only the new graph encrypts a secret
+            // field. The outdated export would then leak that secret in plain text.
             self.exchange.forget_awaited();
         }
         let completed = self.completes(view, !is_whole);
@@ -137,8 +137,8 @@ impl Agent {
         }
         self.publish_own();
         // A host can collect its own exports. The graph is then incomplete until the host has read
-        // those exports back from the store. `publish_own` may just have added exports, so check
-        // again whether the graph is complete.
+        // those exports back from the store. The call to `publish_own` above may have added
+        // exports, so check again whether the graph is complete.
         let completed = self.completes(view, !is_whole) || completed;
         self.completed(completed).await;
     }
@@ -179,15 +179,14 @@ impl Agent {
     }
 
     /// Applies a changed graph file. If the agent cannot build a graph from the file, the previous
-    /// version stays active. The agent then keeps updating the previous graph when other hosts
-    /// change their exports.
+    /// version stays active. That version still collects the latest exports of other hosts.
     async fn take_change(&mut self, change: Change) {
         let rules = self.graph_file.program().collect.clone();
         let was_planned = self.desired.planner.is_of(self.graph_file.program(), &self.exchange.me);
         let before = self.graph_file.apply(change);
         let remembered = self.desired.planner.clone();
-        // The agent tries a rejected file again whenever the exports or labels change. On such a
-        // retry, log the file change only if the file now compiles.
+        // The agent tries a rejected file again whenever the exports or labels change. Such a retry
+        // is logged as a change only if the file now compiles.
         let retry = self.graph_file.take_retry();
         let taken = self.desired.completeness.taken.replace(Instant::now());
         if !retry {

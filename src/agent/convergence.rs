@@ -12,7 +12,7 @@ use crate::engine::{Event, State, VertexView};
 use crate::exchange::convergence::{ConvergenceRecord, DeployStatus, FAILED_MAX};
 use crate::ident::{counted, shown};
 
-/// Remembers what the agent last reported about its convergence, to the engine and in the log.
+/// Remembers the convergence state that the agent last sent to the engine or logged.
 pub(super) struct Convergence {
     /// The value that the agent last sent to the engine in `Event::Complete`. True means that the
     /// agent had finished exchanging exports and writing to disk.
@@ -187,8 +187,8 @@ impl Agent {
         }
     }
 
-    /// Logs that the agent has converged. If the agent is set to exit on convergence, returns the
-    /// event that stops the engine.
+    /// Logs that the agent has converged. Returns an event that stops the engine if the agent is
+    /// configured to exit on convergence.
     pub(super) fn log_convergence(&mut self) -> Option<Event> {
         let quiet = self.executor.is_quiet();
         // New exports may be waiting to be applied. In that case, the agent has not converged yet.

@@ -222,7 +222,7 @@ impl Agent {
         }
     }
 
-    /// Publishes the delayed export of each resource that has just started to run.
+    /// Publishes the exports that were waiting for their resources to start running.
     ///
     /// A resource with `export: true` is both exported and run on this host. The export must wait
     /// until the resource's dependencies have succeeded. That is also the moment when the resource

@@ -36,7 +36,7 @@ pub const EXIT_DONE: u8 = 0;
 /// The graph was rejected, or something failed while the agent ran.
 pub const EXIT_FAILED: u8 = 1;
 /// The agent did not start. For example, the state directory, the host name or a port is already in
-/// use. Another possible cause is saved state that is damaged or belongs to another cluster.
+/// use. The agent also does not start if its saved state is damaged or belongs to another cluster.
 pub const EXIT_REFUSED: u8 = 3;
 /// `--max-runtime` expired before the agent was done.
 pub const EXIT_TIME: u8 = 4;
@@ -53,7 +53,7 @@ const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(
 /// Writes a text to standard error. Errors are ignored, since standard error may be closed.
 pub(crate) fn tell(text: impl std::fmt::Display) {
     use std::io::Write as _;
-    // A single write, so that output of other processes cannot split the text.
+    // Write the text in one call, so that other processes cannot print in the middle of it.
     let written = std::io::stderr().write_all(text.to_string().as_bytes());
     drop(written);
 }
@@ -71,8 +71,8 @@ pub fn run(settings: Settings) -> u8 {
             return EXIT_FAILED;
         }
     };
-    // Run the event loop as a task, not on the main thread. When another task wakes the loop, Tokio
-    // can then run the loop on that task's worker thread. This saves a thread switch.
+    // Run the event loop as a task, not on the main thread. Tokio can then run the loop on the same
+    // worker thread that woke it. This saves a thread switch.
     let agent = runtime.spawn(startup::run(settings));
     let end = runtime.block_on(agent).unwrap_or_else(|failure| {
         tell(format_args!("error: the agent failed unexpectedly: {failure}\n"));

@@ -54,7 +54,7 @@ struct FollowerState {
     /// The deploys that this host must not apply again, because it lost contact with its cluster
     /// after applying them.
     abandoned: Vec<RunningDeploy>,
-    /// The ID of the rolled-back deploy that this task last reported to the agent's event loop.
+    /// The deploy ID in the last `RolledBack` event that this task sent.
     rolled_back: Option<u64>,
     /// The last deploy that was sent to the agent's loop. An inner `None` means that no deploy is
     /// meant for this host.
@@ -64,8 +64,8 @@ struct FollowerState {
     loading: Option<BoxFuture<'static, Result<Prepared, String>>>,
     trial: Option<BoxFuture<'static, bool>>,
     /// A starting agent waits for the store until this time. After this time, the agent falls back
-    /// to the saved deploy in its state directory. `None` once the agent has a graph or this time
-    /// has passed.
+    /// to the saved deploy in its state directory. The field becomes `None` at that point, or
+    /// earlier if the agent gets a graph.
     fallback: Option<Instant>,
     retry: Option<Instant>,
     /// The last logged error.
@@ -174,18 +174,17 @@ impl Follower {
     /// immediately.
     async fn graph_changed(&mut self, state: &mut FollowerState) {
         let InForce::Deploy(deploy, inputs) = self.in_force.borrow_and_update().clone() else {
-            // The agent has no graph, because it rejected the first deploy that it received since
-            // it started. The state directory may hold a deploy from before the restart. Fall back
-            // to that deploy now.
+            // The agent has no graph, because it rejected the first deploy after startup. The state
+            // directory may hold a deploy from before the restart. Fall back to that deploy now.
             state.fallback = state.fallback.map(|_| Instant::now());
             return;
         };
         (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
         // A trial checks that the host still reaches its cluster. If the trial fails, the host
         // returns to the deploy that is saved on disk. Only a deploy that is newer than the saved
-        // deploy gets a trial. Otherwise, a failed trial could undo a rollback. For example, an
-        // operator rolls back from deploy 5 to deploy 4. If deploy 4 then failed a trial, the host
-        // would return to deploy 5.
+        // deploy gets a trial. To see why, suppose that an operator rolls back from deploy 5 to
+        // deploy 4. If deploy 4 then failed a trial, the host would return to deploy 5, against the
+        // operator's wish.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
         let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {

@@ -26,7 +26,7 @@ use crate::exchange::convergence::RejectedDeploy;
 use crate::spec::CollectRule;
 use crate::store::Store;
 
-/// A deploy with its parsed graph file, or with the reason why the agent cannot use the deploy.
+/// The result of loading a deploy. Holds either the parsed graph file or an error.
 pub(super) struct Prepared {
     /// The deploy to apply. `None` if no deploy is meant for this host.
     pub(super) deploy: Option<RunningDeploy>,
@@ -80,8 +80,7 @@ pub(super) enum DeployEvent {
     /// convergence before this event.
     Saved,
     /// The deploy with this ID was rolled back. A rollback can make this host switch to an older
-    /// deploy. In that case, `Prepared` always arrives first, with the older deploy. `RolledBack`
-    /// arrives afterwards.
+    /// deploy. The `Prepared` event for that older deploy always arrives before `RolledBack`.
     RolledBack(Option<u64>),
 }
 
@@ -187,9 +186,8 @@ impl DeployFollower {
 
     /// Records which deploy the agent is about to apply, and returns its graph file.
     ///
-    /// Returns `None` for a fallback that arrives too late. The fallback is the deploy that is
-    /// saved in the state directory. The agent needs the fallback only until it has applied its
-    /// first deploy.
+    /// The deploy that is saved in the state directory serves as a fallback at startup. Once the
+    /// agent has applied a deploy, this method ignores the fallback and returns `None` for it.
     pub(super) fn tries(
         &mut self,
         prepared: Prepared,

@@ -19,7 +19,7 @@ pub(super) struct Reader {
     pub(super) store: Arc<dyn Store>,
     pub(super) host: HostName,
     pub(super) storage: Storage,
-    /// Additional collect rules, from the local file that `--collect` names.
+    /// The extra collect rules from the local file given with `--collect`.
     pub(super) rules: Arc<[CollectRule]>,
 }
 
@@ -117,8 +117,8 @@ impl Reader {
         Ok(Prepared { deploy, inputs, loaded, is_substitute: false })
     }
 
-    /// Runs `change`, which writes to the state directory, on a thread that may block. A failure is
-    /// only logged.
+    /// Writes to the state directory by running the given closure on a blocking thread. A failure
+    /// is only logged.
     pub(super) async fn save(
         &self,
         change: impl FnOnce(Storage) -> io::Result<()> + Send + 'static,

@@ -34,8 +34,8 @@ const VERSION: u32 = 1;
 #[derive(Clone, Debug)]
 pub(super) struct Storage {
     folder: PathBuf,
-    /// Allows only one write at a time. Each write runs on a blocking thread, which keeps running
-    /// even if the loading of its deploy is cancelled. Without this lock, that write could overlap
+    /// Allows only one write at a time. The agent can stop loading a deploy, but cannot cancel a
+    /// write that has started on a blocking thread. Without this lock, that write could overlap
     /// with a write for the next deploy.
     writing: Arc<Mutex<()>>,
 }

@@ -21,21 +21,22 @@ const OTHERS: &str = "others";
 /// [`FILE`] contains this line if this host has collected an export while running with `--collect`.
 const RULES: &str = "--collect";
 
-/// Records two facts: whether this host has collected exports of other hosts, and whether this host
-/// has collected with `--collect`. Both facts cover the time since the state directory was created.
+/// Records whether this host has ever collected an export from another host. Also records whether
+/// any export was collected while the `--collect` option was set. Both facts cover the time since
+/// the state directory was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CollectedBefore {
     /// Whether this host has collected exports of other hosts.
     others: bool,
-    /// Whether the agent has ever run with `--collect` and collected an export during that run.
+    /// Whether any export was ever collected while the `--collect` option was set.
     by_option: bool,
     /// Whether the agent now runs without `--collect`.
     without_option: bool,
 }
 
 impl CollectedBefore {
-    /// Reads from the state directory what this host collected before the agent started. The
-    /// parameter `rules` says whether the agent now runs with `--collect`.
+    /// Loads the record that earlier runs of the agent saved in the state directory. The parameter
+    /// `rules` says whether the agent now runs with `--collect`.
     pub(crate) fn recall(state_dir: &Path, rules: bool) -> Self {
         let found = std::fs::read_to_string(state_dir.join(FILE)).unwrap_or_default();
         let says = |wanted: &str| found.lines().any(|line| line == wanted);
@@ -49,10 +50,11 @@ impl CollectedBefore {
 
     /// Whether `purge` can safely remove every file that is not in the graph.
     ///
-    /// Returns false in two cases, in which the graph may lack files that were collected earlier:
-    /// - The host once collected with `--collect`, but now runs without that option.
-    /// - The host has collect rules (`collects` is true), but seems never to have collected from
-    ///   another host. The reason may be a lost state directory.
+    /// Purging is unsafe if previously collected files may be missing from the graph. So this
+    /// method returns false in either of these cases:
+    /// - The agent used the `--collect` option to get exports in the past, but now runs without it.
+    /// - The host has collect rules (`collects` is true), but has no record of any export from
+    ///   another host. That record may have been lost with the state directory.
     pub(crate) fn is_sure(self, collects: bool) -> bool {
         let lost_option = self.by_option && self.without_option;
         !lost_option && (self.others || !collects)

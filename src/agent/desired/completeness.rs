@@ -59,8 +59,7 @@ impl Completeness {
     /// Whether this host has read all exports that its current rules could match.
     ///
     /// While another host updates its exports, some of them are briefly missing from `view`. This
-    /// method still returns true during such an update, if this host has already read all exports
-    /// for these rules once.
+    /// method ignores such gaps after the first complete read for the current rules.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

@@ -27,9 +27,9 @@ use crate::state_file::{Survives, write_from_task};
 const FILE: &str = "collected.json";
 /// The shortest and the longest pause between two writes of the cache file.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(1));
-/// The pause after a write of the file, as a multiple of the write's duration. For example, a 5 ms
-/// write leads to a 20 s pause. The pause is clamped to the range in [`PAUSE`]. Pausing is needed
-/// because each write replaces the whole file, which is expensive.
+/// The time taken to write the cache file is multiplied by this factor to get the next pause. For
+/// example, a 5 ms write leads to a 20 s pause. The pause is clamped to the range in [`PAUSE`].
+/// Pausing is needed because each write replaces the whole file, which is expensive.
 const PAUSE_FACTOR: u32 = 4000;
 
 #[derive(Serialize, Deserialize)]

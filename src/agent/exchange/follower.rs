@@ -1,8 +1,8 @@
 //! Watches the store for the exports of all hosts, and sends the agent an up-to-date view of them.
 //!
-//! The follower watches this host's own records, and the keys that show which hosts are online. It
-//! also watches the topics (channel and kind) that this host's rules need. The first view is sent
-//! after the initial read.
+//! The task that does this is the [`Follower`]. It watches the topics (channel and kind) that this
+//! host's rules need. It also watches this host's own records, and the keys that show which hosts
+//! are online. The first view is sent after the initial read.
 //!
 //! The last view stays in use while the store is unavailable. It also stays in use if the store's
 //! revision goes backwards. Such a store was probably replaced or restored, and may lack exports
@@ -52,8 +52,8 @@ pub(super) struct OwnRecords {
     /// This host's exports are watched separately for each topic (channel and kind). This map holds
     /// the latest store revision that each watch has reported.
     pub(super) slots: BTreeMap<ExportTopic, i64>,
-    /// Whether this host's exports in the store match the checksums in this host's publisher
-    /// record.
+    /// Whether the store has all of this host's exports, according to the checksums in the
+    /// publisher record.
     pub(super) whole: bool,
     /// This host's exports in the store, and the publisher record that summarizes them.
     pub(super) own: StoredExports,
@@ -87,17 +87,16 @@ struct FollowedPrefix {
     answers: bool,
     revision: i64,
     /// A copy of `Follower::known` (the last known store version), taken when the read of this
-    /// prefix began. If the read returns an older version than the copy, the store may have been
-    /// replaced.
+    /// prefix began. If the store then reports an older version, the store may have been replaced.
     ///
-    /// The copy is needed because several prefixes are read in parallel. The read of another prefix
-    /// could finish first and advance `Follower::known`. Compared with that newer version, the
-    /// result for this prefix would wrongly look outdated.
+    /// The copy is needed because several prefixes are read in parallel. The result for another
+    /// prefix could arrive first and set `Follower::known` to a newer version. Compared with that
+    /// newer version, the result for this prefix would wrongly look outdated.
     since: Option<StoreVersion>,
     _following: DropGuard,
 }
 
-/// An event from the watch on one key prefix in the store, on its way to the [`Follower`].
+/// A message that gives the [`Follower`] a watch event for one key prefix.
 pub(super) struct FollowerMessage {
     of: Followed,
     number: u64,
@@ -408,8 +407,8 @@ impl Follower {
             .collect();
         for name in all {
             self.incomplete.remove(&name);
-            // Accept an incomplete set of exports only after the follower has read all key
-            // prefixes. Until then, the missing exports may be in the store but not read yet.
+            // Give up on the missing exports only after every watched prefix has been read. Until
+            // then, those exports may be in the store but not read yet.
             if self.all_read() {
                 self.outdated |= self.roster.accept(&name);
             }

@@ -153,14 +153,14 @@ impl Exchange {
     }
 
     /// Returns the number of delayed exports. A resource with `export: true` also runs on this
-    /// host. Its export is delayed until its dependencies have succeeded and the resource starts to
-    /// run.
+    /// host. The export is delayed until the resource's dependencies have succeeded and the
+    /// resource starts to run.
     pub(in crate::agent) fn awaited(&self) -> usize {
         self.awaited.len()
     }
 
-    /// Forgets the delayed exports, so that [`Exchange::turns_came`] does not publish them when
-    /// their resources start to run. Call this before the list of exports is replaced.
+    /// Forgets the delayed exports, so that a later call to [`Exchange::turns_came`] does not
+    /// publish them. Call this before the list of exports is replaced.
     pub(in crate::agent) fn forget_awaited(&mut self) {
         self.awaited.clear();
     }

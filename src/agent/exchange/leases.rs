@@ -24,15 +24,15 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Creates and refreshes the leases of this host's exports. `wanted` lists their TTLs in
-    /// seconds, and all exports with the same TTL share one lease. Returns the time of the next
-    /// refresh.
+    /// Creates and refreshes the leases of this host's exports. All exports with the same TTL share
+    /// one lease. The parameter `wanted` lists the required TTLs in seconds. Returns the time of
+    /// the next refresh.
     ///
     /// Each lease is recorded under a key in the store, so that a restarted agent can find its
     /// leases. The parameter `there` holds these recorded leases, indexed by TTL. For each TTL:
-    /// - If the TTL is in both `wanted` and `there`, the method reuses the recorded lease.
-    /// - If the TTL is only in `wanted`, the method creates a lease and a key.
-    /// - If the TTL is only in `there`, the method deletes the key.
+    /// - If the TTL is required and has a recorded lease, the method reuses that lease.
+    /// - If the TTL is required but has no recorded lease, the method creates a lease and a key.
+    /// - If the TTL is no longer required, the method deletes its key.
     pub(super) async fn keep(
         &mut self,
         store: &Arc<dyn Store>,

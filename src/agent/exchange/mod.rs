@@ -141,7 +141,7 @@ impl PublishView {
     }
 }
 
-/// Settings that the agent sends to the follower, the task that follows the exports of all hosts.
+/// The agent's settings for the task that watches the exports of all hosts.
 #[derive(Clone, Debug)]
 pub struct FollowerSettings {
     /// The exports that this host needs. `None` until the first graph is known.
@@ -184,9 +184,9 @@ pub struct ExchangeTasks {
 /// outlives the agent by up to 60 s. An agent that restarts within that time recognizes its ID and
 /// keeps the record. So the host never appears offline.
 ///
-/// The channel `granted` delivers host labels, the policy, and the revision at which etcd
-/// authentication was enabled. Without authentication, any client could have forged this host's
-/// data. So the tasks rewrite this host's data if it is older than that revision.
+/// The `granted` parameter delivers the host labels and the policy. It also gives the revision at
+/// which etcd authentication was enabled. Without authentication, any client could have forged this
+/// host's data. So the tasks rewrite this host's data if it is older than that revision.
 ///
 /// `name_claim` is set while the cluster reserves the host name for this agent. The tasks may then
 /// replace the presence record of an earlier agent with the same name.
@@ -300,7 +300,7 @@ pub async fn read_all(store: &dyn Store) -> Result<Exports, StoreError> {
     Ok(exports_of(store.ranges(&export_prefixes()).await?))
 }
 
-/// The key prefixes that must be read from the store to list the currently published exports.
+/// The prefixes of all store keys needed to list the currently published exports.
 pub(crate) fn export_prefixes() -> [String; 4] {
     [
         names::records_prefix(),

@@ -77,8 +77,8 @@ struct PublisherState {
     session: Option<String>,
     /// When to refresh the lease.
     refresh: Option<Instant>,
-    /// The revisions of this host's last writes. The publisher compares them with the revisions in
-    /// [`OwnRecords`], to find out whether the watches have delivered those writes yet.
+    /// The revisions of this host's last writes. If [`OwnRecords`] shows a lower revision, the
+    /// watch event for that write has not arrived yet.
     exports_written: i64,
     presence_written: i64,
     slots_written: BTreeMap<ExportTopic, i64>,
@@ -100,9 +100,9 @@ struct PublisherState {
     /// When the publisher last wrote exports. Also set when the publisher has to postpone a write
     /// because it does not know the encryption keys yet.
     exported_at: Option<Instant>,
-    /// How many store outages `check_convergence` has handled. During an outage, the store may be
-    /// restored from a snapshot. So after each new outage, `check_convergence` checks that the
-    /// store still has this host's convergence record.
+    /// The number of store outages already handled by `check_convergence`. During an outage, the
+    /// store may be restored from a snapshot. So after each new outage, `check_convergence` checks
+    /// that the store still has this host's convergence record.
     losses: u64,
     /// When this host's convergence status changed. `None` once the change has been written.
     pending_since: Option<Instant>,
@@ -231,7 +231,8 @@ impl Publisher {
             return Ok(next);
         }
         // The publisher compares the wanted exports with the stored exports in `own`. Another task
-        // loads `own` topic by topic. Wait until it has loaded the topic of every wanted export.
+        // loads the stored exports, one topic at a time. Wait until it has loaded the topic of
+        // every wanted export.
         let known = |export: &WantedExport| own.slots.contains_key(&export.slot());
         if wanted.is_some_and(|wanted| !wanted.iter().all(known)) {
             return Ok(next);
@@ -395,17 +396,17 @@ impl Publisher {
                     // A new deploy has made the host busy. Delay the "busy" record: most deploys
                     // finish within the delay, and then only the "converged" record is written.
                     Some(since) if has_switched => since + CONVERGENCE_DELAY,
-                    // The deploy and the exports are unchanged, so the host is probably busy
-                    // because of a local event. Write the "busy" record immediately.
+                    // Neither a new deploy nor a changed export has made the host busy. So the
+                    // cause is probably on this host. Write the "busy" record immediately.
                     Some(_) if before.exports == record.exports => now,
                     // A changed export can make all hosts busy at once, and most of them converge
                     // again quickly. Delay the "busy" record, so that the store does not get a
                     // burst of needless writes.
                     Some(since) => since + CONVERGENCE_DELAY,
                     // The host has converged on a new deploy. The command `quorate deploy` is
-                    // waiting for the "converged" record, so normally write it immediately. But if
-                    // the host has just changed its exports, wait so that other hosts can receive
-                    // the exports first.
+                    // waiting for the "converged" record. Write the record immediately, unless the
+                    // host has just changed its exports. In that case, wait so that other hosts can
+                    // receive the exports first.
                     None if has_switched && record.converged => {
                         state.exported_at.map_or(now, |at| at + CONVERGENCE_INTERVAL)
                     }
@@ -482,9 +483,9 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // Remember the latest known revision. Writes up to this revision count as the work of
-        // earlier agents. From now on, only this process should write this host's exports. A later
-        // write by another process means that a second agent is using a copy of this state
+        // Remember the latest known revision. Any write at or before this revision is attributed to
+        // an earlier agent. From now on, only this process should write this host's exports. A
+        // later write by another process means that a second agent is using a copy of this state
         // directory. The function `standing` detects such a write.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {

@@ -152,8 +152,8 @@ fn auth_since(message: FollowEvent, before: Option<i64>) -> Option<i64> {
     }
 }
 
-/// Starts a task that updates etcd permissions whenever the list of hosts, their labels or the
-/// policy changes. The task makes these updates only while this agent is allowed to grant
+/// Starts a task that updates etcd permissions after each change to the host list, the host labels
+/// or the policy. The task makes these updates only while this agent is allowed to grant
 /// permissions.
 pub(crate) fn keep_permissions(requests: SiteRequests) {
     let Some(cluster) = requests.cluster.clone() else { return };

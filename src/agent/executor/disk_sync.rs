@@ -59,7 +59,7 @@ impl Unsynced {
     }
 
     /// Returns the directories to sync. Returns `None` while a resource or another sync is running.
-    /// Waiting allows a single later sync to cover all changes.
+    /// This postpones the sync, so that one sync can cover all changes.
     fn begin(&mut self, at_rest: bool) -> Option<BTreeSet<PathBuf>> {
         if !at_rest || self.busy || self.failure.is_some() || self.folders.is_empty() {
             return None;
@@ -102,7 +102,7 @@ impl DiskSync {
         self.unsynced.failure.as_ref()
     }
 
-    /// Waits for the result of the running sync. If no sync is running, waits for ever.
+    /// Waits for the result of the running sync. Never returns if no sync is running.
     pub(crate) async fn next(this: &mut Option<Self>) -> Synced {
         let Some(task) = this.as_mut().and_then(|durable| durable.task.as_mut()) else {
             return std::future::pending().await;

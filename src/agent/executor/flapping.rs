@@ -13,8 +13,8 @@ use crate::engine::VertexId;
 use crate::ident::ResourceId;
 
 /// Two runs of a resource are "in quick succession" if the first changes something and the second
-/// starts within this time. That suggests that another program has undone the change. After many
-/// such runs in a row, the agent delays the resource's next runs.
+/// starts within this time. Such an early second run suggests that another program has undone the
+/// change. After many such runs in a row, the agent delays the resource's next runs.
 const SOON: Duration = Duration::from_millis(200);
 /// How many times a resource can run in quick succession before the agent starts to delay it. The
 /// limit is high, so the agent still restores a file immediately if a person deletes it many times.
@@ -25,7 +25,7 @@ const FREE: u32 = 200;
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay.
 const DELAY_MAX: Duration = Duration::from_secs(5);
-/// Two repairs of a resource count as consecutive if they are less than this time apart.
+/// Two repairs of a resource count as consecutive if the second follows within this time.
 const AGAIN: Duration = Duration::from_secs(60);
 /// The agent warns about a conflict after it has repaired the same resource this many times in a
 /// row.
@@ -41,9 +41,9 @@ struct RecentChanges {
     ended: Instant,
     /// How many times in quick succession the resource has changed something or failed.
     soon: u32,
-    /// How many times in a row the agent has undone a change by another program or host.
+    /// How many times in a row the agent has undone a change that another program or host made.
     back: u32,
-    /// Whether the last run undid a change by another program or host.
+    /// Whether the last run undid a change that another program or host made.
     fights: bool,
     /// The version number of the resource in the graph. The number changes when the resource is
     /// edited. The counter `back` is then reset to 0.

@@ -25,9 +25,8 @@ pub(crate) struct ResultChange {
 impl LoggedResults {
     /// Records the result of a run, and returns whether to log it.
     ///
-    /// `refreshed` is true if another resource triggered the run through `notify`. With `--noop`, a
-    /// run triggered by `notify` always logs its skipped change, even if the message is the same as
-    /// before.
+    /// `refreshed` is true if another resource triggered the run through `notify`. With `--noop`,
+    /// such a run always logs what it would change, even if the message is the same as before.
     pub(crate) fn record(
         &mut self,
         vertex: &VertexId,

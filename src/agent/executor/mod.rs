@@ -513,8 +513,8 @@ impl Executor {
             self.watches.remove(&vertex).await;
             let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();
             // Notify the engine only if the old or the new watch has an error. A file may change
-            // while the watch is being replaced, but the engine does not need to know. The resource
-            // is about to run and will see that change.
+            // while the watch is being replaced. Such a change needs no event, because the resource
+            // is about to run and will see it.
             let news = lost || self.watches.error_of(&vertex).is_some();
             armed = event.filter(|_| news);
         }

@@ -137,7 +137,7 @@ impl Executor {
     }
 
     /// When an export is withdrawn, the agent may run the collected resource again to remove it
-    /// from this host. If such a run has succeeded, this function adds the resource to
+    /// from this host. Once that removal has succeeded, this function adds the resource to
     /// `news.removed`.
     fn note_removal(&mut self, vertex: &VertexId, result: &Result<Outcome, String>) {
         let done = matches!(result, Ok(Outcome::Unchanged | Outcome::Changed(_)));

@@ -20,7 +20,7 @@ struct Built {
 #[derive(Default)]
 pub(crate) struct ReceivedValues {
     built: HashMap<VertexId, Built>,
-    /// For each sending resource, the values that it could not send and the reasons.
+    /// Records which values each resource could not send, and why.
     withheld: HashMap<ResourceId, Withheld>,
 }
 

@@ -74,8 +74,9 @@ impl Runs {
         }
     }
 
-    /// Gives the pool a handle to the agent's event loop, which is a future. After a run, a pool
-    /// thread polls that future directly, so no other thread has to wake up to handle the result.
+    /// Gives the pool a handle to the agent's event loop, which is a future. When a pool thread
+    /// finishes a run, the same thread polls the event loop. This avoids waking another thread to
+    /// handle the result.
     pub(crate) fn set_loop(&self, turn: Weak<dyn LoopPoll>) {
         self.pool.set_loop(turn);
     }
@@ -83,8 +84,9 @@ impl Runs {
     /// Starts a run. The cancellation token in `context` is replaced by one that [`Runs::cancel`]
     /// triggers.
     ///
-    /// If the resource has made changes or failed many times in quick succession, this run starts
-    /// after a delay. The delay counts towards `timeout`, and is at most a quarter of `timeout`.
+    /// This run is delayed if the resource has had many runs in quick succession, each ending in a
+    /// change or a failure. The delay counts towards `timeout`, and is at most a quarter of
+    /// `timeout`.
     pub(crate) fn start(
         &mut self,
         vertex: VertexId,

@@ -490,13 +490,14 @@ impl SiteRequests {
             let presence = keys::presence(&host);
             // A running agent must keep its exports. An agent writes its presence key when it
             // starts. So delete the exports only if that key has not changed since the exports were
-            // listed. The listing came from `parts`, so take the key's expected revision from
-            // `parts` too. Do not read the revision from the store again. With a newer revision,
-            // the check would miss an agent that started between the two reads.
+            // listed. Take the key's expected revision from the same snapshot as the list
+            // (`parts`). Do not read the revision from the store again, because an agent may have
+            // started in the meantime. The guard would then miss that start, and a running agent
+            // would lose its exports.
             let guard = match online.get(presence.as_str()).copied() {
-                // The host is online and decommissioned. (`Self::purge` has skipped all other
-                // online hosts.) Nobody collects the exports of a decommissioned host, so it is
-                // safe to remove them.
+                // The host is online. `Self::purge` skips online hosts unless they are
+                // decommissioned, so this host is decommissioned. Nobody collects the exports of a
+                // decommissioned host, so it is safe to remove them.
                 Some(revision) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };
@@ -648,7 +649,7 @@ mod tests {
     #[tokio::test]
     async fn departed_host_without_exports_can_be_decommissioned() {
         let requests = requests();
-        // Leave one trace of each host in the store: a label for web1, and a convergence record for
+        // Make both hosts known to the store: write a label for web1, and a convergence record for
         // web2.
         said(&requests, label("web1", &[("role", "web")], &[])).await;
         let key = keys::convergence(&HostName::parse("web2").unwrap());

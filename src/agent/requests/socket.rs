@@ -4,13 +4,13 @@
 //! A client sends one line and reads JSON:
 //!
 //! - `{"get":"status"}` returns one document.
-//! - `{"watch":"status"}` returns a line now and after each change, at most a few times a second. A
-//!   slow client misses intermediate states.
+//! - `{"watch":"status"}` returns one line immediately. Another line follows after each change, at
+//!   most a few times a second. A slow client misses intermediate states.
 //! - `{"cluster":REQUEST}` queries or changes the membership.
 //! - `{"site":REQUEST}` queries or changes shared data in the store, such as host labels and the
 //!   export policy.
-//! - `{"accept":WHAT}` makes the agent trust a replaced store, or lets a collect rule drop more
-//!   exports than its `max_drop` allows.
+//! - `{"accept":WHAT}` overrides a safety check. It can make the agent trust a replaced store. It
+//!   can also allow a collect rule to exceed its `max_drop` limit on dropped exports.
 //!
 //! The number of simultaneous `watch` requests is limited.
 
@@ -96,12 +96,12 @@ pub enum Accept {
 enum Question {
     /// Requests the current data for a topic. The agent answers and closes the connection.
     Get(Topic),
-    /// Requests an answer now and after each change.
+    /// Requests one answer immediately, and another after each change.
     Watch(Topic),
     /// Queries or changes the membership.
     Cluster(requests::Request),
-    /// Allows a change that the agent is holding back for safety, such as using a replaced store.
-    /// [`Accept`] lists the kinds of change.
+    /// Allows a change that the agent has blocked for safety. One example is the switch to a
+    /// replaced store. [`Accept`] lists the kinds of change.
     Accept(Accept),
     /// Queries or changes the site data, such as host labels and the export policy.
     Site(site::Request),
@@ -133,9 +133,9 @@ impl Socket {
     /// no other agent is using the directory. An existing socket is therefore left over from a
     /// killed agent, and is replaced.
     ///
-    /// A client can watch the agent's status. When such a client may need an update, the server is
-    /// woken through the `changes` channel. The parameter `operator` handles cluster requests. It
-    /// is `None` on a standalone agent.
+    /// A client can watch the agent's status. The `changes` channel notifies the server that the
+    /// status may have changed. The parameter `operator` handles cluster requests. It is `None` on
+    /// a standalone agent.
     pub(crate) fn listen(
         folder: &Path,
         changes: watch::Receiver<u64>,
@@ -181,8 +181,8 @@ struct SocketServer {
 }
 
 impl SocketServer {
-    /// Gets an answer from the agent's loop. If the topic is the status, first updates the data
-    /// about other hosts.
+    /// Gets an answer from the agent's loop. For a status request, this method first refreshes the
+    /// data about other hosts.
     async fn answer(&self, topic: Topic) -> std::io::Result<String> {
         if topic == Topic::Status {
             self.site.refresh_status().await;
@@ -314,8 +314,8 @@ async fn with_time_limit<T>(act: impl Future<Output = std::io::Result<T>>) -> st
     tokio::time::timeout(PATIENCE, act).await.map_err(|_| late())?
 }
 
-/// Builds the request line for `topic`. If `follow` is true, the request also subscribes to a new
-/// answer after each change.
+/// Builds the request line for `topic`. If `follow` is true, the request asks the agent to answer
+/// again after each change.
 pub fn question(topic: Topic, follow: bool) -> String {
     line(&if follow { Question::Watch(topic) } else { Question::Get(topic) })
 }

@@ -92,9 +92,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Creates a pool. Threads start when jobs arrive.
     ///
     /// Each thread calls `new_cache` to create its own cache, for example of open directory
-    /// handles. A job never uses a cache that was created before the job was submitted: the thread
-    /// creates a new cache instead. So each job sees every change that happened before its
-    /// submission.
+    /// handles. If a job was submitted after the cache was created, the thread replaces the cache
+    /// before running the job. So each job sees every change that happened before its submission.
     pub(crate) fn new(new_cache: impl Fn() -> S + Send + Sync + 'static) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let state = State {
@@ -245,10 +244,10 @@ impl<T, S> Shared<T, S> {
 }
 
 impl<T: Send + 'static, S> Shared<T, S> {
-    /// Wakes or starts a thread for the waiting jobs, in two cases:
+    /// Wakes or starts a thread for the waiting jobs, if one of these conditions holds:
     /// - Fewer than `self.usual` threads are busy. The additional thread takes a job.
-    /// - Enough threads are busy, but no thread is checking for jobs that hang. The additional
-    ///   thread does that check.
+    /// - At least `self.usual` threads are busy, but no thread is checking for hanging jobs. The
+    ///   additional thread does that check.
     fn add_thread_if_needed(self: &Arc<Self>, state: &mut State<T, S>) {
         if state.busy() >= self.usual && state.supervised {
             return;
@@ -284,8 +283,8 @@ impl<T: Send + 'static, S> Shared<T, S> {
         let mut state = self.lock();
         state.idle -= 1;
         // This thread's cache, for example of open directories. The `u64` is the sequence number of
-        // the last job that may use the cache. Any later job was submitted after the cache was
-        // created. For such a job, the cache may be outdated.
+        // the last job that may use the cache. A job with a higher number is newer than the cache,
+        // so the cache may be outdated for that job.
         let mut cache: Option<(u64, S)> = None;
         loop {
             let (guard, job) = self.next(state, &mut cache);
@@ -379,9 +378,9 @@ impl<T: Send + 'static, S> Shared<T, S> {
             if !limit.timed_out() || state.ended != before || state.waiting.is_empty() {
                 continue;
             }
-            // No job has ended within `STUCK`, so the other threads are probably hanging. The
-            // results of earlier jobs may still be unreported, because their batch is not full.
-            // Report those results now.
+            // No job ended before the `STUCK` timeout expired, so the other threads are probably
+            // hanging. The results of earlier jobs may still be unreported, because their batch is
+            // not full. Report those results now.
             if state.first_began.is_some() {
                 state = self.report(state);
             }

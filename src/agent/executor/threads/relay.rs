@@ -1,9 +1,9 @@
 //! Lets any thread poll the future of the agent's event loop.
 //!
 //! When a thread has finished running a resource, that same thread polls the event loop's future.
-//! So the next run can start without waking another thread. A second thread may request a poll
-//! while the first is still polling. The second thread does not wait, but only sets a flag. The
-//! first thread then polls once more.
+//! This lets the thread start the next run without waking another thread. A second thread may
+//! request a poll while the first is still polling. The second thread does not wait, but only sets
+//! a flag. The first thread then polls once more.
 
 use std::any::Any;
 use std::future::Future;
