@@ -342,7 +342,7 @@ fn changes_beyond_burst_are_healed_one_at_a_time() {
         wait_for(5, "the file is back", right);
     }
     let took = started.elapsed().as_secs_f64();
-    // `burst` lets the agent repair the first three changes at once. After that, `limit` allows one
+    // With `burst: 3`, the first three repairs happen without delay. After that, `limit` allows one
     // repair per second.
     assert!((0.8..5.0).contains(&took), "{took} s");
 }

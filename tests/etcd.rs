@@ -1,8 +1,8 @@
 //! Tests clusters with real etcd servers. The agents run inside the test process, and each etcd is
 //! a child process that listens on loopback.
 //!
-//! Needs the etcd program. The tests look for etcd in `QUORATE_ETCD`, on PATH and in the target
-//! directory, and fail if it is missing.
+//! The tests fail if the etcd program is missing. They look for it in `QUORATE_ETCD`, then on PATH,
+//! then in the target directory.
 
 mod support;
 

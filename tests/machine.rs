@@ -12,7 +12,8 @@ use nix::sys::signal::Signal;
 use support::process::Process;
 use support::{PROGRAM, Site, state_of, wait_for};
 
-/// Starts a shell that executes `before` and then runs an agent. Waits until the agent exits.
+/// Runs the given shell commands, and then starts an agent from the same shell. Waits until the
+/// agent exits.
 fn run_after(site: &Site, before: &str, words: &[&str]) -> Output {
     let mut shell = Command::new("/bin/sh");
     shell.arg("-c").arg(format!("{before} exec \"$0\" run \"$@\"")).arg(PROGRAM).args(words);

@@ -150,7 +150,7 @@ pub(super) fn whole(text: &str) -> Result<i64, Option<&'static str>> {
     }
 }
 
-/// A rate: a number above zero with or without a fraction, or `.inf`.
+/// Parses a rate, which is a number above zero. Fractions and `.inf` are allowed.
 pub(super) fn rate(name: &str, node: &Node, sink: &mut Findings) -> Option<f64> {
     let wanted = "a number above 0, or .inf";
     match &node.data {

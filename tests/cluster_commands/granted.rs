@@ -410,8 +410,8 @@ fn many() -> String {
 "
 }
 
-/// The expected output of `collect explain` for export `n`. Returns the export's state, and a
-/// prefix and a suffix of the result text.
+/// The expected output of `collect explain` for export `n`. Returns the export's state, the start
+/// of the result text, and the end of that text.
 fn expected(n: usize) -> (&'static str, String, &'static str) {
     let id = format!("file[e{n:03}]");
     match (ROLES[n % 4], n.is_multiple_of(5)) {

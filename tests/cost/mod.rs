@@ -137,8 +137,8 @@ fn file_needs_at_most_five_system_calls() {
     }
     let (few, many) = (calls(100), calls(400));
     // The phase `apply` creates the files. Each file needs five system calls:
-    // - Open the directory, and look up the target (2).
-    // - Open a temporary file, read its mode, and rename it to the target (3).
+    // - Two calls open the directory and look up the target.
+    // - Three calls open a temporary file, read its mode, and rename the file to the target.
     //
     // The phase `again` only checks the files. Each file needs three system calls: open the
     // directory, look up the target, and open the target.
@@ -148,8 +148,8 @@ fn file_needs_at_most_five_system_calls() {
     }
 }
 
-/// Creates a test directory with a graph that manages two subdirectories with `n` files each. Both
-/// subdirectories are on the same file system.
+/// Creates a test directory and its graph. The graph manages two subdirectories on the same file
+/// system. Each subdirectory has `n` files.
 fn two_folders(n: usize) -> Site {
     let site = Site::apart();
     let mut text = "graph: durable\nresources:\n  file:\n".to_owned();

@@ -187,7 +187,8 @@ impl Cluster {
         self.folder.path().join("out")
     }
 
-    /// Writes a `site.yaml` that makes each host copy these files from the deployed directory.
+    /// Writes a graph to `site.yaml`. With this graph, every host will copy the given files from
+    /// the deployed directory.
     pub(crate) fn manages(&self, names: &[&str]) {
         self.write("site.yaml", &self.managing(names));
     }
@@ -282,8 +283,8 @@ impl Cluster {
         runtime.block_on(async { use_it(EtcdStore::new(Endpoints::new(urls, None, true))).await })
     }
 
-    /// Returns the numbers of the deploys in the store, as two lists. Each deploy is stored as a
-    /// metadata record and, under separate keys, its data. The first list has the deploys whose
+    /// Returns the numbers of the deploys in the store, as two lists. The metadata record and the
+    /// data of a deploy are stored under separate keys. The first list has the deploys whose
     /// metadata record exists. The second list has the deploys whose data exists.
     pub(crate) fn stored(&self) -> [Vec<u64>; 2] {
         self.with_store(|store| async move {

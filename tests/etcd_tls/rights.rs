@@ -142,8 +142,8 @@ async fn label_decides_who_votes() {
     let (fourth, four) = joined((&first, &one), "h4", false).await;
     healthy(&[&one, &three, &four], 3).await;
     until(&two, "spare", |status| status.role == Role::Volunteer).await;
-    // Only members need the CA key. A host deletes the key when it stops being a member, and
-    // receives the key again when it becomes a member again.
+    // Only members need the CA key. When a host stops being a member, it deletes the key. If the
+    // host later becomes a member again, it gets the key back.
     let key = fourth.path("state/tls/authority.key");
     until_true("h4 has the key", || key.exists()).await;
     let may_vote = async |host: &str, may: &str| {

@@ -91,7 +91,8 @@ async fn row(server: &Site, who: Who<'_>) -> Vec<bool> {
         Deed::ChangeMembers,
         Deed::IssueCertificates,
     ];
-    // Send the requests in parallel, because a rejected one lasts until etcdctl gives up.
+    // If etcd rejects a request, etcdctl can take a while to give up. So send the requests in
+    // parallel.
     futures_util::future::join_all(deeds.map(|deed| may(server, who, deed))).await
 }
 
@@ -142,12 +143,13 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
     stop_all([one]).await;
 }
 
-/// Whether `host` can get the CA key by pretending to run an etcd member. That member really runs
-/// on the host `first`. The parameter `one` is the agent that runs on `first`. The parameter `name`
-/// is the host name of `host`.
+/// Whether an impostor can get the CA key by pretending to run another host's etcd member.
 ///
-/// The store records which host runs each member. This function writes `name` into the member's
-/// record. It then requests the CA key with the certificate of `host`.
+/// - `one`, `first`: the agent and the host that really run the member.
+/// - `host`, `name`: the impostor and its name.
+///
+/// The store records which host runs each member. This function writes the impostor's name into the
+/// member's record. It then requests the CA key with the impostor's certificate.
 async fn gets_key(one: &ClusterHandle, (first, host): (&Site, &Site), name: &str) -> bool {
     let id = show_id(one.state.identity().member.expect("a member"));
     let claim = one.store.range(&format!("/quorate/1/host/{name}")).await.expect("an answer");

@@ -221,8 +221,9 @@ fn second_agent_with_same_host_name_publishes_nothing() {
     let first = site.web1(&["a"], &[]);
     site.lists(&["a"]);
     let before = site.keys();
-    // A real second agent named `web1` would already fail at startup. So start only the task that
-    // publishes exports. This task must detect the name conflict by itself, and publish nothing.
+    // The name `web1` is taken, so a second agent with that name would fail at startup. Instead of
+    // a whole agent, start only the task that publishes exports. This task must detect the name
+    // conflict by itself, and publish nothing.
     let second = site.runtime.block_on(async {
         let folder = site.folder.path().join("second");
         let second =

@@ -10,7 +10,8 @@ use tokio::time::timeout;
 
 use super::{Agent, Etcd, LONG, wait_for};
 
-/// The secret in the sealed export. Only the exporting host, `lb1` and `lb2` may read it.
+/// The secret in the sealed export. Only three hosts may read it: `lb1`, `lb2` and the exporting
+/// host.
 const SECRET: &str = "correct-horse-battery-staple";
 
 /// A graph that exports a file whose content only `lb1` and `lb2` can decrypt.

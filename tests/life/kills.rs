@@ -31,8 +31,8 @@ struct Moment {
     after: Duration,
 }
 
-/// Chooses which agent the test case `n` kills, and when. The delay is pseudo-random (splitmix64),
-/// but depends only on `n`.
+/// For test case `n`, chooses which agent to kill and when. The delay is pseudo-random
+/// (splitmix64), but depends only on `n`.
 fn moment(n: usize) -> Moment {
     let dice = |within: Range<u64>| {
         let mut mixed = (n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -120,8 +120,8 @@ impl Site {
         }
         healthy(&self.agents.iter().collect::<Vec<_>>(), 3);
         // Each host saves its own member ID. Wait until the cluster lists exactly these three IDs.
-        // This can take a while: a host that was killed while leaving may first finish leaving, and
-        // then rejoin with a new ID.
+        // This can take a while if a host was killed while leaving. The restarted host may first
+        // complete its departure, and then rejoin with a new ID.
         self.agents[0].until(LONG, |s| {
             let own = self.hosts.each_ref().map(|host| host.identity("member"));
             let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();

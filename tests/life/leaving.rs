@@ -1,8 +1,9 @@
 //! The first host leaves its cluster in one of three ways: through `cluster leave`, SIGINT or
 //! SIGTERM. The other hosts keep the data.
 //!
-//! By default, the test tries each cluster size once, and varies the way of leaving. With
-//! `QUORATE_LEAVES=20`, it tries each combination of size and way 20 times.
+//! The test uses clusters of one to five hosts. By default, it picks one way of leaving for each
+//! cluster size. With `QUORATE_LEAVES=20`, each way of leaving is tested 20 times for each cluster
+//! size.
 
 use std::process::{Command, Stdio};
 use std::time::Instant;

@@ -8,7 +8,8 @@ use crate::support::host::{Host, healthy, three, voters};
 use crate::support::writer::Writer;
 use crate::support::{Agent, LONG, wait_with};
 
-/// Seconds until a cluster of three has replaced a dead voter: `--dead-after` and 5 s more.
+/// How many seconds a cluster of three may take to replace a dead voter. This is the value of
+/// `--dead-after` (3 s) plus a margin of 5 s.
 const REPLACED: u64 = 3 + 5;
 
 fn position(hosts: &[Host], name: &str) -> usize {

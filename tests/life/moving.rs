@@ -1,5 +1,5 @@
-//! Tests clusters whose members were all killed, members with new addresses, and members with
-//! another version of etcd.
+//! Tests how a cluster handles address changes, different etcd versions, and a crash of all
+//! members.
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,5 +1,5 @@
 //! Situations in which the agent must not start. The tests check the full message and the exit
-//! code, and that the state directory is unchanged.
+//! code. They also check that the state directory is unchanged.
 
 use std::fs;
 use std::net::TcpListener;

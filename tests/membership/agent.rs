@@ -49,8 +49,8 @@ pub(crate) struct Agent {
     /// The time at which the agent made its shutdown plan, and whether the plan is to leave the
     /// cluster.
     plan: Option<(u64, bool)>,
-    /// Whether this agent was asked to stop more than `SETTLED` milliseconds after the previous
-    /// fault. That is enough time for the controller to notice the fault.
+    /// Whether more than `SETTLED` milliseconds passed between the previous fault and the request
+    /// to stop this agent. That is enough time for the controller to notice the fault.
     pub(crate) calm: bool,
     /// Becomes true during the shutdown. From then on, the agent does not act as the controller,
     /// and does not refresh the lease on its host name.
@@ -64,7 +64,7 @@ impl World {
         Duration::from_millis(self.now - agent.born)
     }
 
-    /// Starts an agent. The real `startup` module decides its first step.
+    /// Starts an agent. The agent's first step is chosen by the real `startup` module.
     pub(crate) fn start(&mut self, i: usize) {
         let host = &self.hosts[i];
         let listed = host.folder.member.is_some_and(|id| self.etcd.member(id).is_some());
@@ -523,8 +523,8 @@ impl World {
         }
     }
 
-    /// Checks that a stopped agent did as it had planned: it either left the cluster or stayed a
-    /// member. Skips the check if a fault happened during the shutdown or just before it.
+    /// Checks that a stopped agent followed its plan to leave the cluster or to stay a member.
+    /// Skips the check if a fault happened during the shutdown or just before it.
     fn judge_plan(&mut self, i: usize, agent: &Agent) {
         let Some((since, goes)) = agent.plan else { return };
         if !agent.calm || self.disturbed > since || self.unlucky >= since {

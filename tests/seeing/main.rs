@@ -43,7 +43,7 @@ fn stderr(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// A client that runs until it is stopped; killed when dropped.
+/// A client process that runs until it is stopped. Dropping this value kills the process.
 struct Client {
     child: Child,
     lines: std::sync::mpsc::Receiver<String>,

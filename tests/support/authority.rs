@@ -24,8 +24,8 @@ impl Authority {
         Authority { issuer: Issuer::new(params, key), file, folder }
     }
 
-    /// Issues a certificate for `names` that expires at the start of the year `until`. Returns the
-    /// paths of the certificate and of its private key.
+    /// Issues a certificate for the given names. The certificate expires on 1 January of the given
+    /// year. Returns two paths: the certificate file and the private key file.
     pub(crate) fn issue(&self, stem: &str, names: &[&str], until: i32) -> (PathBuf, PathBuf) {
         let names: Vec<String> = names.iter().map(|n| (*n).to_owned()).collect();
         let mut params = CertificateParams::new(names).expect("names");

@@ -28,7 +28,7 @@ pub(crate) struct Written {
     pub(crate) good: usize,
     /// Acknowledged writes that are missing at the end.
     pub(crate) lost: Vec<usize>,
-    /// Writes that were rejected or not answered.
+    /// The number of rejected or unanswered writes.
     pub(crate) failed: usize,
     /// The longest time between two acknowledgements.
     pub(crate) gap: Duration,

@@ -86,7 +86,7 @@ fn file_has_exactly_its_content() {
     assert_eq!(site.read("hello").as_deref(), Some("hi"));
 }
 
-/// A graph with a chain of three files, and a fourth file to remove.
+/// A graph with four files. The first three form a chain, and the fourth has `state: absent`.
 const FOUR: &str = "graph: g\nresources:\n  file:\n  - {name: f1, path: DIR/f1, content: one}\n  - \
                     {name: f2, path: DIR/f2, content: two}\n  - {name: f3, path: DIR/f3, content: \
                     three}\n  - name: f4\n    path: DIR/f4\n    content: four\n    state: absent\n\

@@ -1,6 +1,6 @@
-//! Compatibility with the YAML files of mgmt. One table names a test for each of the 68 files in
-//! mgmt's `examples/yaml`. A second table names a test for each of mgmt's YAML-related shell tests.
-//! The tests use their own graphs, with shorter sleeps and intervals.
+//! Compatibility with the YAML files of mgmt. One table maps each of the 68 files in mgmt's
+//! `examples/yaml` to a quorate test. A second table does the same for mgmt's YAML-related test
+//! scripts. The tests use their own graphs, with shorter sleeps and intervals.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -108,8 +108,8 @@ const ROWS: [(&str, Shown); 49] = [
 ];
 
 /// Maps each test script of mgmt to the quorate test that covers the same behaviour. Only the
-/// scripts about YAML and about stopping an agent are listed. The others test mgmt's language, Go
-/// library and network interfaces, which quorate does not have.
+/// scripts about YAML and about stopping an agent are listed. The remaining scripts cover features
+/// that quorate lacks: mgmt's language, its Go library and its network interfaces.
 const SHELL_ROWS: [(&str, Shown); 29] = [
     ("t1", ("tests/cli.rs", "fn help_lists_commands_examples_and_exit_codes")),
     ("t2", (FILES, "fn graph_creates_and_removes_files")),

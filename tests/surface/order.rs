@@ -11,8 +11,9 @@ use super::support::Site;
 /// commands sleep for ten seconds.
 const SLEEP: u32 = 500;
 
-/// Running a graph may take this many seconds longer than running its longest chain of commands.
-/// The limit leaves room for a busy machine. `cargo xtask bench timing` measures the real overhead.
+/// The maximum overhead, in seconds. The overhead is a graph's total run time minus the duration of
+/// its longest chain of commands. The limit leaves room for a busy machine.
+/// `cargo xtask bench timing` measures the real overhead.
 const EXCESS_MAX: u64 = 5;
 
 /// A test graph of shell commands that sleep. Each command writes its start time to the file

@@ -21,7 +21,7 @@ impl DelayQueue {
         DelayQueue { delay, jitter, random_state, held: BinaryHeap::new() }
     }
 
-    /// Adds a packet that arrived at the time `came`.
+    /// Adds a packet that arrived at the given time.
     pub(crate) fn hold(&mut self, packet: u32, came: Instant) {
         let least = self.delay.saturating_sub(self.jitter);
         let spread = (self.delay + self.jitter).saturating_sub(least);

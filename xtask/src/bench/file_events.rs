@@ -44,8 +44,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Waits until the closure `holds` returns true. Calls the closure after each change in the
-    /// folder. Returns false if the deadline `until` passes first.
+    /// Waits until the given closure returns true. Calls the closure after each change in the
+    /// folder. Returns false if the deadline passes first.
     pub(super) fn wait(&self, until: Instant, holds: impl Fn() -> bool) -> anyhow::Result<bool> {
         while !holds() {
             if Instant::now() >= until {
@@ -86,8 +86,8 @@ impl Files {
         Ok(Files { events, all })
     }
 
-    /// Waits until all files contain `text`. Returns one duration per file: the time from the
-    /// instant `began` until the file contained `text`.
+    /// Waits until all files contain `text`. Returns how long each file took, measured from the
+    /// given start time.
     pub(super) fn until_all_hold(
         &self,
         text: &str,

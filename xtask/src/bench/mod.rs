@@ -106,8 +106,8 @@ fn etcd() -> anyhow::Result<PathBuf> {
     fs::canonicalize(etcd).context("cannot find the etcd binary")
 }
 
-/// The measurements that a benchmark offers, one per row of its result table. Each tuple holds the
-/// name, whether the measurement runs by default, and the function to call.
+/// The measurements that a benchmark offers, one per row of its result table. Each tuple holds a
+/// name, a flag and the function to call. The flag is true if the measurement runs by default.
 type Rows<T> = [(&'static str, bool, T)];
 
 /// Selects the measurements whose names are in `named`, or the default ones if `named` is empty.

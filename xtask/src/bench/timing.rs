@@ -101,7 +101,7 @@ pub(super) fn run(agent: &Path, rounds: u32) -> anyhow::Result<ExitCode> {
 }
 
 impl Timing {
-    /// Runs the graph once. Returns how much longer the run took than the critical path.
+    /// Runs the graph once. Returns the elapsed time minus the duration of the critical path.
     fn measure(&self, agent: &Path) -> anyhow::Result<Duration> {
         let folder = tempfile::tempdir().context("cannot make a temporary folder")?;
         let graph = folder.path().join("site.yaml");

@@ -109,7 +109,7 @@ impl Library {
         Drift { next: self.hint(&drift.next), ..drift.clone() }.report()
     }
 
-    /// The folder that paths in chapters are relative to.
+    /// The base folder for relative paths in chapters.
     pub(crate) fn root(&self) -> &Path {
         &self.root
     }

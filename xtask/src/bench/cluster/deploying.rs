@@ -84,8 +84,8 @@ impl Site {
 }
 
 /// Measures the time from the start of `quorate deploy` until the last host has changed its files.
-/// For comparison, the benchmark also measures etcd alone. It opens one etcd watch per host, writes
-/// the same bytes to etcd, and waits until all watches have reported the write.
+/// For comparison, the benchmark also measures etcd alone. That measurement opens one watch per
+/// host and writes the same bytes to etcd. It then waits until all watches have reported the write.
 pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     for count in AGENTS {
         let (hosts, _) = many_agents::joined(bench, count)?;
@@ -135,7 +135,8 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
 /// Measures how long it takes to write the files of a deploy. [`write_plainly`] measures only etcd,
 /// so its result does not include this time.
 ///
-/// Replaces the files of all hosts directly, without agents or etcd, on one thread per processor.
+/// This function replaces the files of all hosts directly, without agents or etcd, on one thread
+/// per processor.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
     let (threads, start) = (std::thread::available_parallelism()?.get(), Instant::now());
     let replace = |first: usize| -> std::io::Result<()> {

@@ -1,8 +1,8 @@
 //! Creates file systems that can be frozen, to simulate a disk that stalls. Each file system is a
 //! loop-mounted image file, so this needs root privileges.
 //!
-//! A program that writes to a frozen file system cannot be killed. So dropping a `Disk` first
-//! unfreezes its file system.
+//! A program that writes to a frozen file system cannot be killed. So when a `Disk` is dropped, the
+//! file system is unfrozen before it is unmounted.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use anyhow::{Context, ensure};
 /// space takes no room on the real disk.
 const BYTES: u64 = 512 << 20;
 
-/// A mounted file system. Dropping it unmounts it.
+/// A mounted file system. Dropping this value unmounts the file system.
 pub(super) struct Disk {
     at: PathBuf,
 }

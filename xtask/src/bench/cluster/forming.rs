@@ -8,7 +8,7 @@ use crate::processes::hosts::{Host, form, script, serving};
 use crate::processes::until;
 use crate::random::Dice;
 
-/// The number of hosts and the number of voters in the cluster that `crowd` measures.
+/// The number of hosts and the number of voters for the benchmark [`crowd`].
 const CROWD: (usize, usize) = (20, 5);
 /// The upper limit for the random pause before the next host starts, in milliseconds.
 const APART: u64 = 1_500;

@@ -59,8 +59,8 @@ pub(super) fn disk_stalls(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Calls the closure `happens`, which makes the leader fail. Then measures the time until another
-/// host accepts a write.
+/// Calls the given closure to make the leader fail. Then measures the time until another host
+/// accepts a write.
 fn lost(
     hosts: &[Host],
     happens: impl FnOnce(usize) -> anyhow::Result<()>,

@@ -26,8 +26,8 @@ const SIGNALS_APART: Duration = Duration::from_millis(100);
 /// leader and the last remaining host. While the follower and the leader stop, a client writes to
 /// the store. The benchmark reports the longest gap between two writes.
 ///
-/// Also measures a forced stop: the leader receives two or three SIGINTs while the other hosts are
-/// frozen.
+/// The benchmark also measures a forced stop. In that case, the leader receives two or three
+/// SIGINTs while the other hosts are frozen.
 pub(super) fn stopping(bench: &Bench) -> anyhow::Result<()> {
     let (mut follower, mut led, mut last, mut gaps) = (vec![], vec![], vec![], vec![]);
     for _ in 0..bench.rounds {
@@ -85,8 +85,8 @@ fn hurried(bench: &Bench, signals: usize) -> anyhow::Result<Duration> {
     Ok(took)
 }
 
-/// Changes the desired cluster size several times. After each change, measures the time until the
-/// desired number of voters serve clients.
+/// Changes the desired cluster size several times, and measures how long each change takes. A
+/// change is complete when the cluster has the desired number of working voters.
 pub(super) fn sizes(bench: &Bench) -> anyhow::Result<()> {
     let (mut steps, mut gaps) = (vec![Vec::new(); STEPS.len()], Vec::new());
     for _ in 0..bench.rounds {

@@ -2,9 +2,9 @@
 //! container. For the baseline, two plain clients connect to the same etcd cluster. One client
 //! writes a key, and the other watches that key.
 //!
-//! The benchmark writes and reads the nodes' files through `/proc/PID/root`, because starting a
-//! command in a node takes longer than the operation being measured. Access through `/proc` needs a
-//! local container engine and root privileges.
+//! Starting a command in a node takes longer than the measured operation. So the benchmark accesses
+//! the nodes' files through `/proc/PID/root`. Access through `/proc` needs a local container engine
+//! and root privileges.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

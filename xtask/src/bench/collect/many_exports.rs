@@ -47,8 +47,8 @@ fn limits(members: &Members, count: usize) -> anyhow::Result<(Duration, Duration
     Ok((wrote, began.elapsed()))
 }
 
-/// Restarts an agent several times. Returns, for each restart, the time until the agent's status
-/// showed all exports.
+/// Restarts an agent several times, and returns the duration of each start. A start is complete
+/// when the agent's status shows all exports.
 fn restarts(agent: &mut Agent, count: usize) -> anyhow::Result<Vec<Duration>> {
     let mut took = Vec::new();
     for _ in 0..RESTARTS {

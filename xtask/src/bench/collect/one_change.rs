@@ -55,7 +55,7 @@ fn taken(all: &[Agent]) -> anyhow::Result<Files> {
 }
 
 /// Starts `count` agents. Each reads all exports, but collects only one file. Returns the agents,
-/// and the time that the first agent took to start and write that file.
+/// and the time that the first agent needed to write that file, including startup.
 fn collectors(bench: &Bench, seeds: &str, count: usize) -> anyhow::Result<(Vec<Agent>, Duration)> {
     let folder = tempfile::Builder::new().prefix("collect-").tempdir_in(&bench.folder)?.keep();
     let (mut all, mut alone): (Vec<Agent>, _) = (Vec::new(), Duration::ZERO);

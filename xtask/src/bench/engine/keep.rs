@@ -1,5 +1,5 @@
-//! Measures running agents: how soon they repair files (S7), how soon they react while a resource
-//! is busy (S8), and their cost when idle (S9).
+//! Benchmarks for an agent that keeps running. They measure its time to repair a file (S7), its
+//! reaction time while a resource is busy (S8), and its cost when idle (S9).
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

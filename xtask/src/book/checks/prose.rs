@@ -72,9 +72,9 @@ impl Programs {
             return None;
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
-            // Some command has this flag, but the page mentions no such command. Report an error,
-            // because the page may be outdated. For example, the flag may have been renamed in the
-            // command that the page describes. An unrelated command may still use the old name.
+            // The flag exists, but only for commands that the page does not mention. Report an
+            // error, because the page may be outdated. For example, the page may use the old name
+            // of a renamed flag. An unrelated command may still have a flag with that name.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"
@@ -89,8 +89,8 @@ impl Programs {
     /// form for the error message, here `quorate cluster size 3`.
     ///
     /// Chapters must include the program name, because this module recognises commands by that
-    /// name. The module cannot check a command without the program name. Such a command could
-    /// become outdated, and no check would fail.
+    /// name. If the name is missing, the command is not checked. Nobody would then notice an
+    /// outdated command.
     fn shortened(&self, code: &str) -> Option<String> {
         let mut words = code.split_whitespace();
         let (verb, next) = (words.next()?, words.next()?);
@@ -102,8 +102,8 @@ impl Programs {
     }
 }
 
-/// Detects a subcommand without its parent commands. For example, suppose that a page mentions
-/// `size` alone, and also mentions `quorate cluster size`. The function then returns
+/// Detects a subcommand whose parent commands were left out. For example, suppose that a page
+/// mentions `size` alone, and also mentions `quorate cluster size`. The function then returns
 /// `quorate cluster size` for the error message.
 fn alone(code: &str, named: &[Named<'_>]) -> Option<String> {
     let verb = |one: &&Named<'_>| {

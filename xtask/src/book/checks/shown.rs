@@ -138,13 +138,14 @@ fn folded(block: &Block, files: &BTreeMap<String, FileRecord>) -> Option<Text> {
     (text != whole).then(|| Text { id: None, place: shown.path.clone(), text: whole })
 }
 
-/// Formats a command as it appears on a page. `None` for a block that only stops a background
-/// command.
+/// Formats a command as it appears on a page. Returns `None` if the command is empty. The command
+/// is empty in a `stop` block, which just ends a background process.
 fn command(command: &str) -> Option<String> {
     (!command.is_empty()).then(|| format!("$ {}", command.replace('\n', "\n> ")))
 }
 
-/// Returns the heading and the text that a page must show for a file or an excerpt of it.
+/// Returns the expected heading and text of a file listing. The listing shows either the whole file
+/// or an excerpt.
 fn part(shown: &Shown, file: &FileRecord) -> (String, String) {
     let total = file.lines.len();
     let Some((first, last)) = shown.lines else {

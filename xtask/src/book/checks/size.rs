@@ -4,8 +4,8 @@
 use crate::book::chapter::block::{Action, Chapter};
 use crate::book::records::compare::recorded;
 
-/// Limits that keep a book useful as a test of quorate. The book must have enough blocks that run
-/// commands, and few blocks that are hidden or never run.
+/// The limits on a book's contents. The book also serves as a test of quorate. So it must have
+/// enough blocks that run commands, and few blocks that are hidden or never run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     /// Minimum number of chapters with recorded output.

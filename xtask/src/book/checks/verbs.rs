@@ -24,7 +24,7 @@ pub(crate) struct Named<'a> {
     pub(crate) verbs: &'a Verbs,
 }
 
-/// The help flag. Every command has it, so prose may mention it without a command.
+/// Every command accepts this flag, so a chapter may mention `--help` on its own.
 pub(crate) const HELP: &str = "--help";
 
 /// The flags that were found in the completion script. The field `flags` maps each subcommand to
@@ -121,7 +121,7 @@ impl Verbs {
         self.flags.contains_key(flag) || self.below.values().any(|verbs| verbs.anywhere(flag))
     }
 
-    /// Returns the subcommand that `words` names, preceded by all its parent commands. For
+    /// Looks up a subcommand. Returns its parent commands, followed by the subcommand itself. For
     /// `cluster size`, the result is `quorate`, `quorate cluster` and `quorate cluster size`.
     pub(crate) fn named(&self, program: &str, words: &str) -> Vec<Named<'_>> {
         let mut path = vec![Named { command: program.to_owned(), verbs: self }];
@@ -142,7 +142,7 @@ impl Verbs {
     }
 
     /// Searches at any depth for a subcommand named `verb`, and returns its parent commands. The
-    /// subcommand counts as a match only if it has a flag or a child command named `next`. For
+    /// subcommand matches only if the parameter `next` is one of its flags or child commands. For
     /// example, if `verb` is `snapshot` and `next` is `restore`, the search finds
     /// `cluster snapshot restore` and returns `["cluster"]`.
     pub(crate) fn above(&self, verb: &str, next: &str) -> Option<Vec<&str>> {

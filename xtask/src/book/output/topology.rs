@@ -88,8 +88,8 @@ pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
 }
 
 /// Finds network partitions: pairs of running nodes that report each other as unreachable. Skips a
-/// node that cannot reach any etcd member, not even its own etcd. Such a node has a stopped etcd,
-/// not a network problem.
+/// node that reports all etcd members as unreachable, including its own. Such a node has a stopped
+/// etcd, not a network problem.
 fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &str)> {
     let misses = |status: &Value, other: &str| {
         let members = || status["cluster"]["members"].as_array().into_iter().flatten();

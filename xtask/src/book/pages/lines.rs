@@ -7,12 +7,13 @@
 const TERMINAL: usize = 80;
 /// How many characters of a table row fit on a desktop screen.
 const ROW: usize = 90;
-/// When a line wraps, the wrapped part is indented to align with the line's last column of text. If
-/// that takes more than this many spaces, the wrapped part starts at the left margin instead.
+/// The maximum indentation for the wrapped part of a line, in spaces. A line consists of cells,
+/// separated by two or more spaces. The wrapped part normally aligns with the start of the last
+/// cell. If that cell starts beyond this limit, the wrapped part starts at the left margin instead.
 const DEEPEST: usize = 60;
-/// On a phone's screen, the wrapped part of a line may be indented by up to this many spaces. A
-/// line that needs more gets the CSS class `far`, which reduces the indentation on narrow screens.
-/// Table rows never get this class.
+/// On a phone's screen, the wrapped part of a line may be indented by up to this many spaces. If
+/// the indentation is deeper, the line gets the CSS class `far`. That class reduces the indentation
+/// on narrow screens. Table rows never get this class.
 const NEAR: usize = 18;
 
 /// Renders the lines as HTML. Calls the function `inline` to convert each piece of a line to HTML.

@@ -68,7 +68,7 @@ pub(crate) fn merged(console: &Console, step: &Step, actual: &[String]) -> Vec<S
     for op in pattern.align(actual) {
         match op {
             // The expected and the actual line differ at most in their spacing. Use the actual
-            // line: if it is a table row, the column widths may have changed.
+            // line, because the column widths of a table may have changed.
             Op::Keep(at, line) if has_same_words(&step.expected[at], &actual[line]) => {
                 lines.push(quote::printed(&actual[line]));
             }
@@ -134,7 +134,7 @@ pub(crate) fn record(
 
 /// Returns the digests of the chapter's code blocks, to be saved with the recorded output.
 ///
-/// If a new or edited block still has to run, the result omits its digest. That block is then
+/// If a new or edited block still has to run, that block's digest is left out. The block is then
 /// reported as changed until it has run.
 fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
@@ -161,10 +161,10 @@ fn runs(block: &Block) -> bool {
 }
 
 /// Whether the recorded output of a code block is still valid. It is invalid if someone has edited
-/// the block or the recording. In addition:
+/// the block or the recording. Some kinds of block have a further requirement:
 ///
-/// - For commands, the recording must match the output that the block expects.
-/// - For a picture or table that was just generated again, the recording must match the new
+/// - If the block runs commands, the recording must match the expected output in the chapter.
+/// - If the block's picture or table was just generated again, the recording must match the new
 ///   version.
 fn still_good(block: &Block, record: &BlockRecord, seen: Option<&Seen>) -> bool {
     if record.fence != block.digest || record.output != BlockRecord::output_digest(&record.steps) {

@@ -1,5 +1,5 @@
-//! Compares the output of a chapter's blocks with the expected text in the chapter and with the
-//! recorded output.
+//! Checks the output of a chapter's blocks. The output is compared with both the expected text and
+//! the recorded output.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -262,7 +262,8 @@ fn block_record(chapter: &Chapter, block: &Block, record: Option<&BlockRecord>) 
     None
 }
 
-/// A diff between a block as written in the chapter and as recorded. Empty if the two match.
+/// Returns a diff between a block in the chapter and the block's recording. The diff is empty if
+/// the two match.
 fn record_diff(chapter: &Chapter, block: &Block, record: &BlockRecord) -> Vec<String> {
     let Action::Console(console) = &block.action else { return Vec::new() };
     let mut diff = Vec::new();

@@ -296,8 +296,8 @@ mod afterwards {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }
 
-    /// Finds each command output that has `least` or more lines, and no duplicate lines. Returns
-    /// the first line of each such output.
+    /// Finds the command outputs that have no duplicate lines and at least the given number of
+    /// lines. Returns the first line of each such output.
     fn long<'a>(literal: &'a [Spot<'a>], least: usize) -> Vec<&'a Spot<'a>> {
         let many = |spot: &&Spot<'_>| {
             let distinct: std::collections::BTreeSet<&String> = spot.got().iter().collect();
