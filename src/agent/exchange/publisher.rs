@@ -77,8 +77,8 @@ struct PublisherState {
     session: Option<String>,
     /// When to refresh the lease.
     refresh: Option<Instant>,
-    /// The revisions of this host's last writes. If [`OwnRecords`] shows a lower revision, the
-    /// watch event for that write has not arrived yet.
+    /// The revisions of this host's last writes. If [`OwnRecords`] shows a lower revision, a watch
+    /// event is still on its way.
     exports_written: i64,
     presence_written: i64,
     slots_written: BTreeMap<ExportTopic, i64>,
