@@ -57,14 +57,14 @@ pub(super) struct VertexState {
     /// flag would not be enough: clearing it after a run would lose a trigger that arrived during
     /// the run.
     pub(super) reasons: u64,
-    /// How many triggers this vertex has handled. A run handles all triggers that arrived before
-    /// its start, and this count is updated when the run ends. The vertex needs a run if this count
-    /// is less than `reasons`, the number of triggers received.
+    /// How many triggers this vertex has handled. A trigger counts as handled once a later run has
+    /// started and finished. The vertex needs a run if `covered_reasons` is less than `reasons`,
+    /// the number of triggers received.
     pub(super) covered_reasons: u64,
-    /// The refreshes that this vertex has received and not yet carried out successfully. Each map
-    /// key is the resource that sent a refresh. Each value is a copy of the counter `reasons`,
-    /// taken when the refresh arrived. After a successful run, the engine removes only the
-    /// refreshes that arrived before the run started.
+    /// The refreshes that this vertex has received and not yet carried out successfully. Each key
+    /// identifies the sending resource. Each value is a copy of the counter `reasons`, taken when
+    /// the refresh arrived. After a successful run, the engine removes only the refreshes that
+    /// arrived before the run started.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
@@ -74,10 +74,9 @@ pub(super) struct VertexState {
     /// Set while the rate limit is delaying an event. If something else triggers a run in the
     /// meantime, that run handles the event too. The flag is then cleared.
     pub(super) awaits_token: bool,
-    /// Whether the engine expects an echo. When a run changes the resource, the watch usually
-    /// reports that change as an event. This event is called an echo, and is exempt from the rate
-    /// limit. The engine expects no echo from a polled resource. It also expects no second echo if
-    /// the last run was itself triggered by an echo.
+    /// Whether the engine expects the watch to report a change that the last run made. Such a watch
+    /// event is called an echo, and is exempt from the rate limit. The engine expects no echo from
+    /// a polled resource. The flag also stays false after a run that was triggered by an echo.
     pub(super) expects_echo: bool,
     /// Whether an echo is the trigger for the next run. An echo is a watch event that the previous
     /// run probably caused.
@@ -96,9 +95,9 @@ pub(super) struct VertexState {
     /// covers the vertices whose current or next run is only a routine check, such as a poll.
     pub(super) counted_as_check: bool,
     /// Whether this vertex is included in the engine's counter `limited_retries`. That counter
-    /// covers the vertices that have a retry scheduled, except for vertices that retry forever.
+    /// covers the vertices that are waiting for a retry. It excludes those with unlimited retries.
     pub(super) counted_as_retry: bool,
-    /// Whether this vertex has failed or been blocked since it last succeeded. Also true before the
+    /// Set when this vertex fails or is blocked, and cleared when it succeeds. Also set before the
     /// first success. If the flag is set, the next success counts as a recovery, and the engine
     /// retries any successors that have failed.
     pub(super) was_troubled: bool,
@@ -241,7 +240,8 @@ impl VertexState {
         }
     }
 
-    /// Triggers a routine check: a run, such as a poll, that is expected to change nothing.
+    /// Triggers a routine check, such as a poll. A routine check is a run that is expected to
+    /// change nothing.
     pub(super) fn start_routine_check(&mut self, now: Timestamp) {
         let rests = matches!(self.state, State::Ok | State::WouldChange) && !self.wants_to_run();
         let rests = rests || self.keeps_failing();
@@ -277,8 +277,8 @@ impl VertexState {
         match &self.phase {
             _ if self.bucket.is_none() => self.add_event(),
             // This vertex has a rate limit. Postpone the event until the current run ends. The run
-            // itself may have caused the event by changing the resource. If the run's result shows
-            // a change, the event may bypass the rate limit.
+            // itself may have caused the event by changing the resource. If the run reports a
+            // change, the event can be exempt from the rate limit (see `expects_echo`).
             Phase::Running(run) => self.awaits_token |= self.reasons == run.covered_reasons,
             Phase::Idle if self.is_dirty() => {}
             Phase::Idle => {
@@ -289,8 +289,8 @@ impl VertexState {
     }
 
     /// Triggers a run if an event is waiting and the rate limit now allows a run. The flag
-    /// `awaits_token` marks a waiting event. The event bypasses the rate limit if the previous run
-    /// probably caused it (see `expects_echo`).
+    /// `awaits_token` marks a waiting event. An event that was probably caused by the previous run
+    /// is exempt from the rate limit (see `expects_echo`).
     pub(super) fn trigger_recorded_event(&mut self, now: Timestamp) {
         let (echo, looks) = (std::mem::take(&mut self.expects_echo), self.routine_check);
         if self.awaits_token && (echo || self.bucket.as_mut().is_none_or(|bucket| bucket.take(now)))
@@ -315,8 +315,8 @@ impl VertexState {
         }));
     }
 
-    /// The earliest time at which this vertex needs attention. At that time, a run times out, the
-    /// rate limit allows a delayed run, or a poll or retry is due.
+    /// The earliest time at which this vertex needs attention. There are four possible reasons: a
+    /// run's timeout, the end of a rate-limit delay, a poll, or a retry.
     pub(super) fn next_timer(&self) -> Option<Timestamp> {
         let run = match &self.phase {
             Phase::Running(run) => run.deadline.filter(|_| !run.cancelled),

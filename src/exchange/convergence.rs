@@ -123,7 +123,7 @@ pub fn sum_of_set(host: &HostName, revision: i64, flags: [bool; 2]) -> Sum {
 /// they have seen the same exports.
 ///
 /// To compute `all`, call [`sum_of_set`] for each host and add up the results. The checksum covers
-/// the version of each host's exports, not their content. Hosts could not compare content, because
+/// the version of each host's exports, not their content. Comparing content is impossible, because
 /// each host reads only the resource kinds that it collects.
 pub fn digest_of_sets(all: Sum) -> String {
     let mut text = all.text();

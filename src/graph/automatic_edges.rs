@@ -144,8 +144,8 @@ impl<'a> Tangles<'a> {
 }
 
 /// Whether `first` runs before `last`. The search starts at `last` and follows the edges backwards.
-/// This is cheap because `last` is a directory. A directory has few predecessors, although it can
-/// have thousands of files as successors.
+/// The starting point is always a directory, which has few predecessors but can have thousands of
+/// files as successors. So searching backwards is cheap.
 fn runs_before(
     before: &BTreeMap<&ResourceId, Vec<&ResourceId>>,
     first: &ResourceId,

@@ -82,9 +82,9 @@ pub(super) fn local_vertex(
     })
 }
 
-/// Returns the resource without any state from earlier runs. A new graph contains only such
-/// resources at first. [`Graph::keep`] then replaces each unchanged resource with its instance from
-/// the previous graph. That instance still has its state.
+/// Returns the resource without any state from earlier runs. In a new graph, every resource starts
+/// without state. [`Graph::keep`] then replaces each unchanged resource with its instance from the
+/// previous graph. That instance still has its state.
 fn without_memory(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
     resource.fresh().unwrap_or(resource)
 }
@@ -153,9 +153,9 @@ pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
 /// Returns each declared edge that connects two resources in the graph. An edge is left out while
 /// one of its resources has not been collected yet.
 ///
-/// Edges with the same `from` and `to` are duplicates, and are merged into one edge. The merged
-/// edge has `notify` set if any duplicate does. An edge can have an optional `name`. The merged
-/// edge takes its name from the first duplicate that has a name.
+/// Edges with the same `from` and `to` are duplicates, and are merged into one edge. If any
+/// duplicate has the `notify` flag, the merged edge gets the flag too. An edge can have an optional
+/// `name`. The merged edge takes its name from the first duplicate that has a name.
 fn declared_edges(
     stated: &[EdgeSpec],
     vertices: &BTreeMap<ResourceId, Arc<Vertex>>,

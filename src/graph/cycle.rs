@@ -14,8 +14,8 @@ use crate::ident::ResourceId;
 
 type Edges<'a> = DiGraph<&'a ResourceId, &'a EdgeSpec>;
 
-/// Returns one error for each resource that waits for itself, and one for each set of resources
-/// that wait for each other.
+/// Reports the cycles in the declared edges. An edge from a resource to itself gives one error. A
+/// group of resources that wait for one another also gives one error.
 pub fn declared_cycles(edges: &[EdgeSpec]) -> Vec<Diagnostic> {
     let mut graph = Edges::new();
     let mut nodes: HashMap<&ResourceId, NodeIndex> = HashMap::with_capacity(edges.len());

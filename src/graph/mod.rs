@@ -126,8 +126,8 @@ pub enum EdgeOrigin {
 
 impl Graph {
     /// Replaces each unchanged vertex with the same vertex from the graph `old`. Unchanged
-    /// resources thus keep their state from earlier runs. Afterwards, equal vertices of both graphs
-    /// are the same `Arc`.
+    /// resources thus keep their state from earlier runs. Afterwards, the two graphs share each
+    /// unchanged vertex through an `Arc`.
     pub fn keep(&mut self, old: &Graph) {
         for (id, vertex) in &mut self.vertices {
             if let Some(before) = old.vertices.get(id).filter(|before| *before == vertex) {

@@ -102,7 +102,8 @@ impl ResourceSpec {
     /// waste memory.
     pub fn build(&mut self, kinds: &[&Kind]) -> Vec<FieldMistake> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
-        // Validate with placeholders for relative paths. `locate` sets the real paths later.
+        // Replace relative paths with placeholders, then validate the fields. `locate` sets the
+        // real paths later.
         let provisional = inputs::provisional(kind, &self.fields);
         match self.build_as(kind, provisional.as_ref().unwrap_or(&self.fields)) {
             Ok(resource) => {
@@ -172,7 +173,7 @@ fn find<'a>(kinds: &[&'a Kind], id: &ResourceId) -> Option<&'a Kind> {
     kinds.iter().copied().find(|kind| kind.name() == id.kind())
 }
 
-/// One edge as declared: `from` runs first.
+/// A declared edge, which makes one resource run before another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EdgeSpec {
     /// The edge's name. It need not be unique.
@@ -181,7 +182,7 @@ pub struct EdgeSpec {
     pub from: ResourceId,
     /// The resource that runs after the resource `from` has succeeded.
     pub to: ResourceId,
-    /// A change in `from` refreshes `to`.
+    /// Whether the second resource gets a refresh when the first one makes a change.
     pub notify: bool,
     /// The position of `from` in the file.
     pub from_span: Span,

@@ -158,8 +158,8 @@ pub(super) fn consent_to_kind(
 
 /// Checks that the rule allows the risky actions that a resource would perform. For example, a `kv`
 /// resource that has no value deletes its key. To collect such a resource, the rule needs
-/// `allow: [remove]`. The parameter `whole` holds all fields of the resource, and `given` holds
-/// only the fields that the exporting host chose.
+/// `allow: [remove]`. The `whole` parameter holds all fields of the resource. The `given` parameter
+/// holds only the fields that the exporting host chose.
 pub(super) fn consent_to_fields(
     rule: &FullRule,
     kind: &str,

@@ -1,8 +1,8 @@
 //! The input and the output of a collect rule: an export, and the candidate resource that the rule
 //! makes from it.
 //!
-//! A rule cannot use sealed (encrypted) fields in its conditions, or to build a resource's name or
-//! path. Otherwise, secrets could appear in logs and error messages.
+//! A rule cannot use sealed (encrypted) fields in a condition, in a resource name, or in a path.
+//! Otherwise, secrets could appear in logs and error messages.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

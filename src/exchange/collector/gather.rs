@@ -173,8 +173,8 @@ fn cause<'a>(
     error: &str,
     render: impl Fn(&[&Export]) -> Option<String>,
 ) -> Option<&'a Export> {
-    // Blame an export only for an error about an undefined variable. Variables that start with
-    // `me.` describe this host, so no export is to blame for them.
+    // Blame an export only for an error about an undefined variable. Variables with the `me.`
+    // prefix describe this host, so an error about them is never an export's fault.
     let is_about_export = error.contains(" is undefined") && !error.starts_with("me.");
     if !is_about_export || render(&[]).is_some() {
         return None;

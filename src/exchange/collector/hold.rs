@@ -46,7 +46,8 @@ struct Hold {
 /// deliberate withdrawal.
 #[derive(Clone, Default)]
 struct SuddenDrop {
-    /// The number of exports that the rule last accepted. A drop is measured from this baseline.
+    /// The number of exports that the rule last accepted. The current number of exports is compared
+    /// with this baseline.
     good: usize,
     /// Set when the number of exports has suddenly dropped. The rule leaves its resources unchanged
     /// until this time. Afterwards, the lower number of exports becomes the new baseline.
@@ -65,7 +66,7 @@ struct Settled {
 #[derive(Clone)]
 struct Change {
     exports: Vec<Judged>,
-    /// When the exports first changed, and when they last changed, during the current wait.
+    /// The times of the first and the last change to the exports during the current wait.
     first: Duration,
     last: Duration,
     /// The time at which the collect rule will apply the changed exports.
@@ -256,8 +257,8 @@ fn violated(expect: Expect, count: usize) -> Option<String> {
     }
 }
 
-/// Returns the rule's current resources as candidates for the next graph. This lets a rule keep its
-/// resources, for example after their exports have disappeared. The result omits a resource if the
+/// Returns the rule's resources from the running graph. This lets a rule keep them in the next
+/// graph, for example after their exports have disappeared. The result omits a resource if the
 /// agent is removing it, or if it is no longer permitted.
 pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<Candidate> {
     let its = |one: &&Collected| !one.gone && one.rule.as_ref() == Some(&rule.declared.id);
@@ -282,9 +283,9 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
     context.applied.iter().filter(its).filter_map(again).collect()
 }
 
-/// Whether all of this resource's exports must be ignored. One resource can come from the exports
-/// of several hosts. An export must be ignored if its host is decommissioned, or if the export
-/// policy denies the export.
+/// Whether the resource was built only from exports that must now be ignored. One resource can come
+/// from the exports of several hosts. An export must be ignored if its host is decommissioned, or
+/// if the export policy denies the export.
 ///
 /// The policy check needs the export's original name. If the rule renames or gathers exports, the
 /// resource may have a different name. So the policy check is skipped for such rules.
@@ -324,8 +325,8 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
 
 /// Keeps the resources whose exports have disappeared, for rules with `gone: freeze`.
 ///
-/// A resource is also missing from `candidates` if this host rejected its export. The function does
-/// not keep that resource if the rejection had one of these reasons:
+/// The function also keeps a resource whose export still exists but was rejected by this host.
+/// However, the resource is dropped in these cases:
 /// - The path is forbidden (XC04).
 /// - The rule lacks an `allow` entry (XC06).
 /// - The export is excluded, for example by the export policy (XC14).

@@ -96,10 +96,9 @@ pub(super) struct Sorted<'a> {
 
 impl<'a> Sorted<'a> {
     /// Groups the exports by what the rules decided. Some exports become resources of their own.
-    /// Others are combined into one resource (`gather`), and the rest are not applied. The
-    /// parameter `waiting` lists the rules that are delaying a change because of their `wait`
-    /// setting. For these rules, the function uses the older decisions in `waiting` instead of
-    /// those in `judged`.
+    /// Others are combined into one resource (`gather`), and the rest are not applied. A rule can
+    /// delay a change because of its `wait` setting. The `waiting` map holds the older decisions of
+    /// each such rule. These older decisions replace the rule's current ones in the `judged` list.
     pub(super) fn of(
         rules: usize,
         me: &ThisHost,

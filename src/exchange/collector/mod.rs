@@ -12,9 +12,9 @@
 //! - adds the ordering and notification edges that the rules declare ([`order`])
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
-//! export. If that rule's field `last` is false, later rules can select the export too. All legacy
-//! rules (in mgmt's format) for the same kind act as one rule. The combined rule takes the position
-//! of the first legacy rule for that kind. A bad export affects only its own resource.
+//! export. If the matching rule has `last: false`, the following rules can select the export too.
+//! All legacy rules (in mgmt's format) for the same kind act as one rule. The combined rule takes
+//! the position of the first legacy rule for that kind. A bad export affects only its own resource.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -73,8 +73,8 @@ pub struct Input<'a> {
     /// The collected resources that the agent has removed since the previous call of
     /// [`Collector::step`]. They were removed because their exports had been withdrawn.
     pub removed: &'a [ResourceId],
-    /// The rules for which an operator ran `quorate collect accept`. In this step, these rules may
-    /// lose more exports than their `max_drop` setting allows.
+    /// The rules for which an operator ran `quorate collect accept`. Each of these rules accepts
+    /// the current number of exports once, even if the decrease exceeds its `max_drop` limit.
     pub accepted: &'a [Arc<str>],
 }
 
@@ -133,9 +133,9 @@ pub struct Collector {
 
 impl Collector {
     /// Creates a collector. The parameter `pending_removals` is a list that the agent saved before
-    /// it restarted. Each entry says how to remove one collected resource. For example, the entry
-    /// for a file is that file with `state: absent`. The collector applies the entry once the
-    /// resource's export is withdrawn.
+    /// it restarted. Each entry says how to remove one collected resource. For example, an entry
+    /// removes a file by setting `state: absent` for its path. The collector applies the entry once
+    /// the resource's export is withdrawn.
     pub fn new(pending_removals: Vec<Collected>) -> Self {
         Collector { pending_removals, ..Collector::default() }
     }
@@ -167,8 +167,8 @@ impl Collector {
         }
     }
 
-    /// Whether this rule is holding back an update: the number of matching exports fell by more
-    /// than its `max_drop` setting allows. The rule leaves its resources unchanged for now. An
+    /// Whether this rule is holding back an update because too many exports disappeared. The rule's
+    /// `max_drop` setting defines the limit. The rule leaves its resources unchanged for now. An
     /// operator can release the update with `quorate collect accept`.
     pub fn holds(&self, rule: &str) -> bool {
         self.holds.keeps(rule)
@@ -180,8 +180,9 @@ impl Collector {
         Arc::clone(self.program_here.as_ref().unwrap_or(program))
     }
 
-    /// Replaces the collector's parsed graph file with an identical copy, without discarding the
-    /// cached results. The caller must ensure that the content is the same.
+    /// Keeps the cached results valid after an unchanged graph file was parsed again. The collector
+    /// compares parsed files by pointer, so it needs the new pointer. The caller must ensure that
+    /// the content is the same.
     pub(crate) fn program_is_now(&mut self, program: &Arc<Program>) {
         self.program = Arc::downgrade(program);
     }
@@ -384,9 +385,9 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // `held` lists the exports that this host does not apply. An entry in `held` can stop
-        // `removal::remove` from removing a resource. An export that is encrypted for other hosts
-        // must not have that effect. So add such exports to `held` only after the call above.
+        // `held` lists the exports that this host does not apply. In the call above, an entry in
+        // `held` can protect a resource from removal. An export that is encrypted for other hosts
+        // must not protect any resource. So add such exports to `held` only after the call above.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

@@ -24,7 +24,7 @@ pub enum ReasonCode {
     Xc05,
     /// The export's kind or one of its fields needs an entry in the rule's `allow` list.
     Xc06,
-    /// The record or its fields do not form a valid resource.
+    /// The export has an invalid record, name or field.
     Xc07,
     /// The rule found more or fewer exports than it expects.
     Xc08,
@@ -106,12 +106,12 @@ impl HeldExport {
     pub(super) fn may_be_applied(&self) -> bool {
         match self.code {
             ReasonCode::Xc01 | ReasonCode::Xc05 => true,
-            // A name with control characters is always rejected, so no earlier version of such an
-            // export can have been applied.
+            // The agent always rejects an export whose name has control characters. So it never
+            // applied an earlier version either.
             ReasonCode::Xc07 => !self.id.name().chars().any(char::is_control),
-            // XC12 means an unknown kind or an unknown record format. This agent cannot have
-            // applied an export of an unknown kind. But if only the format is unknown, the agent
-            // may have applied the export earlier, in an older format.
+            // XC12 means an unknown kind or an unknown record format. If the kind is unknown, this
+            // agent has never applied the export. But if only the format is unknown, the agent may
+            // have applied the export earlier, in an older format.
             ReasonCode::Xc12 => kind::find(self.id.kind()).is_some(),
             _ => false,
         }

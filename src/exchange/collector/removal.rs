@@ -1,12 +1,13 @@
-//! Removes resources that no host exports any more, for rules with `gone: remove`. To remove a
-//! resource, the agent applies the opposite resource once. For a file, the opposite is the same
-//! path with `state: absent`. Removal also covers resources that the agent created before its last
+//! Removes resources that no host exports any more, for rules with `gone: remove`. The agent undoes
+//! such a resource by applying a replacement once. For a file, the replacement has the same path
+//! and `state: absent`. Removal also covers resources that the agent created before its last
 //! restart.
 //!
 //! A resource is not removed in these cases:
 //! - This host has not read all exports yet.
-//! - This host has rejected an export, and the resource might belong to that export. For example, a
-//!   failed template causes a rejection. An error must not cause a removal.
+//! - This host has rejected an export, and the resource might belong to that export. For example,
+//!   the host rejects an export if the rule's template fails to render. An error must not cause a
+//!   removal.
 //! - Another resource on this host manages the same object.
 //! - The rule was edited and no longer covers the resource, for example because `within` has
 //!   changed. A rule may remove only resources that it could also create.
@@ -79,11 +80,11 @@ fn removing(rules: &Rules) -> impl Iterator<Item = &Arc<CompiledRule>> {
 }
 
 /// Handles a resource that is in the running graph, but is no longer collected. Returns the
-/// replacement for the next graph:
-/// - Usually the opposite resource. For a file, that is the same path with `state: absent`.
+/// resource that takes its place in the next graph:
+/// - Usually a resource that undoes the original, such as a file with `state: absent`.
 /// - The same resource, if this host cannot tell yet whether the export was withdrawn.
-/// - The same resource, if it is a removal that has already started.
-/// - `None`, if the resource leaves the graph without being undone.
+/// - The same resource, if it is already undoing an earlier resource.
+/// - `None`, if the agent stops managing the resource and does not undo it.
 fn of_this_run(
     context: &Context<'_>,
     rule: &CompiledRule,
@@ -152,7 +153,7 @@ enum Removal {
     Goes,
 }
 
-/// Decides whether to remove a resource that `rule` collected earlier, but does not collect now.
+/// Decides whether to remove a resource that the given rule no longer collects.
 fn removal(
     kind: &Kind,
     context: &Context<'_>,
@@ -196,13 +197,13 @@ fn removal(
 }
 
 /// Lists the removals that the agent saves on disk. The agent needs them if an export is withdrawn
-/// while the agent is stopped. A removal is the opposite of a collected resource. For a file, the
-/// removal is the same file with `state: absent`.
+/// while the agent is stopped. Each removal is stored as a resource that undoes a collected
+/// resource. For a file, the removal has the same path and `state: absent`.
 ///
 /// Each collected resource gets a removal if its rule has `gone: remove`, except in these cases:
 /// - This host exported the resource. After a restart, this host's own exports can look withdrawn
 ///   until the agent publishes them again.
-/// - The opposite resource has a field that may hold a secret. Secrets must not reach the disk.
+/// - The removal would have a field that may hold a secret. Secrets must not reach the disk.
 ///
 /// The parameter `before` is the previous list. Its unfinished removals stay in the result.
 pub(super) fn pending(

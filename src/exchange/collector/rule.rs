@@ -122,9 +122,9 @@ impl CompiledRule {
 /// The names that the resource kinds use for their path field.
 const PLACES: [&str; 2] = ["path", "file"];
 
-/// The directory to which the rule confines its resources. This is the value of `within` if the
-/// rule has that setting, or else the value of `into`. Without either, the directory is taken from
-/// the path template: `/srv/{{ name }}` gives `/srv/`.
+/// The directory to which the rule confines its resources. The directory comes from the rule's
+/// `within` setting, with the `into` setting as a fallback. Without either, the directory is taken
+/// from the path template: `/srv/{{ name }}` gives `/srv/`.
 pub(super) fn within(rule: &FullRule) -> Option<&str> {
     let set = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
     let place = || PLACES.iter().find_map(|place| set.get(*place));
@@ -134,8 +134,8 @@ pub(super) fn within(rule: &FullRule) -> Option<&str> {
     })
 }
 
-/// If the rule sets the path, returns the other fields that could override this path, such as
-/// `dirname`. The caller removes these fields from the export.
+/// Returns the fields, such as `dirname`, that could override a path set by the rule. The list is
+/// empty if the rule sets no path. The caller removes the returned fields from the export.
 fn moot(kind: &Kind, set: &BTreeMap<String, Value>) -> Vec<&'static str> {
     match kind.places() {
         [place, others @ ..] if set.contains_key(*place) => {

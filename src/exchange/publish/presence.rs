@@ -50,7 +50,7 @@ pub enum PresenceState {
     Ours {
         /// The lease to keep alive.
         lease: LeaseId,
-        /// The session ID in the presence record, which the agent continues to use.
+        /// The session ID in the presence record. The agent continues to use this ID.
         session: String,
         /// The revision of the presence record.
         revision: i64,
@@ -84,9 +84,9 @@ pub enum PresenceState {
 ///
 /// A second agent may use a copy of this agent's state directory. Both agents then have the same
 /// identity. The parameter `written` helps to detect this case. It is the revision at which this
-/// process last published exports. If another process has published after that revision, the other
-/// process must be using a copy. Before this process has published anything, `written` is 0 and
-/// this check is skipped.
+/// process last published exports. Any other process that has published after that revision must be
+/// using a copy of the state directory. Before this process has published anything, `written` is 0
+/// and this check is skipped.
 pub fn standing(
     me: &AgentInstance,
     present: Option<&Present>,

@@ -100,8 +100,8 @@ impl WantedExport {
     }
 }
 
-/// The exports that the parsed graph file `program` declares for the host `me`. Meta parameters are
-/// never published.
+/// Returns the exports that the graph file declares for this host. Meta parameters are never
+/// published.
 pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedExport> {
     let here = |one: &&ResourceSpec| {
         one.hosts.as_ref().is_none_or(|hosts| is_among(hosts, &me.host, &me.labels))

@@ -41,12 +41,13 @@ pub struct Publisher {
     v: u64,
     /// Identifies the agent that wrote this record, by the UUID saved in its state directory.
     pub instance: String,
-    /// Identifies the process that wrote this record, by a random UUID that is new at each start.
+    /// Identifies the process that wrote this record. The value is a random UUID, which changes
+    /// each time the agent starts.
     pub run: String,
     /// The session ID of the agent that wrote this record. The host's exports are live as long as
     /// the host's presence record contains the same session ID.
     pub session: String,
-    /// The version number ("generation") of the exports that the host last finished publishing. A
+    /// The version number ("generation") of the host's exports after the last completed update. A
     /// record with a higher number belongs to an update that is not finished yet.
     #[serde(rename = "gen")]
     pub generation: u64,

@@ -1,6 +1,15 @@
-//! Formats and parses the store keys that hosts use to exchange exports:
-//! `x/CHANNEL/KIND/FROM/NAME`, `xb/FROM/SHA256/NNNN`, `xo/FROM`, `s/FROM`, `s/FROM/DURATION`,
-//! `sk/HOST`, `conv/HOST` and `h/HOST`. Keys in any other format are ignored.
+//! Builds and parses the store keys for the exchange of exports between hosts.
+//!
+//! - `x/CHANNEL/KIND/FROM/NAME` holds one export of the host `FROM`.
+//! - `xb/FROM/SHA256/NNNN` holds one piece of a large export's fields.
+//! - `xo/FROM` holds a summary of the host's exports.
+//! - `s/FROM` shows that the host is online.
+//! - `s/FROM/DURATION` expires when the host has been offline for that duration.
+//! - `sk/HOST` holds the host's public encryption key.
+//! - `conv/HOST` says whether the host has converged.
+//! - `h/HOST` holds the host's labels and other settings made by operators.
+//!
+//! Keys in any other format are ignored.
 
 use super::record::Life;
 use crate::exchange::{Address, ExportTopic};
@@ -34,8 +43,8 @@ pub enum Key {
     Publisher(HostName),
     /// The presence record of a host.
     Presence(HostName),
-    /// A key that expires when the host has been offline for the given number of seconds. Until the
-    /// key expires, the host's exports with that lifetime stay live.
+    /// A key that expires when the host has been offline for the given number of seconds. An export
+    /// with a lifetime of that many seconds stays valid until the key expires.
     Lifetime(HostName, u64),
     /// The settings that operators have given a host, such as its labels.
     Host(HostName),
@@ -67,7 +76,7 @@ pub fn hosts_prefix() -> String {
     format!("{PREFIX}{HOST}/")
 }
 
-/// The key of the settings that operators have given a host, such as its labels.
+/// The key that stores a host's labels and other settings made by operators.
 pub fn host_info(host: &HostName) -> String {
     format!("{PREFIX}{HOST}/{}", encode_segment(host.as_str()))
 }

@@ -1,6 +1,5 @@
-//! Decides whether a message about an export makes the agent report its health as degraded. The
-//! decision depends on the code that starts the message, such as `XC05`. These codes are part of
-//! quorate's interface.
+//! Decides which export-related messages degrade the agent's health. The decision depends on the
+//! code that starts each message, such as `XC05`. These codes are part of quorate's interface.
 
 /// Whether the message degrades the agent's health. The result is usually true if an export could
 /// not be applied or published. Some cases are exempt, for example an export that the policy

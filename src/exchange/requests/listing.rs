@@ -134,9 +134,9 @@ struct Hosts {
     sessions: BTreeMap<HostName, String>,
     present: BTreeMap<HostName, Option<String>>,
     /// An export can stay valid for some time after its host goes offline. This time is the
-    /// export's lifetime. The store has one expiring key per host and lifetime. This set lists the
-    /// keys that still exist. For example, `(web1, 60)` means that web1's exports with a lifetime
-    /// of 60 seconds are still valid.
+    /// export's lifetime. The store has one expiring key for each combination of host and lifetime.
+    /// This set lists the keys that still exist. For example, `(web1, 60)` means that web1's
+    /// exports with a lifetime of 60 seconds are still valid.
     kept: BTreeSet<(HostName, u64)>,
     said: BTreeMap<HostName, HostRecord>,
 }

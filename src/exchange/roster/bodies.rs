@@ -62,8 +62,8 @@ impl Bodies {
         self.fetched.insert(digest.to_owned(), content);
     }
 
-    /// Removes unused bodies from the cache. The parameter `named` lists the digests that export
-    /// records still refer to.
+    /// Removes unused bodies from the cache. The caller passes the digests of the bodies that are
+    /// still used by an export.
     pub(super) fn forget<'a>(&mut self, named: impl Iterator<Item = &'a str>) {
         if self.fetched.is_empty() {
             return;

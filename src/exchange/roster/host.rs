@@ -52,8 +52,8 @@ pub(super) struct Host {
     /// Identifies the host's large exports. The fields of a large export are stored outside its
     /// record.
     pub(super) apart: BTreeSet<Address>,
-    /// The number of exports whose fields the local agent still has to fetch. Large exports store
-    /// their fields outside their record.
+    /// The number of exports whose fields the local agent still has to fetch. Only a large export
+    /// needs this step, because its record does not contain the fields.
     waiting: usize,
     totals: BTreeMap<String, Total>,
     /// How many records belong to each generation. A generation is a version number of the host's
@@ -222,9 +222,9 @@ impl Host {
         self.publisher.as_ref()?.0.as_ref()
     }
 
-    /// Returns a checksum of the local agent's view of this host, or `None` if the host has no
-    /// [`Publisher`] record in the store. [`Summary`] adds up the checksums of all hosts, so that
-    /// agents can compare their views. The checksum covers:
+    /// Returns a checksum of the exporting host's state, as the local agent sees it. Returns `None`
+    /// if that host has no [`Publisher`] record in the store. [`Summary`] adds up the checksums of
+    /// all hosts, so that agents can compare their views. The checksum covers:
     /// - the host's name, and the store revision of its `Publisher` record
     /// - whether the host is online and not decommissioned
     /// - whether all of the host's exports have arrived

@@ -3,9 +3,8 @@
 //!
 //! A host's exports arrive as separate records, but the roster switches to the new exports all at
 //! once. The exporting host also writes a summary, the publisher record, with a checksum for each
-//! topic (channel and kind). The roster computes the same checksums from the records that have
-//! arrived, for the topics that it watches. Until all checksums match, the previous exports stay in
-//! use.
+//! topic (channel and kind). For each watched topic, the roster computes its own checksum from the
+//! records received so far. Until all checksums match, the previous exports stay in use.
 //!
 //! An export with the lifetime `session` stays live until the session of the publishing agent ends.
 //! The host's presence record names the current session.

@@ -151,10 +151,10 @@ type History = (String, Vec<Option<Vec<u8>>>);
 fn any_history() -> impl Strategy<Value = Vec<History>> {
     let from = || prop_oneof![Just("h1"), Just("h2"), Just("h10")];
     let name = prop_oneof![Just("a"), Just("b"), Just("/c")];
-    // Give each export record a version number (generation) from 1 to 4. A host's publisher record
-    // holds the last version that the host finished publishing. The roster does not use export
-    // records with a higher version. The publisher records of h1 and h2 end at version 5 (see
-    // below), so all exports of these two hosts are used in the end.
+    // Give each export record a version number (generation) from 1 to 4. Each host also announces
+    // its latest complete version, in its publisher record. The roster does not use exports with a
+    // higher version. Hosts h1 and h2 eventually announce version 5 (see below). No export has a
+    // higher version, so the roster then uses all exports of these two hosts.
     let value = (1..5u64, any::<bool>(), 0..8u8).prop_map(|(generation, permanent, odd)| {
         let life = if permanent { Life::Permanent } else { Life::Session };
         match odd {

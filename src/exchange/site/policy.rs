@@ -98,7 +98,8 @@ impl Policy {
 }
 
 impl Judge {
-    /// Decides whether the policy allows an export. `labels` are the labels of the exporting host.
+    /// Decides whether the policy allows an export. The caller passes the labels of the exporting
+    /// host.
     pub fn ruling(&self, address: &Address, labels: &BTreeMap<String, String>) -> Ruling {
         let applies = |rule: &&CompiledPolicyRule| {
             rule.kinds.matches(&address.kind)
@@ -114,7 +115,7 @@ impl Judge {
     }
 
     /// Whether the policy lets a host publish at least some exports of this kind on this channel.
-    /// Returns `None` if no rule allows or denies them.
+    /// Returns `None` if no policy rule decides the question.
     ///
     /// A rule that denies only certain resource names is skipped, because the host may still export
     /// other names. [`Judge::ruling`] applies such a rule to each individual export.

@@ -1,9 +1,9 @@
 //! Lists which resource kinds each host may export, and to which channels. A channel is a namespace
 //! for exports. The host's etcd permissions are derived from this list.
 //!
-//! Powerful kinds such as `exec` are listed only if a rule of the export policy allows them. A
-//! policy rule can be limited to certain resource names, but this list ignores that limit. If a
-//! kind is listed, the etcd permissions cover all resources of that kind.
+//! Powerful kinds such as `exec` are listed only if a rule of the export policy allows them. The
+//! list ignores resource names, even if a policy rule allows only certain names. If a kind is
+//! listed, the etcd permissions cover all resources of that kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -27,8 +27,12 @@ fn spec(kind: &str, name: &str, pairs: &[(&'static str, &str)]) -> ResourceSpec 
     }
 }
 
-/// A program with a directory, a file in it, a command, a `print` of the command's output, and a
-/// file that is only exported.
+/// A program with five resources:
+/// - a directory
+/// - a file in that directory
+/// - a command
+/// - a `print` resource that shows the command's output
+/// - a file that is exported but not applied locally
 fn site() -> Program {
     let edge = EdgeSpec {
         name: None,

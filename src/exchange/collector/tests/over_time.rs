@@ -39,8 +39,9 @@ impl Agent {
         self.exports = files.iter().map(one).collect();
     }
 
-    /// Simulates an edit of the graph file. The new file contains the YAML text `beside`, followed
-    /// by one collect rule with the settings `rule`.
+    /// Simulates an edit of the graph file. The new file contains the YAML from the `beside`
+    /// parameter, followed by one collect rule. The `rule` parameter holds the settings of that
+    /// rule.
     fn edits(&mut self, beside: &str, rule: &str) {
         let rest = format!("{beside}collect:\n- {{kind: file, within: /, {rule}}}\n");
         self.site.program = Arc::new(program(&rest));

@@ -65,8 +65,8 @@ pub struct StoredExports {
     /// of the pieces that the store already has.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
     /// An export can stay valid for some time after its host goes offline. This time is the
-    /// export's lifetime. The store has one expiring key for each lifetime that this host uses.
-    /// This set holds the lifetimes, in seconds, whose keys still exist.
+    /// export's lifetime. The store has one expiring key for each lifetime that this host uses. For
+    /// each key that still exists, this set holds the lifetime in seconds.
     pub lifetimes: BTreeSet<u64>,
 }
 
@@ -205,8 +205,8 @@ fn make_room(total: &mut usize, address: &Address, export: &WantedExport) -> Res
     Ok(())
 }
 
-/// The wanted exports by address. If two different exports have the same address, only the first is
-/// kept.
+/// Returns a map from each address to the export that should be published there. If two different
+/// exports have the same address, only the first is kept.
 fn sorted<'a>(
     me: &HostName,
     wanted: &'a [WantedExport],
@@ -297,8 +297,8 @@ impl Writer<'_> {
             to: export.to.clone(),
             seal: export.seal().cloned(),
         };
-        // Store the fields in the record itself if they fit. If their strings alone exceed the size
-        // limit, the fields cannot fit, so skip the trial encoding.
+        // Store the fields in the record itself if they fit. To find out, encode the record and
+        // check its size. Skip this test if the strings in the fields already exceed the limit.
         if export.fields.values().map(texts).sum::<usize>() <= RECORD_BYTES_MAX {
             let value = record::encode(&export.kind, &record);
             if value.len() <= RECORD_BYTES_MAX {
@@ -331,8 +331,8 @@ impl Writer<'_> {
     /// Whether the store already has an up-to-date record at `address`, so that no write is needed.
     ///
     /// An interrupted attempt to publish can leave a record whose version number (generation) is
-    /// higher than `self.generation`. Other hosts see the higher number and wait for the attempt to
-    /// finish, which never happens. So such a record must be rewritten.
+    /// higher than `self.generation`. Other hosts see the higher number, and would wait forever for
+    /// the attempt to finish. So such a record must be rewritten.
     fn is_there(&self, address: &Address, digest: &str, life: Life) -> bool {
         self.own.records.get(address).is_some_and(|known| {
             known.digest.as_deref() == Some(digest)
@@ -442,8 +442,8 @@ impl Writer<'_> {
 }
 
 impl Writer<'_> {
-    /// Builds the writes for fields that are too large for their record (a [`Body`]). The bytes are
-    /// split into pieces, and pieces that the store already has are skipped.
+    /// Builds the writes that store the fields of a large export outside its record (see [`Body`]).
+    /// The bytes are split into pieces, and pieces that the store already has are skipped.
     pub(crate) fn pieces(&self, me: &HostName, body: &Body, bytes: &[u8]) -> Vec<Op> {
         let there = self.own.bodies.get(&body.digest);
         let missing = record::pieces(bytes)
@@ -458,9 +458,9 @@ impl Writer<'_> {
             .collect()
     }
 
-    /// Builds the transactions that delete large fields which no record uses any more. Such fields
-    /// are stored under separate keys (see [`Body`]). The parameter `named` holds the digests that
-    /// are still in use.
+    /// Builds the transactions that delete unused large fields. Large fields are stored under
+    /// separate keys, and records refer to them by digest (see [`Body`]). The parameter `named`
+    /// holds the digests that are still in use.
     pub(crate) fn garbage(&self, me: &HostName, named: &BTreeSet<String>) -> Vec<Txn> {
         let unnamed = self.own.bodies.iter().filter(|(digest, _)| !named.contains(*digest));
         let ops: Vec<Op> = unnamed

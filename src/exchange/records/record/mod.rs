@@ -449,7 +449,8 @@ impl Body {
         self.size.saturating_sub(number * CHUNK_BYTES).min(CHUNK_BYTES)
     }
 
-    /// Returns a placeholder for the export's content, for use while the body has not been fetched.
+    /// Returns a placeholder that stands in for the export's fields until this host has fetched
+    /// them.
     pub fn unread(&self) -> Content {
         Content::Unknown(format!(
             "the export's data ({} bytes), which this host has not fetched",
