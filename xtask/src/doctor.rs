@@ -1,7 +1,7 @@
 //! `cargo xtask doctor`: checks whether this machine can run clusters, examples and the book.
 //!
-//! It installs nothing. To test which network faults the kernel supports, it starts a container
-//! without a network and removes it again.
+//! The command installs nothing. It tests the kernel's support for network faults in a temporary
+//! container that has no network.
 
 use std::process::ExitCode;
 

@@ -1,8 +1,8 @@
 //! Handles Ctrl-C and other stop signals: the first one asks a command to stop, the second ends the
 //! process immediately.
 //!
-//! A command that has changes to undo calls [`Stop::hold`] and then handles the first signal
-//! itself. Any other command is cancelled by dropping its future.
+//! If a command must undo its changes before it stops, it calls [`Stop::hold`]. The command then
+//! handles the first signal itself. Any other command is cancelled by dropping its future.
 
 use std::process::ExitCode;
 use std::sync::Arc;

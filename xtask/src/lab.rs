@@ -106,7 +106,7 @@ impl Lab {
     /// a cluster called `name` later. Dropping the `Lab` still removes that cluster.
     ///
     /// # Errors
-    /// No engine answers, or the image cannot be built.
+    /// Fails if no container engine responds, or if the image cannot be built.
     pub(crate) fn promised(name: &str, nodes: u8) -> anyhow::Result<Lab> {
         watch_signals();
         remember(name);
@@ -311,7 +311,7 @@ async fn remove(engine: &Engine, cluster: &str) -> anyhow::Result<()> {
 /// The digest of the current node image.
 ///
 /// # Errors
-/// No engine answers, or the image cannot be built.
+/// Fails if no container engine responds, or if the image cannot be built.
 pub(crate) fn image_key() -> anyhow::Result<String> {
     runtime()?.block_on(async {
         let engine = Engine::connect().await?;
@@ -369,8 +369,8 @@ fn forget(name: &str) {
 static ACTING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 /// Time limit for an interrupted command to undo its changes.
 const UNDO: Duration = Duration::from_secs(15);
-/// How often to check whether an interrupted command has ended. Polling is needed, because only the
-/// thread that started the command can wait for it.
+/// How often to check whether an interrupted command has ended. Only the thread that started the
+/// command can call `wait` on the process, so the signal handler must poll.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// Registers a child process that works on a cluster. Its pid stays in [`ACTING`] until this guard
@@ -476,8 +476,8 @@ async fn on_signal() {
 mod tests {
     use super::*;
 
-    /// Whether a container engine is available. Panics if there is none and `CI` or
-    /// `QUORATE_REQUIRE_ENGINE=1` is set.
+    /// Whether a container engine is available. With `CI` or `QUORATE_REQUIRE_ENGINE=1` in the
+    /// environment, a missing engine causes a panic.
     fn engine_there() -> bool {
         let engine = runtime().unwrap().block_on(Engine::connect());
         let required = std::env::var_os("CI").is_some()

@@ -379,8 +379,8 @@ fn follow(
     if ended.has_hung {
         let minutes = max_silence.as_secs() / 60;
         output.line(&format!("the tests printed nothing for {minutes} minutes"));
-        // The program was killed before it printed its results. Generate lines that report the
-        // unfinished tests as failed, and print and count these lines.
+        // The program was killed before it printed its results. Report and count each unfinished
+        // test as failed.
         for line in progress.missing_lines() {
             output.line(&line);
             tally.line(&line);

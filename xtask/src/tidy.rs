@@ -152,7 +152,7 @@ fn check_sources(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
     found
 }
 
-/// Checks the packages of a Linux build against the list of permitted licences and packages.
+/// Checks the dependencies of a Linux build for forbidden licences and duplicate versions.
 fn check_packages(root: &Path) -> anyhow::Result<Vec<Finding>> {
     let mut cargo = paths::cargo();
     cargo.args(["metadata", "--format-version", "1", "--locked", "--all-features"]);

@@ -134,9 +134,9 @@ impl Store {
         Ok((value, modified))
     }
 
-    /// Reads what the test clients have left in the store, from the first node that answers.
-    /// Returns a (writer ID, sequence number) pair for each written key. Also returns the value of
-    /// the counter that the clients increment.
+    /// Reads the test clients' data from the store. Tries each node until one answers. Returns a
+    /// (writer ID, sequence number) pair for each written key. Also returns the value of the
+    /// counter that the clients increment.
     pub(super) fn kept(&self) -> anyhow::Result<(BTreeSet<(u8, u64)>, u64)> {
         let mut answer = Err(anyhow::anyhow!("there are no nodes"));
         for node in 0..self.nodes.len() {

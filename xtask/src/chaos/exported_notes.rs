@@ -38,8 +38,8 @@ pub(super) fn text(when: &str, seed: u64) -> String {
     format!("note {when} seed {seed}.")
 }
 
-/// Whether every node has the notes of all nodes. `printed` is the combined output of running
-/// [`READ`] on every node.
+/// Whether every node has collected all of the exported files. `printed` is the combined output of
+/// running [`READ`] on every node.
 pub(super) fn everywhere(printed: &str, text: &str, nodes: u8) -> bool {
     printed.matches(text).count() == usize::from(nodes) * usize::from(nodes)
 }

@@ -20,7 +20,7 @@ pub(super) enum Act {
     /// Increment the counter with a compare-and-swap, which fails if another client has changed the
     /// counter. `to` is the new value.
     Swap { to: u64 },
-    /// Read the counter with a linearizable read. `value` is the result.
+    /// Get the counter's value with a linearizable read. `value` is the result.
     Read { value: u64 },
 }
 
@@ -66,9 +66,9 @@ impl Op {
 pub(super) struct Verdict {
     /// Acknowledged writes that are missing in the store, as `writer/number`.
     pub(super) lost: Vec<String>,
-    /// Counter values that reveal a lost or repeated increment. Either two acknowledged increments
-    /// wrote the same value, or an acknowledged value is higher than the counter at the end of the
-    /// test.
+    /// Counter values that reveal a lost or repeated increment. A value is listed if it was
+    /// acknowledged for two increments. An acknowledged value is also listed if it is higher than
+    /// the counter at the end of the test.
     pub(super) twice: Vec<u64>,
     /// Stale responses, which returned older data than an earlier response.
     pub(super) stale: Vec<String>,

@@ -133,7 +133,7 @@ struct Outcome {
     elections: usize,
     /// The time from the repair of the last fault until the cluster was healthy.
     converged: Option<Duration>,
-    /// The time from the repair of the last fault until all nodes had collected all new exports.
+    /// How long the new exports took to reach every node after the last fault was repaired.
     spread: Option<Duration>,
     /// Nodes that applied an incomplete deploy, or a deploy meant for other nodes.
     misled: Vec<String>,
@@ -353,9 +353,9 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     Ok(Outcome { ops, verdict, refused, versions, elections, converged, spread, misled })
 }
 
-/// Creates a temporary directory to deploy. Returns the `TempDir`, which deletes the directory when
-/// dropped, and the directory's path. If `--tls` is off, returns `None`: clusters without TLS use
-/// local graph files instead of deploys.
+/// Creates a temporary directory to deploy. Returns the `TempDir` and its path. Dropping the
+/// `TempDir` deletes the directory. Returns `None` if `--tls` is off, because clusters without TLS
+/// use local graph files instead of deploys.
 fn directory(
     text: &str,
     number: u32,

@@ -74,7 +74,7 @@ pub(super) struct Row {
     pub(super) elections: usize,
     /// Number of acknowledged writes that were lost.
     pub(super) lost: usize,
-    /// Number of errors in the counter that the clients increment. It is an error if two
+    /// Number of errors found when checking the clients' shared counter. It is an error if two
     /// acknowledged increments wrote the same value. It is also an error if an acknowledged value
     /// is higher than the counter at the end of the test.
     pub(super) twice: usize,
@@ -164,10 +164,10 @@ pub(super) fn read(text: &str) -> Vec<Row> {
 }
 
 /// Finds earlier results for the requested fault schedules. The parameter `rows` is the history,
-/// oldest first, and `asked` has one row per requested schedule. Returns two lists:
+/// oldest first. The list `asked` has one row per requested schedule. Returns two lists:
 ///
 /// - The newest results, one per schedule, ordered by the schedule's random seed.
-/// - The older results of the same schedules, but only the failures.
+/// - The older failures of the same schedules.
 pub(super) fn last(rows: &[Row], asked: &[Row]) -> (Vec<Row>, Vec<Row>) {
     let (mut last, mut before) = (BTreeMap::new(), Vec::new());
     for row in rows.iter().filter(|row| asked.iter().any(|one| row.answers(one))) {

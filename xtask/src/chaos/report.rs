@@ -18,7 +18,7 @@ pub(super) fn took(took: Option<Duration>) -> String {
 }
 
 /// Formats the results in `rows` as a page of the book. `rows` has the newest result of each
-/// schedule. `before` has the earlier, failed runs of the same schedules.
+/// schedule. The list named `before` holds the older failures of the same schedules.
 pub(super) fn markdown(rows: &[Row], before: &[Row]) -> String {
     let Some(first) = rows.first() else { return String::new() };
     let fine = rows.iter().filter(|row| row.fine).count();

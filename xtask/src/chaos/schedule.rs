@@ -1,8 +1,8 @@
 //! Generates a schedule of faults from a random seed.
 //!
-//! A fault is chosen only if it is possible after the earlier events. For example, a stopped node
-//! is never paused. At most one partition is active at a time. Packet loss, delays and rate limits
-//! never overlap with each other. The caller repairs the remaining faults at the end.
+//! The earlier events determine which faults can come next. For example, a stopped node is never
+//! paused. At most one partition is active at a time. Packet loss, delays and rate limits never
+//! overlap with each other. The caller repairs the remaining faults at the end.
 
 use std::fmt;
 use std::time::Duration;
@@ -249,11 +249,11 @@ impl World {
 
     /// Lists the actions that can come next. Too many faults at once would stop the cluster, and
     /// leave no responses to check. So new faults become less likely once two faults are active. In
-    /// that state, there is only a 25% chance that the list includes single-node faults and network
+    /// that state, 75% of the calls to this function omit all single-node faults and all network
     /// faults.
     ///
-    /// A power failure of all nodes is meant to stop the cluster. It is chosen separately, so the
-    /// 25% chance does not apply to it.
+    /// This limit does not apply to a power failure of all nodes. That fault is meant to stop the
+    /// cluster, and is chosen separately.
     fn choices(&self, dice: &mut Dice, kinds: &[Kind]) -> Vec<Action> {
         let mut choices = Vec::new();
         let (up, down) = (self.of(Fate::Up), self.of(Fate::Down));
@@ -273,9 +273,9 @@ impl World {
             one(&up, Action::Kill);
             one(&up, Action::Stop);
             one(&up, Action::Pause);
-            // A node must reach the other nodes to leave, so it leaves only while no fault is
-            // active. No node leaves if the cluster might have a single voter (`alone`). Removing
-            // that voter would remove the only copy of the data.
+            // Leaving requires a connection to the other nodes, so a node leaves only while no
+            // fault is active. No node leaves if the cluster might have a single voter (`alone`).
+            // Removing that voter would remove the only copy of the data.
             if broken == 0 && up.len() >= LEAST && !self.alone {
                 one(&up, Action::Leave);
             }

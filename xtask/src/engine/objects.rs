@@ -142,7 +142,7 @@ impl Engine {
         }
     }
 
-    /// Sends SIGINT to a container's main process and waits until it has ended.
+    /// Sends SIGINT to a container's main process and waits until the container has stopped.
     pub(crate) async fn interrupt(&self, id: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

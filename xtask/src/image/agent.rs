@@ -53,7 +53,7 @@ struct Memory {
     /// The path of the checkout in which the binary was built. If the target folder is copied to
     /// another checkout, the path no longer matches and the binary counts as out of date.
     root: PathBuf,
-    /// The size and time stamps of each source file and of the program.
+    /// The timestamps and the size of each source file and of the program.
     files: Vec<Seen>,
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn optimised() -> anyhow::Result<PathBuf> {
 /// Builds the agent. The output of cargo goes to the terminal.
 ///
 /// # Errors
-/// cargo is missing or failed. Its output is on the terminal.
+/// Fails if cargo is missing or exits with an error.
 pub(crate) async fn build() -> anyhow::Result<PathBuf> {
     AGENT.build().await
 }

@@ -21,8 +21,8 @@ pub(crate) struct Needs {
 /// Reads which loader and libraries a program needs.
 ///
 /// # Errors
-/// The file is not a 64-bit Linux program for `arch` (such as `amd64`). The error names the actual
-/// file type.
+/// Fails if the file is not a 64-bit Linux program for `arch` (such as `amd64`). The error names
+/// the actual file type.
 pub(crate) fn needs(path: &Path, bytes: &[u8], arch: &str) -> Result<Needs, String> {
     machine(path, bytes, arch)?;
     dynamic(bytes)
@@ -32,8 +32,8 @@ pub(crate) fn needs(path: &Path, bytes: &[u8], arch: &str) -> Result<Needs, Stri
 /// Uses the first 64 bytes of a program to check whether it is built for `arch`.
 ///
 /// # Errors
-/// The file is not a 64-bit Linux program for `arch` (such as `amd64`). The error names the actual
-/// file type.
+/// Fails if the file is not a 64-bit Linux program for `arch` (such as `amd64`). The error names
+/// the actual file type.
 pub(crate) fn machine(path: &Path, bytes: &[u8], arch: &str) -> Result<(), String> {
     let what = |is: &str| format!("{} is {is}; the nodes run Linux/{arch}.", path.display());
     if !bytes.starts_with(&elf::ELFMAG) {

@@ -25,8 +25,8 @@ const DEBIAN: &str = "/etc/apt/sources.list.d/debian.sources";
 /// Downloads the packages of etcd, etcdctl and busybox, and unpacks them.
 ///
 /// # Errors
-/// This machine has no apt-get, or apt-get failed. The error contains the last line of apt-get's
-/// output. It also says which packages to install.
+/// Fails if apt-get is missing or exits with an error. The error contains the last line of
+/// apt-get's output. It also says which packages to install.
 pub(crate) async fn programs() -> anyhow::Result<()> {
     let missing = |why: String| sources::missing_program("etcd", arch(), &why);
     unpack(&fetched(), &PACKAGES, None).await.map_err(missing)

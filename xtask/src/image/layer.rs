@@ -34,7 +34,7 @@ pub(crate) fn with_parents(mut entries: Entries) -> Entries {
 /// The layer as a tar archive.
 ///
 /// # Errors
-/// A path does not fit into a tar archive.
+/// Fails if a path does not fit into a tar archive.
 pub(crate) fn tar(entries: &Entries) -> std::io::Result<Vec<u8>> {
     let mut builder = tar::Builder::new(Vec::new());
     for (path, entry) in entries {

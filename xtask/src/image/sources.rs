@@ -36,8 +36,8 @@ impl Given {
     }
 }
 
-/// A cache file that identifies the last busybox binary that [`usable`] accepted. With this cache,
-/// `cluster up` need not read the two megabytes of busybox each time.
+/// A cache file. It records which busybox binary last passed the checks in [`usable`]. With this
+/// cache, `cluster up` need not read the two megabytes of busybox each time.
 const BUSYBOX: &str = "busybox.json";
 
 /// The programs that were found.

@@ -24,7 +24,8 @@ const FOLDERS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 /// delay packets only if the kernel has `netem`.
 ///
 /// # Errors
-/// A program is missing or built for another architecture, or `netshim` does not build.
+/// Fails if a program is missing or has the wrong architecture. Also fails if `netshim` does not
+/// build.
 pub(crate) async fn tools(engine: &Engine, late: bool) -> anyhow::Result<String> {
     let arch = engine.about().arch.clone();
     let given = Given::from_environment();

@@ -116,7 +116,8 @@ fn tarball(tree: &Path, folder: &Path) -> anyhow::Result<PathBuf> {
 /// Runs a program, waits for it to exit, and returns its standard output.
 ///
 /// # Errors
-/// The program does not start, or it fails. If it fails, the error contains its standard error.
+/// Fails if the program does not start or exits with an error. In the second case, the message
+/// includes the program's stderr.
 fn finish(mut command: Command) -> anyhow::Result<String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.output().with_context(|| format!("cannot start {name}"))?;

@@ -55,7 +55,7 @@ impl Certificates {
     /// The TLS settings of a client that presents the host certificate and trusts only this CA.
     ///
     /// # Errors
-    /// A file is missing or does not contain the expected certificate or key.
+    /// Fails if a file is missing or does not contain the expected certificate or key.
     pub(crate) fn client(&self) -> anyhow::Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
         for one in CertificateDer::pem_file_iter(&self.authority)? {

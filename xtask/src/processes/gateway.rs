@@ -14,7 +14,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::{Value, json};
 
-/// The etcd key that [`Gateway::serves`] reads and [`Gateway::accepts_writes`] writes.
+/// The etcd key for the test requests in [`Gateway::serves`] and [`Gateway::accepts_writes`].
 const PROBE: &str = "key";
 /// How long a member may take to return its status or the member list.
 const DESCRIBES: Duration = Duration::from_secs(1);
@@ -52,7 +52,7 @@ impl Gateway {
     /// Sends a request to `path` and returns the answer.
     ///
     /// # Errors
-    /// The member does not answer in time, or rejects the request.
+    /// Fails if the member rejects the request or does not answer in time.
     pub(crate) fn ask(&self, path: &str, body: &Value, within: Duration) -> anyhow::Result<Value> {
         let answer = self.text(&format!("POST {path}"), &body.to_string(), within)?;
         Ok(serde_json::from_str(&answer)?)

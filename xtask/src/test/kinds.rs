@@ -29,8 +29,8 @@ pub(super) struct Kind {
     pub(super) suite: Option<&'static str>,
 }
 
-/// A queue of tests. Each [`Kind`] of test belongs to one queue. A queue runs its kinds one at a
-/// time, but different queues run in parallel.
+/// A queue of tests. Each [`Kind`] of test belongs to one queue. Each queue runs one kind of test
+/// at a time, but different queues run in parallel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lane {
     /// CPU-bound tests, which run at a lower priority.

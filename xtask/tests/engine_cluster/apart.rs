@@ -62,8 +62,8 @@ fn engine_timed_cut_ends_after_its_command_was_killed() {
     }
     drop(maker.kill());
     maker.wait().unwrap();
-    // The partition lasts 3 seconds, but the command needs some time to set it up. So allow 10
-    // seconds from `start` until the original routes are back.
+    // The partition lasts 3 seconds, but the command needs some time to set it up. So the time
+    // limit for restoring the routes is 10 seconds, measured from `start`.
     while routes(&demo) != before {
         assert!(start.elapsed() < Duration::from_secs(10), "{}", routes(&demo));
     }

@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 /// The requests that the fake engine has received.
 type Asked = Arc<Mutex<Vec<String>>>;
 
-/// A fake engine with three leftover networks. `free` can be removed, `stale` still lists a removed
-/// container, and `used` is in use by another user's container.
+/// A fake engine with three leftover networks. The network `free` can be removed. The network
+/// `stale` still lists a removed container. Someone else's container is attached to the network
+/// named `used`.
 struct Played {
     folder: tempfile::TempDir,
     asked: Asked,

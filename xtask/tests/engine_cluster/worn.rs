@@ -110,8 +110,8 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
     eprintln!("50 ms more: {late} ms to h2, {other} ms to h3");
     assert!((47.0..=53.0).contains(&late) && other < 2.0, "{late} {other}");
 
-    // Interrupt a second `delay` command while it raises the delay. The previous delay must be
-    // restored.
+    // Start another command that raises the delay, and interrupt that command. The previous delay
+    // must be restored.
     let mut longer = demo.spawn(&["delay", "h1", "--ms", "3000"]);
     let begun = Instant::now();
     while !demo.expect(0, &["faults"]).contains("3000 ms") {

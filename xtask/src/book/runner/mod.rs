@@ -329,8 +329,8 @@ impl Player<'_> {
         let line = captured_values::line(command, &self.left.captured);
         let script = format!("{}cd {HOME}\necho $$ >{base}.pid\nexec {}\n", line.before, line.text);
         self.stage.upload(&node, &format!("{base}.sh"), script.as_bytes())?;
-        // Write the exit code to a named pipe. Later, a `stop` block waits for the command to end
-        // by reading from that pipe.
+        // Write the exit code to a named pipe. Later, a `stop` block reads from that pipe. The read
+        // returns only when the command has ended.
         let launch = format!(
             "rm -f {base}.exit {base}.pid; mkfifo {base}.exit && : >{base}.out && \
              (setsid sh -c 'sh {base}.sh >{base}.out 2>&1; echo $? >{base}.exit' \
@@ -472,9 +472,9 @@ fn script(streams: Stderr, command: &str) -> String {
     match streams {
         Stderr::Join => plain,
         Stderr::Drop => format!("exec 2>/dev/null; {plain}"),
-        // Buffer stdout and stderr in files and print one after the other, so that the order of the
-        // lines is the same in each run. The newline before `)` is needed if the command ends with
-        // a here-document.
+        // Buffer both streams in files. Print stdout first and then stderr, so that the lines
+        // always appear in the same order. The newline before `)` is needed if the command ends
+        // with a here-document.
         Stderr::Split => format!(
             "t=$(mktemp -d); ( {plain}\n) >$t/1 2>$t/2; code=$?; awk 1 $t/1; \
              if [ -s $t/2 ]; then echo {SECOND}; cat $t/2; fi; rm -r $t; exit $code"

@@ -218,7 +218,7 @@ impl Author<'_> {
         Ok(owed.map_or(edited, |owed| owed.min(edited)))
     }
 
-    /// Creates a cluster and runs the blocks before `first` on it, without comparing their output.
+    /// Creates a cluster and runs the chapter's blocks `0..first`, without comparing their output.
     fn prepare(&self, (page, files): &Text, first: usize) -> anyhow::Result<Ready> {
         let chapter = &page.chapter;
         eprintln!("{}  starting a new cluster and running {first} blocks on it", chapter.name);
@@ -234,8 +234,8 @@ impl Author<'_> {
     }
 
     /// Runs the chapter's next blocks, and stops before the block at index `end`. If a block's
-    /// output matches the chapter's text, the output is recorded. If an output differs, stops early
-    /// and returns the index of the failed block.
+    /// output matches the chapter's text, the output is recorded. If the output differs, this
+    /// function stops early and returns the index of that block.
     fn play(
         &self,
         text: &Text,
@@ -333,7 +333,7 @@ fn shown<'a>(block: &Block, files: &'a Files) -> Option<&'a FileRecord> {
     }
 }
 
-/// Returns the folders in `of`, and all folders below them.
+/// Returns the given folders and all folders below them.
 fn folders(of: &[PathBuf]) -> Vec<PathBuf> {
     let mut all: Vec<PathBuf> = of.iter().filter(|folder| is_folder(folder)).cloned().collect();
     let mut next = 0;

@@ -508,8 +508,9 @@ pub(crate) fn bless(
 /// Makes the output of a run the new expected output. Writes that output into the chapter's text
 /// and into the chapter's record file. Returns whether all of the output was written.
 ///
-/// A chapter can show or upload files. The parameter `files` must hold their contents from before
-/// the run. This function can then detect whether a file was edited during the run.
+/// Before the run, the caller must read each file that the chapter displays or copies to a node.
+/// The parameter `files` holds the result. This function can then detect whether a file was edited
+/// during the run.
 pub(crate) fn accept(
     library: &Library,
     played: &mut Played,

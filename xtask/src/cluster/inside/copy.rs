@@ -131,7 +131,7 @@ fn read(from: &Path, to: &str) -> anyhow::Result<Vec<File>> {
     let own = from.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let target = if to.ends_with('/') { format!("{to}{own}") } else { to.to_owned() };
     let mut files = Vec::new();
-    // The third part identifies the directories that contain the path.
+    // Each entry holds a source path, its target, and the IDs of the source's parent directories.
     let mut pending = vec![(from.to_owned(), target, Vec::new())];
     while let Some((path, target, mut parents)) = pending.pop() {
         let data = std::fs::metadata(&path).map_err(|e| missing(e, &path))?;

@@ -45,7 +45,8 @@ impl Drop for Raw {
 /// `cluster shell`: opens a shell in a node. Returns the exit code of the shell.
 ///
 /// # Errors
-/// There is no terminal, the node does not exist or does not run, or the engine fails.
+/// Fails without a terminal, or if the node is missing or not running. Also returns any error from
+/// the engine.
 pub(crate) async fn shell(
     engine: &Engine,
     cluster: &str,

@@ -240,7 +240,7 @@ impl Scene<'_> {
         Err(Exit::error(Exit::NO_EFFECT, text))
     }
 
-    /// Removes the faults for which the predicate `meant` is true, and returns them.
+    /// Removes and returns the faults that match the given predicate.
     pub(crate) async fn recover(&self, meant: impl Fn(&Wear) -> bool) -> anyhow::Result<Vec<Wear>> {
         let (held, over) = self.wears();
         let (gone, kept): (Vec<Wear>, Vec<Wear>) = held.into_iter().partition(|wear| meant(wear));

@@ -25,7 +25,7 @@ use crate::ui::Ui;
 /// cannot start without one.
 ///
 /// # Errors
-/// One of the nodes is unplugged.
+/// Fails if one of the nodes is unplugged.
 pub(crate) async fn startable(
     engine: &Engine,
     cluster: &str,
@@ -154,8 +154,8 @@ impl Scene<'_> {
         Ok(hosts)
     }
 
-    /// Returns the `unplug` entries of `cuts` that are in effect. For each entry, asks the
-    /// container engine whether the node is disconnected.
+    /// Returns each `unplug` entry that is currently in effect. For each entry, asks the container
+    /// engine whether the node is disconnected.
     pub(crate) async fn drawn(&self, cuts: &BTreeSet<Cut>) -> anyhow::Result<BTreeSet<Cut>> {
         let mut drawn = BTreeSet::new();
         for cut in cuts.iter().filter(|cut| cut.mode == Mode::Unplug) {

@@ -10,7 +10,7 @@ use crate::ui::Ui;
 /// Copies the initial files of an example into its nodes. Overwrites existing files.
 ///
 /// # Errors
-/// A file cannot be read or copied.
+/// Fails if a file cannot be read or copied.
 pub(crate) async fn put(
     engine: &Engine,
     cluster: &str,

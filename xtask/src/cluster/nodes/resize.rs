@@ -35,7 +35,7 @@ pub(crate) struct ResizeOptions {
     pub(crate) plan: bool,
     /// Remove a node even if it cannot leave the cluster.
     pub(crate) force: bool,
-    /// Increase the number of voters by the number of new nodes.
+    /// Add one voter to the cluster's desired size for each new node.
     pub(crate) voter: bool,
     /// How long to wait for the cluster to reach its new size. With `None`, the command does not
     /// wait.

@@ -120,7 +120,7 @@ pub(crate) async fn restore(
         logs: None,
     };
     up::up(engine, &first, &manner, stop, ui).await?;
-    // `up` has created the first node and will not remove it if a later step fails. So this
+    // The first node now exists, and `up::up` is no longer responsible for removing it. So this
     // function removes the cluster after any further error or interrupt.
     stop.hold();
     let done = begin(engine, wanted, &manner, (file, stop, ui)).await;

@@ -78,9 +78,9 @@ struct Run<'a> {
 /// Creates the missing parts of the wanted cluster. The caller holds the cluster's lock.
 ///
 /// # Errors
-/// Existing objects conflict with the request, the container engine fails, the agents are not ready
-/// in time, or the user interrupts the command. After an error, the newly created objects are
-/// removed, unless `keep_on_failure` is set.
+/// Fails if existing objects conflict with the request, or if the container engine reports an
+/// error. Also fails if the agents are not ready in time, or if the user interrupts the command.
+/// After an error, the newly created objects are removed, unless `keep_on_failure` is set.
 pub(crate) async fn up(
     engine: &Engine,
     wanted: &Wanted,

@@ -2,9 +2,8 @@
 //!
 //! Each node has a static IP address, because etcd members store each other's addresses.
 //!
-//! By default, the search for a free subnet and free ports starts at a point that depends on the
-//! cluster's name. A recreated cluster therefore usually gets the same addresses, and two clusters
-//! rarely collide.
+//! By default, the cluster's name determines which subnet and ports are tried first. A recreated
+//! cluster therefore usually gets the same addresses, and two clusters rarely collide.
 
 use super::{compose, names};
 

@@ -260,8 +260,8 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
 const LINKS: &str = "RUN busybox --install -s /bin";
 
 /// Checks the Dockerfile without building it, since a build would need access to a registry. The
-/// Dockerfile's sources must exist, its labels must match the toolkit's image, and it must create
-/// the busybox links.
+/// Dockerfile must create the busybox links and set the same labels as the toolkit's image. The
+/// sources of its `COPY` lines must exist.
 fn lint(path: &PathBuf) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(path)
         .map_err(|e| Exit::error(Exit::FAILED, format!("{}: {e}", shown(path))))?;

@@ -16,7 +16,7 @@ pub(crate) enum Measure {
 }
 
 impl Measure {
-    /// Returns the flag that sets this quantity, the permitted range, and an example command.
+    /// Returns this quantity's command-line flag, its permitted range, and an example command.
     fn form(self) -> (&'static str, RangeInclusive<u32>, &'static str) {
         match self {
             Measure::Loss => ("--pct", 1..=100, "loss h3 20%"),

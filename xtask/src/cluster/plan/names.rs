@@ -1,4 +1,4 @@
-//! The names of clusters, nodes and their containers, networks and volumes.
+//! The names of clusters, nodes, containers, networks and volumes.
 
 use crate::paths::Exit;
 

@@ -74,7 +74,7 @@ pub(crate) struct View {
     /// Two addresses for each node: its IP address, and the `host:port` through which this machine
     /// reaches the node's client port.
     pub(crate) addresses: Vec<(String, String)>,
-    /// The connections between nodes that the toolkit is currently blocking.
+    /// The node-to-node connections that the toolkit is currently blocking.
     pub(crate) cuts: BTreeSet<Cut>,
     /// The packet losses, delays and rate limits that the toolkit is currently injecting.
     pub(crate) wears: Vec<Wear>,

@@ -72,9 +72,9 @@ impl Node {
         Ok(std::os::unix::fs::symlink(place, inside)?)
     }
 
-    /// Converts a path in the node to a path on this machine, by putting the node's folder in
-    /// front. If the path already starts with that folder, it is returned unchanged. Such complete
-    /// paths appear in the output of the node's agent.
+    /// Converts a path inside the node to a path on this machine. The result is the node's folder
+    /// followed by `path`. If the path already starts with that folder, it is returned unchanged.
+    /// Such complete paths appear in the output of the node's agent.
     fn below(&self, path: &str) -> Answer<PathBuf> {
         let disk = self.disk();
         let inside = Path::new(path).strip_prefix(&disk).unwrap_or(Path::new(path));

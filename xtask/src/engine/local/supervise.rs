@@ -105,7 +105,8 @@ pub(super) fn code(status: ExitStatus) -> i64 {
     status.code().or(status.signal().map(|signal| 128 + signal)).map_or(-1, i64::from)
 }
 
-/// Forwards each line from `from` to `to`. The lines need not be valid UTF-8.
+/// Reads lines from the stream and sends each line to the channel. The lines need not be valid
+/// UTF-8.
 async fn pass_on(from: impl AsyncRead + Unpin, to: mpsc::Sender<String>) {
     let mut from = BufReader::new(from);
     let mut line = Vec::new();

@@ -207,7 +207,7 @@ pub(crate) fn bridge(over: u8, nodes: &[u8]) -> anyhow::Result<(Vec<u8>, Vec<u8>
 /// Returns the nodes that `--mode unplug` must disconnect to create the requested cuts.
 ///
 /// # Errors
-/// Unplugging the nodes would cut more connections than requested.
+/// Fails if unplugging the nodes would cut more connections than requested.
 pub(crate) fn alone(
     pairs: &[(u8, u8)],
     sides: &[(Vec<u8>, Vec<u8>)],
@@ -235,8 +235,8 @@ pub(crate) fn parts(node: u8, peer: u8, cuts: &BTreeSet<Cut>) -> bool {
     node != peer && cuts.iter().any(|cut| ends.contains(&(cut.node, cut.peer)))
 }
 
-/// The script that makes a node's routes match `cuts`, and then prints the routes. A helper
-/// container runs the script.
+/// Returns a script that updates a node's routing table according to the given cuts. The script
+/// then prints the table. A helper container runs the script.
 pub(crate) fn script(node: u8, cuts: &BTreeSet<Cut>, place: &Place) -> String {
     let mut lines = vec![removal(
         (1..=names::MOST_NODES)
