@@ -120,8 +120,8 @@ async fn seed_with_expired_certificate_is_rejected() {
     let mut config = Site::new("h1").client_config(&[&url]);
     config.flags.tls.trusted_ca_file = Some(authority.file.clone());
     let want = format!(
-        "the certificate of {url} expired on 2025-01-01 00:00 UTC; renew it on that host, or \
-         correct this host's clock"
+        "the certificate of {url} expired on 2025-01-01 00:00 UTC; check this host's clock, or \
+         renew the certificate on that host"
     );
     assert_eq!(refused(config).await, (3, want));
 }
