@@ -46,7 +46,7 @@ fn watchcmd_output_runs_exec_until_it_leaves_the_graph() {
     site.write("site.yaml", WATCHING);
     nix::unistd::mkfifo(&site.path("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    // Opening the pipe for writing blocks until the `watchcmd` has the other end open. From then
+    // The call to `open` waits until the `watchcmd` has opened the other end of the pipe. From then
     // on, each line written to the pipe triggers the exec.
     let open = || std::fs::OpenOptions::new().write(true).open(site.path("pipe")).unwrap();
     let mut pipe = open();

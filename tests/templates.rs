@@ -54,7 +54,7 @@ const GREEDY: &[&str] = &[
      {% endfor %}",
 ];
 
-/// The fields of an export, each with a size of about `bytes`.
+/// Builds the fields of an export. The parameter is the approximate size of each field, in bytes.
 fn fields(bytes: usize) -> Fields {
     let text = "a".repeat(bytes);
     let list = (0..).take(bytes / 20).map(Value::Int).collect();

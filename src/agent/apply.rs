@@ -193,8 +193,8 @@ impl Agent {
             self.graph_file.log_change();
         }
         let failing = self.graph_file.error.take();
-        // `compile` starts to watch the exports that match the new collect rules, even if the file
-        // is invalid. So if the rules have changed, validate the file first.
+        // `compile` subscribes to the exports that match the new collect rules. It would do so even
+        // for an invalid file. So if the rules have changed, validate the file first.
         let same_rules = self.graph_file.program().collect == rules;
         let tried = if same_rules { Ok(()) } else { self.try_out() };
         let compiled = match tried {

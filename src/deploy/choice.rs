@@ -42,8 +42,9 @@ pub enum Next {
 pub enum Submission {
     /// No change: the deploy with this number already has the same content.
     Nothing(u64),
-    /// The newest deploy already has the same files, but targets fewer hosts, so the missing hosts
-    /// are added. The variant holds the deploy's number and its updated record.
+    /// The newest deploy already has the same files, but does not target all of the requested
+    /// hosts. The remaining hosts are added to that deploy. The variant holds the deploy's number
+    /// and its updated record.
     Extend(u64, Box<DeployRecord>),
     /// The directory is stored as a new deploy, with a new number.
     Store,

@@ -26,8 +26,8 @@ const LATER: Duration = Duration::from_secs(366 * 24 * 3600);
 /// come from the `wait` setting of collect rules.
 const WAITS_MAX: usize = 100;
 
-/// The input of a preview: the export policy, the host labels, the exports, and the graph files
-/// that deploys give to the hosts.
+/// The input of a preview: the export policy, the host labels, the exports, and each host's graph
+/// file before and after the deploy.
 #[derive(Clone, Debug, Default)]
 pub struct Scene {
     /// The export policy and the host labels.

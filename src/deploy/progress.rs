@@ -44,8 +44,9 @@ impl KnownHost {
 pub enum HostState {
     /// The host has applied its deploy without any failure.
     Converged(Option<u64>),
-    /// The host has not finished applying its deploy. If the finished hosts see different exports,
-    /// their graphs may still change, so they are reported as busy too.
+    /// The host is still applying its deploy, or its graph may still change. For example, suppose
+    /// h1 and h2 have finished, but h1 sees an export that h2 does not see yet. That export may
+    /// still change a graph, so all finished hosts are reported as busy.
     Busy,
     /// The host runs its deploy, but some resources have failed.
     Failed {

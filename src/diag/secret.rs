@@ -146,10 +146,9 @@ impl Indent {
         }
     }
 
-    /// Returns a column number that limits the search for this line's parent key. The parent key
-    /// must start to the left of that column.
+    /// Returns the first column that is too far to the right for this line's parent key.
     ///
-    /// Usually, the limit is this line's own indentation. For a list item, YAML allows the parent
+    /// Usually, this limit is the line's own indentation. For a list item, YAML allows the parent
     /// key to start in the same column as the dash. The limit for a list item is therefore the
     /// column after the dash.
     fn limit(&self) -> usize {

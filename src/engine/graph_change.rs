@@ -94,9 +94,8 @@ impl Engine {
         }
     }
 
-    /// Rebuilds each vertex's predecessors and successors from the edges of the new graph. If one
-    /// vertex no longer notifies another, any pending refresh from the first to the second is
-    /// discarded.
+    /// Rebuilds each vertex's predecessors and successors from the edges of the new graph. If
+    /// vertex A no longer notifies vertex B, any pending refresh from A to B is discarded.
     fn link(&mut self, new: &Graph) {
         for slot in &mut self.slots {
             slot.unlink();

@@ -138,8 +138,8 @@ impl Engine {
         self.inherited_refreshes.clear();
     }
 
-    /// Returns the refreshes for which no run has started yet. Each pair holds the notifying
-    /// resource and the resource to refresh.
+    /// Returns the refreshes that are still waiting for their resource to start a run. Each pair
+    /// holds the notifying resource and the resource to refresh.
     pub fn unhandled_refreshes(&self) -> Vec<(ResourceId, ResourceId)> {
         let of = |slot: &VertexState| {
             let to = slot.id.resource.clone();

@@ -81,8 +81,9 @@ impl Engine {
         let changed = slot.counts_as_change(ended, &outcome);
         let recovered = std::mem::take(&mut slot.was_troubled);
         // If this run changed something, the watch will report that change as an event, called an
-        // echo. A polled resource has no watch, and so it has no echo. If an echo triggered this
-        // run, treat the next event as an ordinary event.
+        // echo. A polled resource has no watch, and so it has no echo. If this run was itself
+        // triggered by an echo, do not expect another echo. The rate limit then applies to the next
+        // event as usual.
         slot.expects_echo =
             matches!(outcome, Outcome::Changed(_)) && slot.poll.is_none() && !ended.from_echo;
         slot.last = Some(Ok(outcome));
@@ -133,8 +134,8 @@ impl Engine {
     /// `false` for other runs.
     ///
     /// The result of the run is discarded. But the run may have made a change that the successors
-    /// need to know about. If the vertex was replaced, the new vertex notifies them of that change
-    /// after its next successful run.
+    /// need to know about. If the vertex was replaced, the new vertex inherits the change. The
+    /// successors are notified when the new vertex has run successfully.
     fn removed_run_finished(&mut self, end: &RunEnd) -> bool {
         let resource = &end.vertex.resource;
         match self.removed_runs.get(resource) {

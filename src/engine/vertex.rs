@@ -74,9 +74,10 @@ pub(super) struct VertexState {
     /// Set while the rate limit is delaying an event. If something else triggers a run in the
     /// meantime, that run handles the event too. The flag is then cleared.
     pub(super) awaits_token: bool,
-    /// Whether the engine expects the watch to report a change that the last run made. Such a watch
-    /// event is called an echo, and is exempt from the rate limit. The engine expects no echo from
-    /// a polled resource. The flag also stays false after a run that was triggered by an echo.
+    /// Whether the engine expects an echo. When a run changes something, the watch reports that
+    /// change as an event. This event is called an echo, and is exempt from the rate limit. The
+    /// engine expects no echo from a polled resource. The flag also stays false after a run that
+    /// was triggered by an echo.
     pub(super) expects_echo: bool,
     /// Whether an echo is the trigger for the next run. An echo is a watch event that the previous
     /// run probably caused.

@@ -107,7 +107,7 @@ impl Origin {
 /// and the new graph.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edge {
-    /// Whether a change of the edge's source resource refreshes its target resource.
+    /// Whether the edge's target is refreshed when a run of the source changes something.
     pub notify: bool,
     /// Whether the edge is declared or automatic.
     pub origin: EdgeOrigin,
@@ -125,9 +125,8 @@ pub enum EdgeOrigin {
 }
 
 impl Graph {
-    /// Replaces each unchanged vertex with the same vertex from the graph `old`. Unchanged
-    /// resources thus keep their state from earlier runs. Afterwards, the two graphs share each
-    /// unchanged vertex through an `Arc`.
+    /// Makes this graph share each unchanged vertex with the previous graph (`old`), through an
+    /// `Arc`. Unchanged resources thus keep their state from earlier runs.
     pub fn keep(&mut self, old: &Graph) {
         for (id, vertex) in &mut self.vertices {
             if let Some(before) = old.vertices.get(id).filter(|before| *before == vertex) {

@@ -167,7 +167,7 @@ impl<'a> OpenDirectory<'a> {
     /// Opens the parent directory of `at`, like [`OpenDirectory::to`], but uses the cache `ways`.
     ///
     /// The path may be confined to a directory, `at.within`. The cached handle is reused if both
-    /// the parent directory and this confinement are unchanged. Otherwise a new handle replaces the
+    /// `at.within` and the parent directory are unchanged. Otherwise a new handle replaces the
     /// cached one.
     pub(super) fn along(at: ConfinedPath<'a>, ways: &OpenDirectories) -> io::Result<Self> {
         let (parent, name) = split(at.path);

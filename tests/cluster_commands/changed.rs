@@ -204,8 +204,8 @@ fn host_that_is_away_keeps_its_place_until_its_time_ends() {
         host["agent"].is_null() && host["why"].to_string().contains(why)
     };
     // The killed agent holds an etcd lease that reserves its host name. Wait until this lease
-    // expires. Normally, the cluster would then replace the host. Here it must not, because the
-    // `cluster away` command above announced that the host may be absent for an hour.
+    // expires. Normally, the cluster would then replace the host. But the `cluster away` command
+    // above announced that the host may be absent for an hour. So the host must stay a member.
     hosts[0].until("its claim is gone", is_away);
     std::thread::sleep(Duration::from_secs(5));
     let report = hosts[0].cluster(&["status", "--json"]).json();

@@ -219,7 +219,8 @@ fn program() -> Command {
     command
 }
 
-/// Hosts `h1` to `hN` in a cluster with this number of voters.
+/// Starts a cluster of `n` hosts, named `h1`, `h2` and so on. The parameter `voters` is the desired
+/// number of voters.
 pub(crate) fn hosts(n: usize, voters: u16) -> Vec<Host> {
     let mut hosts: Vec<Host> = (1..=n).map(|n| Host::new(&format!("h{n}"))).collect();
     let seed = hosts[0].client_url();

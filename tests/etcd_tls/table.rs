@@ -145,8 +145,8 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
 
 /// Whether an impostor can get the CA key by pretending to run another host's etcd member.
 ///
-/// - `one`, `first`: the agent and the host that really run the member.
-/// - `host`, `name`: the impostor and its name.
+/// - The parameter `first` is the host that really runs the member. Its agent is passed as `one`.
+/// - The parameter `host` is the impostor. Its host name is passed as `name`.
 ///
 /// The store records which host runs each member. This function writes the impostor's name into the
 /// member's record. It then requests the CA key with the impostor's certificate.

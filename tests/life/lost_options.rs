@@ -150,8 +150,8 @@ fn spoil(words: &[String], wrong: &Wrong) -> Vec<String> {
     let takes = |at: usize| options.get(at + 1).is_some_and(|next| !next.starts_with("--"));
     let mut options = options.to_vec();
     match wrong {
-        // Drop all options except `--hostname`, because the agent must keep its name. A real agent
-        // can get its name from the machine, but a test agent needs this option.
+        // Drop all options except `--hostname`. That option stays because the agent must keep its
+        // name. A real agent can get its name from the machine, but a test agent needs this option.
         Wrong::AllMissing => options.truncate(2),
         Wrong::Missing(flag) => {
             let at = at(flag);

@@ -49,8 +49,9 @@ pub(crate) struct Agent {
     /// The time at which the agent made its shutdown plan, and whether the plan is to leave the
     /// cluster.
     plan: Option<(u64, bool)>,
-    /// Whether more than `SETTLED` milliseconds passed between the previous fault and the request
-    /// to stop this agent. That is enough time for the controller to notice the fault.
+    /// Whether this agent was asked to stop during a calm period. A period is calm if the last
+    /// fault is more than `SETTLED` milliseconds old. That is enough time for the controller to
+    /// notice the fault.
     pub(crate) calm: bool,
     /// Becomes true during the shutdown. From then on, the agent does not act as the controller,
     /// and does not refresh the lease on its host name.

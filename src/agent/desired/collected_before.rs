@@ -54,7 +54,7 @@ impl CollectedBefore {
     /// method returns false in either of these cases:
     /// - The agent used the `--collect` option to get exports in the past, but now runs without it.
     /// - The host has collect rules (`collects` is true), but has no record of any export from
-    ///   another host. That record may have been lost with the state directory.
+    ///   another host. The state directory may have been lost, along with all such records.
     pub(crate) fn is_sure(self, collects: bool) -> bool {
         let lost_option = self.by_option && self.without_option;
         !lost_option && (self.others || !collects)

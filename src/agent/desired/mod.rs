@@ -27,8 +27,8 @@ pub(super) struct DesiredState {
     /// render.
     pub(super) template_failures: Vec<String>,
     /// All resources that were collected with `gone: remove`, as saved in the state directory.
-    /// Suppose an export is withdrawn while the agent is stopped. After the restart, this list
-    /// shows the agent which resource to remove.
+    /// Suppose an export is withdrawn while the agent is stopped. After the restart, the agent uses
+    /// this list to find the resource that it must remove.
     pub(super) pending_removals: Vec<Collected>,
     /// The state of the connection to the store (syncing, live or stale) when the exports were
     /// read.

@@ -137,7 +137,7 @@ pub(super) struct Follower {
     /// True once the follower has finished its first read of everything that the collect rules
     /// need.
     started: bool,
-    /// The identity and revision that the store had when the follower was last in sync with it.
+    /// The store's identity and revision, from the last time that the follower was in sync.
     known: Option<StoreVersion>,
     /// A message for the user, if the store seems to have been replaced or rolled back.
     doubt: Option<String>,

@@ -119,8 +119,9 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many delayed exports still have an earlier version in the store. With `export: true`,
-    /// the agent delays publishing a resource until that resource starts to run on this host.
+    /// How many exports are waiting to replace an earlier version in the store. With
+    /// `export: true`, the agent delays publishing a resource until that resource starts to run on
+    /// this host.
     pub stays: usize,
     /// Messages for the user. Each describes a problem with publishing, or a write that `--noop`
     /// has prevented.

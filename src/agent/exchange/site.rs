@@ -29,8 +29,8 @@ use crate::store::{Change, Entry, PREFIX, Store};
 const FILE: &str = "site.json";
 /// How long to wait before asking etcd again whether authentication is enabled.
 const AUTH_RETRY: Duration = Duration::from_secs(2);
-/// When the hosts, their labels or the policy change, the agent waits this long before it updates
-/// the etcd permissions. One update can then cover several changes.
+/// How long the agent waits before it updates the etcd permissions. The wait starts with a change
+/// to the hosts, their labels or the policy. One update can then cover several changes.
 const CHANGE_DELAY: Duration = Duration::from_millis(500);
 
 /// Starts a task that watches the store for the host labels, the policy, and the list of

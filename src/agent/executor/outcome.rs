@@ -136,9 +136,8 @@ impl Executor {
         self.feed(Event::Finished { vertex, run, result, sent }).await;
     }
 
-    /// When an export is withdrawn, the agent may run the collected resource again to remove it
-    /// from this host. Once that removal has succeeded, this function adds the resource to
-    /// `news.removed`.
+    /// Adds a collected resource to `news.removed` after the agent has removed it from this host.
+    /// Such a removal can follow when the resource's export is withdrawn.
     fn note_removal(&mut self, vertex: &VertexId, result: &Result<Outcome, String>) {
         let done = matches!(result, Ok(Outcome::Unchanged | Outcome::Changed(_)));
         let now = done && !self.awaited.removals.is_empty() && self.engine.vertex(vertex).is_some();

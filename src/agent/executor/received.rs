@@ -15,8 +15,8 @@ struct Built {
     result: Result<Arc<dyn Resource>, String>,
 }
 
-/// Caches each resource that was rebuilt with values from `recv`. Also remembers which values could
-/// not be sent.
+/// Caches each resource that was rebuilt with values from `recv`. Also remembers which values a
+/// resource failed to send to other resources.
 #[derive(Default)]
 pub(crate) struct ReceivedValues {
     built: HashMap<VertexId, Built>,

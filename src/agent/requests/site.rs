@@ -488,16 +488,16 @@ impl SiteRequests {
             let Some(first) = of_host.first() else { continue };
             let host = name(&first.from)?;
             let presence = keys::presence(&host);
-            // A running agent must keep its exports. An agent writes its presence key when it
-            // starts. So delete the exports only if that key has not changed since the exports were
-            // listed. Take the key's expected revision from the same snapshot as the list
+            // Do not delete the exports of a running agent. An agent writes its presence key when
+            // it starts. So delete the exports only if that key has not changed since the exports
+            // were listed. Take the key's expected revision from the same snapshot as the list
             // (`parts`). Do not read the revision from the store again, because an agent may have
             // started in the meantime. The guard would then miss that start, and a running agent
             // would lose its exports.
             let guard = match online.get(presence.as_str()).copied() {
-                // The host is online. `Self::purge` skips online hosts unless they are
-                // decommissioned, so this host is decommissioned. Nobody collects the exports of a
-                // decommissioned host, so it is safe to remove them.
+                // The host is online, but `Self::purge` did not skip it. That happens only if the
+                // host is decommissioned. Nobody collects the exports of a decommissioned host, so
+                // it is safe to remove them.
                 Some(revision) => Compare::Revision(presence, revision),
                 None => Compare::Missing(presence),
             };

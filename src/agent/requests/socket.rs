@@ -111,7 +111,7 @@ enum Question {
 pub struct Request {
     /// The requested topic.
     pub topic: Topic,
-    /// The name of the collect rule that may exceed its `max_drop`. Set only for
+    /// The name of the collect rule that is allowed to exceed its `max_drop`. Set only for
     /// [`Topic::AcceptRule`].
     pub name: Option<String>,
     /// The channel for the answer, which is JSON.

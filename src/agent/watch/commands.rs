@@ -33,13 +33,12 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause before a command is restarted.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// How long a restarted command must run before its last error is cleared. If the command prints a
-/// line, the error is cleared sooner.
+/// The minimum time that a restarted command must run before its last error is cleared. If the
+/// command prints a line, the error is cleared sooner.
 ///
-/// If the pause before the restart was longer than `SETTLED`, the length of that pause is used
-/// instead. This keeps the error visible while the command fails repeatedly. For example, after a
-/// pause of 4 s, the command must run for 4 s to clear its error. If it fails again after 3 s, the
-/// error stays.
+/// The command must also run for at least as long as the pause before its restart. This keeps the
+/// error visible while the command fails repeatedly. For example, after a pause of 4 s, the command
+/// must run for 4 s to clear its error. If it fails again after 3 s, the error stays.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long to keep reading output after the command has ended. The time is limited, because a

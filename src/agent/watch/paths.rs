@@ -153,9 +153,10 @@ pub(super) struct PathRegistry {
     wants: HashMap<u64, Want>,
     /// Sorted, so that a directory comes before its entries.
     dirs: BTreeMap<PathBuf, Dir>,
-    /// Counts the tracked directories by the last component of their path. For example, `/a/x` and
-    /// `/b/x` give the name `x` a count of 2. Most inotify events are about a plain file. If an
-    /// event's file name is not in this map, the search for a matching directory can be skipped.
+    /// For each directory name, the number of tracked directories with that name. For example,
+    /// `/a/x` and `/b/x` give the name `x` a count of 2. Most inotify events are about a plain
+    /// file. If an event's file name is not in this map, the search for a matching directory can be
+    /// skipped.
     last_names: HashMap<OsString, usize>,
     /// For each kernel watch, all known paths that lead to the watched directory. Symbolic links
     /// can give one directory several paths.

@@ -1,6 +1,6 @@
 //! Command-line flags of the etcd process, and the etcd versions that support them. Some flags have
 //! different defaults in different etcd versions. The defaults of other flags could make etcd
-//! create a new cluster by accident. The agent therefore sets both groups of flags explicitly.
+//! create a new cluster by accident. The agent therefore sets all of these flags explicitly.
 
 use std::path::Path;
 

@@ -153,11 +153,12 @@ pub enum Command {
         /// How many seconds the controller should wait before it adds this host as a member.
         not_before: u64,
     },
-    /// Prepare to create a cluster. This archives old data, generates the cluster's UUID and its
-    /// `--initial-cluster-token`, and sets the phase to `bootstrapping`.
+    /// Prepare to create a cluster. The agent archives old data, generates the cluster's UUID and
+    /// its `--initial-cluster-token`, and sets the phase to `bootstrapping`.
     Found,
-    /// Prepare to join the cluster. This archives old data, saves the member ID and member list
-    /// that the controller sent, and sets the phase to `joining`.
+    /// Prepare to join the cluster. The agent first archives old data. It then saves the member ID
+    /// and the member list, which both come from the controller. Finally, it sets the phase to
+    /// `joining`.
     Follow,
     /// If this host's URLs in the member list are outdated, ask another voter to correct them.
     Readdress,

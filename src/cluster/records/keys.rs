@@ -99,7 +99,7 @@ pub fn revoked(key: &str) -> String {
 pub enum PerHost {
     /// A running agent's claim to its name.
     Host,
-    /// A spare's offer to run etcd.
+    /// A host's offer to run etcd. A host that makes this offer is called a spare.
     Volunteer,
     /// A nomination: the controller asks a host to start etcd as a new member.
     Nominate,

@@ -73,8 +73,8 @@ pub struct MemberView {
     /// require the member to have a leader.
     #[serde(default)]
     pub answers: bool,
-    /// When this host last saw a change in whether the member answers. The time is in seconds since
-    /// 1970, and is used only for display.
+    /// The time at which this host last saw the member start or stop answering. The time is in
+    /// seconds since 1970, and is used only for display.
     #[serde(default)]
     pub since: u64,
     /// The member is the leader.

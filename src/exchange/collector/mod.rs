@@ -127,14 +127,15 @@ pub struct Collector {
     /// first use.
     occupied: Arc<OnceLock<Occupied>>,
     /// The removals that the agent saved before it restarted. Each entry says how to remove one
-    /// collected resource. The collector applies the entry once no host exports that resource.
+    /// collected resource. The collector applies the entry when no host exports that resource any
+    /// more.
     pending_removals: Vec<Collected>,
 }
 
 impl Collector {
     /// Creates a collector. The parameter `pending_removals` is a list that the agent saved before
     /// it restarted. Each entry says how to remove one collected resource. For example, an entry
-    /// removes a file by setting `state: absent` for its path. The collector applies the entry once
+    /// removes a file by setting `state: absent` for its path. The collector applies the entry when
     /// the resource's export is withdrawn.
     pub fn new(pending_removals: Vec<Collected>) -> Self {
         Collector { pending_removals, ..Collector::default() }

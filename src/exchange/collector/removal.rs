@@ -1,7 +1,7 @@
-//! Removes resources that no host exports any more, for rules with `gone: remove`. The agent undoes
-//! such a resource by applying a replacement once. For a file, the replacement has the same path
-//! and `state: absent`. Removal also covers resources that the agent created before its last
-//! restart.
+//! Removes resources that no host exports any more, for rules with `gone: remove`. The agent
+//! replaces such a resource with its opposite, which is applied only one time. For a file, the
+//! opposite has the same path and `state: absent`. Removal also covers resources that the agent
+//! created before its last restart.
 //!
 //! A resource is not removed in these cases:
 //! - This host has not read all exports yet.
@@ -83,7 +83,7 @@ fn removing(rules: &Rules) -> impl Iterator<Item = &Arc<CompiledRule>> {
 /// resource that takes its place in the next graph:
 /// - Usually a resource that undoes the original, such as a file with `state: absent`.
 /// - The same resource, if this host cannot tell yet whether the export was withdrawn.
-/// - The same resource, if it is already undoing an earlier resource.
+/// - The same resource, if it is already a removal (its `gone` flag is set).
 /// - `None`, if the agent stops managing the resource and does not undo it.
 fn of_this_run(
     context: &Context<'_>,
@@ -203,7 +203,7 @@ fn removal(
 /// Each collected resource gets a removal if its rule has `gone: remove`, except in these cases:
 /// - This host exported the resource. After a restart, this host's own exports can look withdrawn
 ///   until the agent publishes them again.
-/// - The removal would have a field that may hold a secret. Secrets must not reach the disk.
+/// - Undoing the resource requires a field that may hold a secret. Secrets must not reach the disk.
 ///
 /// The parameter `before` is the previous list. Its unfinished removals stay in the result.
 pub(super) fn pending(

@@ -43,8 +43,9 @@ pub enum Key {
     Publisher(HostName),
     /// The presence record of a host.
     Presence(HostName),
-    /// A key that expires when the host has been offline for the given number of seconds. An export
-    /// with a lifetime of that many seconds stays valid until the key expires.
+    /// A key that expires when the host has been offline for the given number of seconds. For
+    /// example, an export with a lifetime of 60 seconds stays valid until the 60-second key
+    /// expires.
     Lifetime(HostName, u64),
     /// The settings that operators have given a host, such as its labels.
     Host(HostName),

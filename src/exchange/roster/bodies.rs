@@ -36,8 +36,8 @@ pub(super) struct Bodies {
 }
 
 impl Bodies {
-    /// The fields of a large export are stored outside the export's record. This function copies
-    /// them from the cache into the record, if this host needs them and has already fetched them.
+    /// The fields of a large export are stored outside the export's record. If this host needs the
+    /// fields and has already fetched them, this function copies the cached fields into the record.
     pub(super) fn read(&self, mut known: StoredRecord) -> StoredRecord {
         let Some(body) = &known.body else { return known };
         let wanted = self.wanting.as_ref().is_some_and(|wanting| (wanting.0)(&known.export));

@@ -153,8 +153,8 @@ fn any_history() -> impl Strategy<Value = Vec<History>> {
     let name = prop_oneof![Just("a"), Just("b"), Just("/c")];
     // Give each export record a version number (generation) from 1 to 4. Each host also announces
     // its latest complete version, in its publisher record. The roster does not use exports with a
-    // higher version. Hosts h1 and h2 eventually announce version 5 (see below). No export has a
-    // higher version, so the roster then uses all exports of these two hosts.
+    // higher version. Hosts h1 and h2 eventually announce version 5 (see below). Every export's
+    // version is below 5. In the end, the roster therefore uses all exports of these two hosts.
     let value = (1..5u64, any::<bool>(), 0..8u8).prop_map(|(generation, permanent, odd)| {
         let life = if permanent { Life::Permanent } else { Life::Session };
         match odd {
@@ -247,8 +247,8 @@ proptest! {
         let mut read = Roster::default();
         read.replace("", snapshot);
         prop_assert_eq!(settled(&played), settled(&read));
-        // The roster `played` received the changes step by step. The roster `read` loaded one
-        // snapshot. Both rosters must have the same digest and the same host lists.
+        // One roster (`played`) received the changes step by step. The other roster (`read`) loaded
+        // a single snapshot. Both rosters must have the same digest and the same host lists.
         prop_assert_eq!(played.digest(), read.digest());
         prop_assert_eq!(played.present_hosts(), read.present_hosts());
         prop_assert!(played.incomplete().eq(read.incomplete()));

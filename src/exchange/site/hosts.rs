@@ -153,7 +153,7 @@ impl Site {
     }
 }
 
-/// The records that a [`Site`] is made from, kept up to date with the store.
+/// An up-to-date copy of the store records that are needed to build a [`Site`].
 #[derive(Debug, Default)]
 pub struct SiteRecords {
     entries: BTreeMap<String, Entry>,

@@ -219,8 +219,9 @@ impl<'a> DirEntry<'a> {
     /// the time of the rename. To remove a directory that is in the way, use the callback `room`,
     /// which runs just before the rename.
     ///
-    /// If the parameter `new` is false, the old file's extended attributes are copied. The data is
-    /// not synced to disk, because `fsync` takes several times as long as the write.
+    /// Set the parameter `new` to false if a file already exists here. That file's extended
+    /// attributes are then copied to the temporary file. The data is not synced to disk, because
+    /// `fsync` takes several times as long as the write.
     pub(in crate::kind) fn replace(
         &self,
         filling: Filling<'_>,

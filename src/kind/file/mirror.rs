@@ -221,8 +221,8 @@ fn bounded(base: &Path, entries: usize) -> Result<(), Trouble> {
     )))
 }
 
-/// Lists the existing entries of the managed directory. Descends into a subdirectory only if the
-/// source has it too, or if another resource manages a path in it.
+/// Lists the existing entries of the managed directory. Descends only into subdirectories that also
+/// exist in the source directory, or that contain a path of another resource.
 fn list_there(
     base: &Path,
     root: &mut Root,

@@ -34,8 +34,8 @@ impl Spared {
     /// other hosts.
     ///
     /// Normally, this function reads the paths from the list in the state directory. If that list
-    /// does not exist yet, the function returns every path that `steps` would remove. If `keep` is
-    /// true, it also saves these paths as the new list.
+    /// does not exist yet, the purge must remove nothing. So the function returns every path that
+    /// `steps` plans to remove. If `keep` is true, it also saves these paths as the new list.
     pub(super) fn paths(&self, steps: &[Step], keep: bool) -> Result<BTreeSet<PathBuf>, Trouble> {
         let failed = |why: String| Trouble::Failed(format!("{}: {why}", self.directory.display()));
         match std::fs::read(&self.note) {

@@ -20,8 +20,8 @@ use crate::store::PREFIX;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The shortest and the longest delay between two searches for a working member.
 const SEARCH_DELAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
-/// The delay between two searches for a working member grows during an outage. To get the delay,
-/// divide the duration of the outage so far by this number.
+/// During an outage, the client waits longer and longer between searches for a working member. To
+/// get the delay, divide the duration of the outage so far by this number.
 const DELAY_FRACTION: u32 = 16;
 /// The intervals of HTTP/2 pings on channels with open streams. `PING_OTHERS` is for an external
 /// etcd. `PING_OURS` is for an etcd that an agent has started; such an etcd allows more frequent

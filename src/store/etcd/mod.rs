@@ -54,8 +54,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// attempts take about as long as a leader election. So the call reaches a new leader quickly. For
 /// each later attempt, the time limit doubles, in case the store is just slow.
 const SHORT_ATTEMPTS: u32 = 4;
-/// The maximum size of an answer from etcd. The client library's default of 4 MiB is too small for
-/// some pages of a range.
+/// The maximum size of an answer from etcd. Large ranges of keys are read in pages. A single page
+/// can exceed the client library's default limit of 4 MiB.
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
 /// The delay after an attempt that failed.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -351,7 +351,8 @@ impl Store for EtcdStore {
     async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError> {
         self.call(|mut client: Client| async move {
             // `lease_keep_alive` renews the lease once and waits for etcd's answer. The library
-            // does not expose the response header, so this closure returns `None` instead.
+            // does not expose the response header, so this closure returns `None` in place of a
+            // header.
             client.lease_keep_alive(lease.0).await?;
             Ok((None, ()))
         })

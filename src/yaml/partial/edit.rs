@@ -141,7 +141,7 @@ struct Cut<'a> {
     /// The part to parse again, as it appears in the edited file.
     text: &'a str,
     /// Two dummy YAML lines, `r:` and `k:`. Both lines are put in front of `text` before parsing.
-    /// They replace the real parent keys, such as `resources:` and `file:`.
+    /// They stand in for the real parent keys, such as `resources:` and `file:`.
     context: String,
     /// A dummy entry (`- ~`) that is appended to `text` before parsing. Empty if `text` reaches the
     /// end of the file.

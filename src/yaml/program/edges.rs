@@ -12,8 +12,8 @@ use crate::yaml::{expect, scalar};
 pub(crate) const KEYS: [&str; 4] = ["name", "from", "to", "notify"];
 pub(crate) const END_KEYS: [&str; 2] = ["kind", "name"];
 
-/// Reads the value of the key `edges`, and appends each edge to the parameter `edges`. An edge with
-/// a missing or invalid `from` or `to` is reported and skipped.
+/// Reads the `edges:` section of a graph file, and appends each edge to the given vector. An edge
+/// with a missing or invalid `from` or `to` is reported and skipped.
 pub(crate) fn read(
     kinds: &[&Kind],
     shelf: &ReadSoFar,

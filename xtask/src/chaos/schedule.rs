@@ -14,8 +14,8 @@ use crate::random::Dice;
 
 /// The shortest and the longest time between two events, in milliseconds.
 const GAP_MS: (u64, u64) = (700, 3500);
-/// On average, one in this many events is a power failure of all nodes. The schedule keeps power
-/// failures rare, because no node answers for a while afterwards.
+/// The average number of events from one power failure of all nodes to the next. The schedule keeps
+/// power failures rare, because no node answers for a while afterwards.
 const BLACKOUT: u64 = 24;
 /// A node may leave the cluster only if at least this many nodes are running.
 const LEAST: usize = 4;
@@ -252,8 +252,8 @@ impl World {
     /// that state, 75% of the calls to this function omit all single-node faults and all network
     /// faults.
     ///
-    /// This limit does not apply to a power failure of all nodes. That fault is meant to stop the
-    /// cluster, and is chosen separately.
+    /// A power failure of all nodes is meant to stop the cluster. It is chosen separately, so the
+    /// 75% rule does not apply to it.
     fn choices(&self, dice: &mut Dice, kinds: &[Kind]) -> Vec<Action> {
         let mut choices = Vec::new();
         let (up, down) = (self.of(Fate::Up), self.of(Fate::Down));

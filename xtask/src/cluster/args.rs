@@ -265,7 +265,7 @@ impl Up {
     /// If `--example` is given, copies the node count and the voter count from that example.
     ///
     /// # Errors
-    /// There is no such example.
+    /// Fails if the example does not exist.
     pub(crate) fn describe(&mut self, examples: Examples) -> anyhow::Result<()> {
         let Some(name) = &self.example else { return Ok(()) };
         let example = examples(name)?;

@@ -33,9 +33,10 @@ enum Pick {
     Nothing,
 }
 
-/// Chooses an engine. The parameter named `has` is true if the cluster already exists as plain
-/// processes. `answers` is true if the container engine responds. `makes` is true if the command
-/// creates a cluster.
+/// Chooses an engine. The three boolean parameters say:
+/// - whether the cluster already exists as plain processes (`has`)
+/// - whether the container engine responds (`answers`)
+/// - whether the command creates a cluster (`makes`)
 fn pick(choice: Choice, has: bool, answers: bool, makes: bool) -> Pick {
     match choice {
         Choice::Docker if answers => Pick::Engine,

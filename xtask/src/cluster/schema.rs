@@ -16,8 +16,8 @@ const VERBS: [&str; 9] =
 /// the JSON on standard input instead, one value per line.
 ///
 /// # Errors
-/// The command does not exist, or the JSON does not match. The error names the path of the
-/// mismatch.
+/// Fails if the command has no schema, or if the JSON does not match the schema. The error names
+/// the path of the mismatch.
 pub(super) fn schema(verb: Option<&str>, check: bool) -> anyhow::Result<ExitCode> {
     let Some(verb) = verb else {
         let all: serde_json::Map<String, Value> =

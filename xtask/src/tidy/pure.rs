@@ -7,8 +7,8 @@ use syn::visit::{self, Visit};
 use super::finding::Finding;
 use super::source::Source;
 
-/// Prefixes of the Rust paths that are forbidden in pure modules, which must be free of I/O, clocks
-/// and randomness. [`ENDS`] lists the forbidden suffixes.
+/// Prefixes of the Rust paths that are forbidden in pure modules. A pure module must be free of
+/// I/O, clocks and randomness. [`ENDS`] lists the forbidden suffixes.
 const BEGINNINGS: [&[&str]; 9] = [
     &["tokio"],
     &["tokio_util"],

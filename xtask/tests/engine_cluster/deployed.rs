@@ -35,8 +35,8 @@ fn engine_directory_of_this_machine_is_deployed_to_all_nodes() {
     assert!(!left.contains("deploy"), "{left}");
 }
 
-/// Simulates a deploy that disconnects a node by changing the node's firewall. A node cannot change
-/// its own firewall, so the deploy only writes "closed" to a file. When that text appears, the test
+/// Simulates a deploy with a bad firewall rule that disconnects a node. A node cannot change its
+/// own firewall, so the deploy only writes "closed" to a file. When that text appears, the test
 /// itself disconnects the node with `cluster isolate`.
 #[test]
 fn engine_host_that_a_deploy_cuts_off_returns_by_itself() {

@@ -121,8 +121,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     }
 
     /// Connects the pool to the agent's event loop. The event loop is a future, and waits for
-    /// results in [`Pool::finished`]. From now on, a pool thread delivers results by polling the
-    /// event loop directly.
+    /// results in [`Pool::finished`]. After this call, a pool thread delivers its results by
+    /// running the event loop itself. To do so, the thread polls that future.
     pub(crate) fn set_loop(&self, agent_loop: Weak<dyn LoopPoll>) {
         // There is only one loop, so this is set once.
         self.shared.agent_loop.set(agent_loop).ok();
@@ -152,8 +152,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     pub(crate) async fn finished(&self) -> Vec<T> {
         let mut notified = pin!(self.shared.finished.notified());
         // A pool thread usually does not signal `self.shared.finished`. Instead, the thread stores
-        // its results and polls the event loop. The event loop in turn polls the closure below. So
-        // the closure must look for stored results on every call, even without a signal.
+        // its results and then runs the agent's event loop itself. The event loop polls the closure
+        // below. So the closure must look for stored results on every call, even without a signal.
         poll_fn(|context| {
             loop {
                 let done = self.shared.lock().take();

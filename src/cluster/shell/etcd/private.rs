@@ -131,8 +131,8 @@ impl Private {
         self.until(asked, |probe| probe.leader == probe.member).await
     }
 
-    /// Waits until the member list contains the given ID. etcd loads this list from its log, so the
-    /// function also waits for the list to stop changing.
+    /// Waits until the member list contains the given ID. The list can still change while etcd
+    /// replays its log. So the function also waits until the list is stable.
     pub(crate) async fn lists(&self, member: u64) -> Result<Vec<Member>, String> {
         let (mut last, mut same) = (Vec::new(), 0);
         let read = |members: &Vec<Member>| {

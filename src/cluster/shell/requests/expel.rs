@@ -38,7 +38,7 @@ impl Operator {
     /// Revokes all certificates of a host.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn revoke(&self, host: &str) -> Result<Revoked, String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         if !agent.tls.by_authority() {
@@ -63,7 +63,7 @@ impl Operator {
     /// be used again.
     ///
     /// # Errors
-    /// The store does not answer.
+    /// Fails if the store does not answer.
     pub async fn end_tokens(&self, host: &str) -> Result<(), String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         let found = agent.store.range(&keys::tokens()).await.map_err(|why| why.to_string())?;

@@ -15,8 +15,9 @@ use crate::cluster::shell::{state_folder, tls};
 use crate::cluster::startup::{Contact, Listed};
 use crate::cluster::state_folder::StateIdentity;
 
-/// How long a restarting member waits for the other members to answer. The wait is short, because
-/// members without a quorum might not answer until this member runs.
+/// How long a restarting member waits for the other members to answer. If they have no quorum, they
+/// might not answer until this member runs. A long wait would then only delay the restart, so the
+/// wait is short.
 ///
 /// But a healthy cluster must have time to answer, even on a slow network. Suppose this machine is
 /// a clone of a member that is still running. Only the cluster's answer reveals that the original
@@ -115,8 +116,8 @@ async fn contact(
         let listed = identity.member.is_some_and(|own| members.iter().any(|m| m.id == own));
         let led = probe.is_some_and(|probe| probe.leader != 0);
         if identity.member.is_some() && !listed && !led {
-            // Ignore this answer. The local member is missing from the list, but a list from an
-            // etcd without a leader may be out of date.
+            // Ignore this answer. The local member is missing from the list, but the contacted etcd
+            // reported no leader. Its list may therefore be out of date.
             continue;
         }
         // Try to start etcd if this member is in the member list of at least one host. If the

@@ -84,8 +84,8 @@ pub(in crate::cluster::shell) async fn mint_shared(
     let done = store.txn(Txn { when, then: vec![put] }).await.map_err(failed)?;
     // Suppose the transaction wrote the record, but the response was lost. The store client then
     // sends the transaction again, and this time `Compare::Missing` fails. So read the record back
-    // from the store. No other host knows the new token, so an identical record proves that the
-    // first attempt succeeded.
+    // from the store. No other host knows the new token, so only this call can have written its
+    // record. If the stored record equals `value`, the first attempt succeeded.
     let ours = done.applied
         || (done.repeated && {
             let now = store.range(&key).await.map_err(failed)?;

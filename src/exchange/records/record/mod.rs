@@ -29,7 +29,8 @@ use crate::spec::{Fields, HostSelector, Value};
 pub(super) const VERSION: u64 = 1;
 /// The format version of records that have labels or are restricted to certain hosts.
 const VERSION_WITH_TERMS: u64 = 2;
-/// The format version of records that have a separate [`Body`], or a lifetime given in seconds.
+/// The format version of records that have a separate [`Body`]. Records with a lifetime in seconds
+/// also use this version.
 const VERSION_WITH_MORE: u64 = 3;
 /// The format version of records with sealed fields.
 const VERSION_WITH_SEAL: u64 = 4;

@@ -152,7 +152,8 @@ fn search(
 /// book's search index includes that output. Returns the term and the page that contains it.
 ///
 /// The term must appear in the recorded output of exactly one page, and in no Markdown source. Such
-/// terms can exist because a chapter may write `...` in place of some output lines.
+/// terms can exist because a chapter's Markdown may replace output lines with `...`. The recorded
+/// output still contains those lines.
 fn only_recorded<'a>(texts: &str, shown: &[(&'a Page, BlockRecord)]) -> Option<(String, &'a Page)> {
     static WORD: LazyLock<Regex> =
         LazyLock::new(|| Regex::new("^[a-z]{6,20}$").expect("a valid pattern"));

@@ -55,8 +55,8 @@ pub(crate) struct Around {
     pub(crate) toolkit: String,
 }
 
-/// The digest of everything that a chapter depends on. `inputs` lists the local files that the
-/// chapter's `cargo xtask` commands use, as a map from path to digest.
+/// The digest of everything that a chapter depends on. The chapter's `cargo xtask` commands may use
+/// local files. The parameter `inputs` maps the path of each such file to its digest.
 pub(crate) fn key(
     chapter: &Chapter,
     files: &BTreeMap<String, FileRecord>,

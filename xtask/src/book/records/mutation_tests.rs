@@ -296,8 +296,8 @@ mod afterwards {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }
 
-    /// Finds the command outputs that have no duplicate lines and at least the given number of
-    /// lines. Returns the first line of each such output.
+    /// Returns the first line of each long command output. The parameter `least` is the minimum
+    /// number of lines. Outputs with duplicate lines are skipped.
     fn long<'a>(literal: &'a [Spot<'a>], least: usize) -> Vec<&'a Spot<'a>> {
         let many = |spot: &&Spot<'_>| {
             let distinct: std::collections::BTreeSet<&String> = spot.got().iter().collect();

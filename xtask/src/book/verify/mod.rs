@@ -509,8 +509,8 @@ pub(crate) fn bless(
 /// and into the chapter's record file. Returns whether all of the output was written.
 ///
 /// Before the run, the caller must read each file that the chapter displays or copies to a node.
-/// The parameter `files` holds the result. This function can then detect whether a file was edited
-/// during the run.
+/// The parameter `files` holds the contents that the caller read. This function can then detect
+/// whether a file was edited during the run.
 pub(crate) fn accept(
     library: &Library,
     played: &mut Played,

@@ -42,7 +42,8 @@ impl Sent {
     /// Reads a directory, or a single file.
     ///
     /// # Errors
-    /// An entry is unreadable or is neither a file nor a directory, or the total size is too large.
+    /// Fails if an entry is unreadable, a symbolic link or a special file. Also fails if the total
+    /// size is too large.
     pub(crate) fn read(path: &Path) -> anyhow::Result<Sent> {
         let wrong = |path: &Path, why: &dyn std::fmt::Display| {
             Exit::error(Exit::FAILED, format!("cannot deploy {}: {why}", path.display()))

@@ -403,7 +403,7 @@ pub(crate) async fn heal(
 /// node's faults, such as the routes that block its traffic to other nodes.
 ///
 /// # Errors
-/// The cluster does not exist, or a cut cannot be restored.
+/// Fails if the cluster does not exist, or if a fault cannot be applied again.
 pub(crate) async fn again(
     engine: &Engine,
     cluster: &str,

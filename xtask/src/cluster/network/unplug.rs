@@ -154,8 +154,8 @@ impl Scene<'_> {
         Ok(hosts)
     }
 
-    /// Returns each `unplug` entry that is currently in effect. For each entry, asks the container
-    /// engine whether the node is disconnected.
+    /// Returns the faults in `cuts` that are currently keeping a node unplugged. For each fault
+    /// with the mode `unplug`, asks the container engine whether the node is disconnected.
     pub(crate) async fn drawn(&self, cuts: &BTreeSet<Cut>) -> anyhow::Result<BTreeSet<Cut>> {
         let mut drawn = BTreeSet::new();
         for cut in cuts.iter().filter(|cut| cut.mode == Mode::Unplug) {

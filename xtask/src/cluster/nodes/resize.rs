@@ -78,7 +78,7 @@ fn wanted(cluster: &str, ours: &Listed) -> Wanted {
 /// `count` unused numbers, starting with the lowest.
 ///
 /// # Errors
-/// A name is not valid for a node, or all numbers are used.
+/// Fails if a node name is invalid, or if too few unused numbers are left.
 fn new(ours: &Listed, named: &[String], count: u8) -> anyhow::Result<Vec<u8>> {
     let there: Vec<u8> = ours.nodes().iter().filter_map(|(node, _)| names::number(node)).collect();
     let number = |node: &String| {
