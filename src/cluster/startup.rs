@@ -25,8 +25,8 @@ pub struct StartFacts {
 impl fmt::Display for StartFacts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let phase = match self.phase {
-            Phase::None if self.knows_cluster => "has a saved cluster, but is not a member",
-            Phase::None => "has no saved cluster",
+            Phase::None if self.knows_cluster => "belongs to a cluster, but runs no etcd",
+            Phase::None => "belongs to no cluster yet",
             Phase::Bootstrapping => "was creating a cluster",
             Phase::Joining => "was joining",
             Phase::Member => "was a member",
@@ -40,7 +40,7 @@ impl fmt::Display for StartFacts {
         let seeds = if self.seeds { "seeds are set" } else { "no seeds are set" };
         let contact = match self.contact {
             Contact::Silent => "no other host answers",
-            Contact::Foreign => "only another cluster answers",
+            Contact::Foreign => "the hosts that answer are in another cluster",
             Contact::Answers(Listed::Yes) => "the cluster lists this host as a member",
             Contact::Answers(Listed::No) => "the cluster does not list this host as a member",
         };
@@ -140,24 +140,6 @@ pub enum Start {
 }
 
 impl Start {
-    /// A short name of the action, for log filters.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Start::Found => "create-cluster",
-            Start::FoundAgain => "create-cluster-again",
-            Start::Seek => "find-cluster",
-            Start::Spawn => "start-etcd",
-            Start::Archive => "archive-data",
-            Start::DiskLost => "rejoin",
-            Start::FinishLeaving => "finish-leaving",
-            Start::RefuseData
-            | Start::RefuseLost
-            | Start::RefuseForeign
-            | Start::RefuseNoSeeds
-            | Start::RefuseNoEtcd => "exit",
-        }
-    }
-
     /// Describes the action for the log.
     pub fn describe(self) -> &'static str {
         match self {
@@ -167,7 +149,7 @@ impl Start {
             Start::Spawn => "starting etcd with its existing data",
             Start::Archive => "archiving outdated etcd data",
             Start::DiskLost => "the etcd data is missing; asking to join as a new member",
-            Start::FinishLeaving => "this host began to leave the cluster earlier; finishing now",
+            Start::FinishLeaving => "finishing an interrupted attempt to leave the cluster",
             Start::RefuseData => {
                 "cannot start: the host has etcd data, but no record of its membership"
             }

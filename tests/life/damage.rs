@@ -75,7 +75,8 @@ fn member_rejoins_after_data_loss_while_running() {
     hosts[2].signal_etcd(Signal::SIGKILL);
     agents[2].until(LONG, |s| s["role"] == "voter" && hosts[2].identity("member") != old);
     let said = agents[2].log();
-    assert!(said.contains("the etcd data of this member is missing; this host will try"), "{said}");
+    let wanted = "will try to rejoin as a new member. Cause: the etcd data on this host is missing";
+    assert!(said.contains(wanted), "{said}");
     healthy(&agents.each_ref(), 3);
 }
 

@@ -208,8 +208,8 @@ fn state_without_valid_identity_is_rejected() {
     let etcd = folder.join("etcd");
     fs::rename(&etcd, folder.join("elsewhere")).unwrap();
     let sentence = format!(
-        "cannot start etcd: its data in {} is missing; start the other members, so that this host \
-         can copy their data",
+        "cannot start etcd: its data in {} is missing. Start the other members. This host then \
+         copies the data from them",
         folder.display()
     );
     host.refused(&host.words(&[]), 3, &sentence);
@@ -235,8 +235,8 @@ fn data_of_another_member_is_rejected_without_a_quorum() {
     fs::rename(&away, theirs.join("etcd")).unwrap();
     for (host, folder) in [(one, &mine), (two, &theirs)] {
         let sentence = format!(
-            "cannot start etcd: its data in {} belongs to another member; start the \
-             other members, so that this host can copy their data",
+            "cannot start etcd: its data in {} belongs to another member. Start the other \
+             members. This host then copies the data from them",
             folder.display()
         );
         host.refused(&host.words(&[]), 3, &sentence);

@@ -49,8 +49,8 @@ enum Verb {
     /// Enable authentication
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Enable {
-        /// Also allow hosts to export to this channel; channels that are in use or named in the
-        /// policy are always allowed
+        /// Let hosts export to this new channel. You need not list channels that are already in
+        /// use, or that the policy names
         #[arg(long, value_name = "CHANNEL")]
         channel: Vec<String>,
         #[command(flatten)]

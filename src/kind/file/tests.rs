@@ -313,11 +313,16 @@ async fn noop_changes_nothing_and_accepts_missing_files() {
         ("f", &[("content", "x")], "created"),
         ("d/", &[("state", "exists")], "directory created"),
         ("none/none/f", &[("content", "x")], "created"),
-        ("f", &[("mode", "0600")], "the path does not exist; to create it, add `state: exists`"),
+        (
+            "f",
+            &[("mode", "0600")],
+            "cannot be applied yet: the path does not exist; to create it, add `state: exists`",
+        ),
         (
             "f",
             &owner,
-            "the user `nobody-of-that-name` does not exist; create it, or name another `owner`",
+            "cannot be applied yet: the user `nobody-of-that-name` does not exist; create it, or \
+             name another `owner`",
         ),
     ];
     for (name, fields, words) in cases {

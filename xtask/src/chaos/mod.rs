@@ -93,7 +93,8 @@ pub(crate) struct Args {
     /// Print the schedules without running them
     #[arg(long)]
     plan: bool,
-    /// Skip the seeds that were already tested with the same build and settings (see --history)
+    /// Skip the random seeds that were already tested with the same build and settings (see
+    /// --history)
     #[arg(long)]
     resume: bool,
     /// Write a Markdown report of the faults and results to this file

@@ -152,7 +152,9 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
     if learner.stable {
         "waits for its turn to become a voter".into()
     } else {
-        "must be ready for 10 s before it gets a vote, because a voter is unhealthy".into()
+        "becomes a voter after a trial of 10 s; the trial is needed while a voter is \
+         unhealthy"
+            .into()
     }
 }
 

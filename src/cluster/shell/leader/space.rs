@@ -40,7 +40,7 @@ pub(super) async fn keep(
     for step in steps {
         if let Err(why) = carry_out(agent, seen, step).await {
             let what = match step {
-                Step::MoveLeader(_) => "cannot prepare etcd's leader for defragmentation",
+                Step::MoveLeader(_) => "cannot move the leadership before a defragmentation",
                 _ => "cannot free space in etcd",
             };
             tracing::warn!(step = describe(step, seen), why, "{what}");

@@ -52,7 +52,7 @@ pub(crate) async fn forgotten(agent: &Context, tell: &Tell) -> String {
             std::future::pending::<()>().await;
         }
     }
-    format!("the etcd data of this member {found}")
+    format!("the etcd data on this host {found}")
 }
 
 /// Starts etcd.

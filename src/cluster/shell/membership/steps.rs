@@ -277,7 +277,7 @@ pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
         };
         let what = match identity.phase {
             Phase::Joining => "this host failed to join, and cannot notify the cluster yet",
-            _ => "this host has lost its etcd data, and cannot notify the cluster yet",
+            _ => "this host has lost its etcd data, and cannot ask to rejoin yet",
         };
         tell.silent(format!("{what}: {why}"));
         tokio::time::sleep(AGAIN).await;

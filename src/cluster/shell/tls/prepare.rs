@@ -107,7 +107,7 @@ fn of_authority(
         credentials.certificates = Some((files.clone(), files));
     }
     let file = credentials.folder.join(AUTHORITY_CERT);
-    credentials.trusted = format!("the CA of this host's cluster ({})", file.display());
+    credentials.trusted = format!("this host's cluster ({})", file.display());
     let authorities = read(credentials, AUTHORITY_CERT)?;
     let key = read(credentials, AUTHORITY_KEY)?;
     // Ignore an outdated CA key: the CA may have been replaced while this host was off.

@@ -443,7 +443,7 @@ async fn planted_link_on_the_way_does_not_redirect_writes() {
         let error = scene.go(path, fields).await.unwrap_err();
         let said = "~/ann/.ssh is a symbolic link to ~/root. The link belongs to user 1000";
         assert!(error.contains(said), "{path} {fields:?}: {error}");
-        assert!(error.ends_with("running `chown -h root ~/ann/.ssh`"), "{error}");
+        assert!(error.ends_with("or run `chown -h root ~/ann/.ssh`"), "{error}");
     }
     let error =
         crate::kind::atomic_write::replace(&scene.path("ann/.ssh/authorized_keys"), 0o600, |_| {

@@ -30,25 +30,25 @@ use crate::processes::hosts::{Host, Programs, form, script};
 pub(super) struct Options {
     /// Run only these measurements (rows) of `bench cluster` or `bench collect`, such as `A1,A7`
     ///
-    /// Rows marked with * run only if you name them.
+    /// Each row measures one situation. Optional rows run only if you name them.
     ///
     /// Rows of `cluster`:
     ///   A1          a cluster forms
     ///   A1-crowd    twenty agents form a cluster
-    ///   A1-random*  hosts start in random order
+    ///   A1-random   hosts start in random order (optional)
     ///   A2          two agents use one state directory
     ///   A6          a joining host hangs
     ///   A7          the leader fails
-    ///   A7-disk*    the leader's disk stalls (needs root)
+    ///   A7-disk     the leader's disk stalls (needs root, optional)
     ///   A8          the number of voters changes
     ///   A10         agents stop
     ///   A11         agents restart one at a time
     ///   A12         all hosts are killed, and the cluster restarts
     ///   A22         an agent is killed
-    ///   A25*        many agents join
-    ///   A26*        soak test
-    ///   A27*        a deploy reaches all hosts
-    ///   A28*        memory use after many deploys
+    ///   A25         many agents join (optional)
+    ///   A26         soak test (optional)
+    ///   A27         a deploy reaches all hosts (optional)
+    ///   A28         memory use after many deploys (optional)
     ///   G16         time to form a cluster, add voters and replace
     ///               the leader, with short etcd timeouts
     ///
@@ -56,7 +56,7 @@ pub(super) struct Options {
     ///   S11          an export reaches other hosts
     ///   S12          one host has many exports
     ///   G14          a single change among ten thousand exports
-    ///   containers*  an export reaches a host in another container
+    ///   containers   an export reaches a host in another container (optional)
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "ROWS")]
     pub(super) rows: Vec<String>,
     /// With `cluster`: measure without TLS

@@ -159,7 +159,8 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         ),
         (
             outcome(seen(2), joins(Learner { stable: false, ..learner(9) })),
-            "h9 must be ready for 10 s before it gets a vote, because a voter is unhealthy",
+            "h9 becomes a voter after a trial of 10 s; the trial is needed while a voter is \
+             unhealthy",
         ),
         (outcome(seen(3), joins(learner(9))), "remove 9: the cluster already has enough voters"),
         (
