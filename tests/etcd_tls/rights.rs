@@ -60,10 +60,10 @@ async fn ca_key_goes_only_to_the_recorded_member() {
     let (other, client) = joined((&first, &one), "h3", true).await;
     until(&client, "client", |status| status.role == Role::Client).await;
     let said = post(port, "/1/authority", r#"{"host":"h3"}"#, &other.path("state"), true).await;
-    assert!(said.contains("403") && said.contains("not proved that it is a member"), "{said}");
+    assert!(said.contains("403") && said.contains("has not proved its membership"), "{said}");
     let asked = request("h3", &["h3"], true);
     let said = post(port, "/1/certificate", &asked, &other.path("state"), true).await;
-    assert!(said.contains("not proved that it is a member"), "{said}");
+    assert!(said.contains("has not proved its membership"), "{said}");
     stop_all([one, two, client]).await;
 }
 

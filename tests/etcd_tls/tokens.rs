@@ -274,7 +274,7 @@ async fn only_voters_hold_the_ca_key() {
     for (body, own) in [(r#"{"host":"h1"}"#, true), (r#"{"host":"h2"}"#, false)] {
         let said = ask("/1/authority", body, own).await;
         assert!(
-            said.contains("neither a join token nor a valid certificate"),
+            said.contains("needs a join token, or a valid certificate"),
             "{body} {own}: {said}"
         );
     }
@@ -283,7 +283,7 @@ async fn only_voters_hold_the_ca_key() {
         format!(r#"{{"token":null,"host":"{host}","names":["{name}"],"key":"{key}"}}"#)
     };
     let said = ask("/1/certificate", &body("h1", "h1"), true).await;
-    assert!(said.contains("neither a join token nor a valid certificate"), "{said}");
+    assert!(said.contains("needs a join token, or a valid certificate"), "{said}");
     let said = ask("/1/certificate", &body("h2", "h1.host.quorate"), true).await;
     assert!(
         said.contains("cannot issue a certificate for `h1.host.quorate`: this name is not allowed"),

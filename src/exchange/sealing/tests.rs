@@ -255,7 +255,11 @@ fn reason_for_bad_sealed_value_does_not_quote_it() {
         (&["content"], b"[1]", "are not the fields that the record lists"),
         (&["content"], b"{\"content\":1.5}", "are not the fields that the record lists"),
         (&["content"], b"{\"mode\":\"4755\"}", "are not the fields that the record lists"),
-        (&["content"], b"{\"content\":[\"secret\"]}", "field content must be text, not a list"),
+        (
+            &["content"],
+            b"{\"content\":[\"secret\"]}",
+            "the field `content` must be text, not a list",
+        ),
         (&["mode"], b"{\"mode\":\"4755\"}", "field mode cannot be encrypted"),
         (&["colour"], b"{\"colour\":\"secret\"}", "field colour cannot be encrypted"),
     ] {

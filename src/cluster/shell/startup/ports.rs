@@ -75,7 +75,8 @@ fn taken(
     let service = owner.map_or(user, |owner| owner.service);
     let advice = match service {
         Some(service) if service == "etcd" => {
-            ". To stop the etcd service, run `systemctl disable --now etcd`"
+            ". Debian's etcd package starts this service. To stop it, run `systemctl disable \
+             --now etcd`"
         }
         _ => "",
     };
@@ -236,8 +237,8 @@ mod tests {
                 owner(Some("etcd")),
                 user("etcd"),
                 "port 2379 on 127.0.0.1 is taken by etcd (pid 401, system service etcd); free it, \
-                 or choose another port with --client-urls. To stop the etcd service, run \
-                 `systemctl disable --now etcd`",
+                 or choose another port with --client-urls. Debian's etcd package starts this \
+                 service. To stop it, run `systemctl disable --now etcd`",
             ),
             (
                 owner(None),
@@ -250,8 +251,8 @@ mod tests {
                 None,
                 user("etcd"),
                 "port 2379 on 127.0.0.1 is taken by a process of the user etcd; free it, or \
-                 choose another port with --client-urls. To stop the etcd service, run `systemctl \
-                 disable --now etcd`",
+                 choose another port with --client-urls. Debian's etcd package starts this \
+                 service. To stop it, run `systemctl disable --now etcd`",
             ),
             (
                 None,

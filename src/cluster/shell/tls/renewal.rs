@@ -176,7 +176,7 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
                 tracing::warn!(
-                    "cannot restrict etcd's peer port to members: \
+                    "cannot save etcd's members-only setting in the state directory: \
                      {why}"
                 );
             }
