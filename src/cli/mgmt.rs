@@ -62,5 +62,5 @@ const NO_WATCH: &str = "ignored; to stop reloading the graph file, use --no-watc
 const GRAPH: &str = "ignored; to draw a graph, run `quorate graph FILE --format dot`";
 const STATUS: &str = "ignored; to follow convergence, run `quorate status --json --watch`";
 const ALONE: &str = "ignored; an agent without cluster options uses no network";
-const CERTIFICATES: &str = "ignored; hosts authenticate each other with certificates, see --token";
+const CERTIFICATES: &str = "ignored; hosts authenticate each other with certificates (see --token)";
 const METRICS: &str = "accepted for compatibility; use `--prometheus-listen` instead";

@@ -77,7 +77,7 @@ pub enum StartError {
     },
     /// The identity file of the state directory is damaged.
     #[error(
-        "{} is damaged ({why}); rename the state directory and restart the agent, which then joins \
+        "cannot use {} ({why}); rename the state directory and restart the agent, which then joins \
          as a new member",
         file.display()
     )]
@@ -99,8 +99,8 @@ pub enum StartError {
     /// This member has lost its etcd data. Too few other members answer, so the data cannot be
     /// copied again.
     #[error(
-        "cannot start etcd: its data in {} {found}. Start the other members. This host then \
-         copies the data from them",
+        "cannot start etcd: its data in {} {found}. Start the other members. This host then copies \
+         the data from them",
         folder.display()
     )]
     DataGone {
@@ -112,8 +112,8 @@ pub enum StartError {
     },
     /// The state directory is a copy of a directory that another agent uses.
     #[error(
-        "state directory {} was copied from {host}{at}, probably by cloning the machine; run \
-         `quorate state reset --new-identity`, then give this agent its own --hostname",
+        "state directory {} is a copy from another machine ({host}{at}). Was this machine cloned? \
+         Run `quorate state reset --new-identity`, then give this agent its own --hostname",
         folder.display()
     )]
     FolderCopied {

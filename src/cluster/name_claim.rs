@@ -81,9 +81,9 @@ mod tests {
         let url = ["http://10.0.0.7:2379"];
         let copied = |at: &str| {
             format!(
-                "state directory /s was copied from h2{at}, probably by cloning the \
-                 machine; run `quorate state reset --new-identity`, then give this agent its \
-                 own --hostname"
+                "state directory /s is a copy from another machine (h2{at}). Was this machine \
+                 cloned? Run `quorate state reset --new-identity`, then give this agent its own \
+                 --hostname"
             )
         };
         let taken = |who: &str| {

@@ -97,8 +97,7 @@ pub enum RollbackRefused {
     /// The target deploy has already been rolled back.
     #[error(
         "cannot return to deploy {0}: an earlier rollback discarded it; choose another from \
-         `quorate deploy \
-         list`"
+         `quorate deploy list`"
     )]
     RolledBack(u64),
     /// The target is already the current deploy: no later deploy is left to roll back.

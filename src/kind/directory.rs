@@ -48,8 +48,7 @@ pub(super) const OTHERS_WRITE: mode_t = 0o022;
 #[derive(Debug, Error)]
 #[error(
     "{link} is a symbolic link to {target}. The link belongs to user {owner}, who could point it \
-     anywhere. Avoid the link, or run `chown -h \
-     root {link}`"
+     anywhere. Avoid the link, or run `chown -h root {link}`"
 )]
 pub(super) struct ForeignLink {
     link: String,

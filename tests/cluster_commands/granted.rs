@@ -270,8 +270,7 @@ fn operator_labels_select_exports_and_collectors_at_once() {
         let messages = host.ask(&["status", "--json"]).json()["messages"].to_string();
         let held = messages.contains("me.labels.role is undefined")
             && messages.contains(
-                "XC14 file[for-web] from h1: the export's field `to` does not include \
-                 h1",
+                "XC14 file[for-web] from h1: the export's field `to` does not include h1",
             );
         if held { Ok(()) } else { Err(messages) }
     });

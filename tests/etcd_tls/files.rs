@@ -115,8 +115,8 @@ async fn seed_name_missing_in_its_certificate_is_rejected() {
     let mut config = Site::new("h2").config(&[&url]);
     authority.give(&mut config, &LOCAL, 2050);
     let want = format!(
-        "the certificate of {url} does not contain the name localhost; in --seeds, use one of \
-         its names: h1.example, 127.0.0.1"
+        "the certificate of {url} does not contain the name localhost; in --seeds, use one of its \
+         names: h1.example, 127.0.0.1"
     );
     assert_eq!(refused(config).await, (3, want));
     stop_all([handle]).await;

@@ -133,8 +133,8 @@ async fn used_forged_and_expired_tokens_are_rejected() {
     // Send the invalid join requests first, to check that they do not use up the valid token.
     let config = Site::new("h2").config(&[&url]);
     let want = "this host has no certificate for the cluster. Run `quorate cluster token` on a \
-     host in the cluster, and pass the result with --token. To use your own certificate, pass \
-     --cert-file, --key-file and --trusted-ca-file";
+                host in the cluster, and pass the result with --token. To use your own \
+                certificate, pass --cert-file, --key-file and --trusted-ca-file";
     assert_eq!(refused(config).await, (3, want.to_owned()));
 
     let config = with(Site::new("h2").config(&[&url]), &Secret::from("abc"));
@@ -145,8 +145,8 @@ async fn used_forged_and_expired_tokens_are_rejected() {
     let parts: Vec<&str> = good.expose().split('.').collect();
     let [id, secret, authority] = parts.as_slice() else { panic!("three parts") };
     let unknown = format!(
-        "{join} did not issue a certificate: the token is not valid in this \
-         cluster; create one with `quorate cluster token`"
+        "{join} did not issue a certificate: the token is not valid in this cluster; create one \
+         with `quorate cluster token`"
     );
     let turned: String = secret.chars().rev().collect();
     for forged in
@@ -166,15 +166,15 @@ async fn used_forged_and_expired_tokens_are_rejected() {
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     let (code, said) = refused(with(Site::new("h2").config(&[&url]), &brief)).await;
     let want = format!(
-        "{join} did not issue a certificate: the token expired on *-*-* *:* UTC; \
-         create another with `quorate cluster token`"
+        "{join} did not issue a certificate: the token expired on *-*-* *:* UTC; create another \
+         with `quorate cluster token`"
     );
     assert!(code == 3 && fits(&said, &want), "{said}");
 
     let config = with(Site::new("h1").config(&[&url]), &good);
     let want = format!(
-        "{join} did not issue a certificate: host name h1 is already used by \
-         another agent; choose another name with `--hostname`"
+        "{join} did not issue a certificate: host name h1 is already used by another agent; choose \
+         another name with `--hostname`"
     );
     assert_eq!(refused(config).await, (3, want));
 
@@ -182,8 +182,8 @@ async fn used_forged_and_expired_tokens_are_rejected() {
     until(&second, "known", |s| s.reason.is_none() && s.role != Role::Starting).await;
     let (code, said) = refused(with(Site::new("h3").config(&[&url]), &good)).await;
     let want = format!(
-        "{join} did not issue a certificate: the token was used by h2 on *-*-* \
-         *:* UTC; create another with `quorate cluster token`"
+        "{join} did not issue a certificate: the token was used by h2 on *-*-* *:* UTC; create \
+         another with `quorate cluster token`"
     );
     assert!(code == 3 && fits(&said, &want), "{said}");
     stop_all([handle, second]).await;

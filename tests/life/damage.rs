@@ -171,8 +171,8 @@ fn only_member_keeps_its_damaged_data() {
     let damaged = fs::read(log_of(&host)).expect("a test's own file");
     let agent = host.start(&[]);
     let reason = format!(
-        "etcd ended (*): *. etcd has failed 5 times. The etcd data is unchanged. Fix the error \
-         shown in {}, then restart the agent or wait for the next retry.",
+        "etcd ended (*) after logging \"*\". etcd has failed 5 times. The etcd data is unchanged. \
+         Fix the error shown in {}, then restart the agent or wait for the next retry.",
         host.state().canonicalize().expect("a test's own file").join("etcd.log").display()
     );
     agent.blocked(LONG, &reason);

@@ -181,7 +181,7 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     taken(&joiner);
     let log = second.log();
     let said = "the cluster uses --etcd-heartbeat 50 and --etcd-election 500, which were fixed at \
-     its creation. This member ignores its own values, 80 and 800";
+                its creation. This member ignores its own values, 80 and 800";
     assert!(log.contains(said), "{log}");
     // Stop the first host. Then restart the second host with timing flags that differ from the
     // cluster's. The second host must still use the cluster's timings.

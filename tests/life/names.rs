@@ -116,8 +116,8 @@ fn copied_state_directory_of_running_agent_is_rejected() {
     }
     copy.name = "h2".into();
     let sentence = format!(
-        "state directory {} was copied from h2 at {}, probably by cloning the machine; run \
-         `quorate state reset --new-identity`, then give this agent its own --hostname",
+        "state directory {} is a copy from another machine (h2 at {}). Was this machine cloned? \
+         Run `quorate state reset --new-identity`, then give this agent its own --hostname",
         copy.state().canonicalize().unwrap().display(),
         host.client_url()
     );

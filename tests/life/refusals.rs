@@ -192,7 +192,7 @@ fn state_without_valid_identity_is_rejected() {
     for bad in [&[][..], &good[..good.len() / 2], &flipped, b"{\"v\": 2}"] {
         fs::write(&file, bad).unwrap();
         let sentence = format!(
-            "{} is damaged (*); rename the state directory and restart the agent, which then joins \
+            "cannot use {} (*); rename the state directory and restart the agent, which then joins \
              as a new member",
             file.display()
         );
@@ -235,8 +235,8 @@ fn data_of_another_member_is_rejected_without_a_quorum() {
     fs::rename(&away, theirs.join("etcd")).unwrap();
     for (host, folder) in [(one, &mine), (two, &theirs)] {
         let sentence = format!(
-            "cannot start etcd: its data in {} belongs to another member. Start the other \
-             members. This host then copies the data from them",
+            "cannot start etcd: its data in {} belongs to another member. Start the other members. \
+             This host then copies the data from them",
             folder.display()
         );
         host.refused(&host.words(&[]), 3, &sentence);

@@ -24,8 +24,10 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
             Some(key) => return Some(Arc::new(key)),
             None => {
                 let path = path.display();
-                tracing::warn!(%path, "the private key that decrypts exports is damaged; creating \
-                 a new key");
+                tracing::warn!(
+                    %path,
+                    "the private key that decrypts exports is damaged; creating a new key"
+                );
             }
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -41,8 +43,11 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
     let key = new_key()?;
     let write = || state_file::write(&path, key.expose().as_bytes(), Survives::PowerFailure);
     if let Err(error) = std::fs::create_dir_all(state_dir).and_then(|()| write()) {
-        tracing::warn!(path = %path.display(), %error, "cannot save the private key that decrypts \
-         exports");
+        tracing::warn!(
+            path = %path.display(),
+            %error,
+            "cannot save the private key that decrypts exports"
+        );
     }
     Some(key)
 }
@@ -52,8 +57,10 @@ fn new_key() -> Option<Arc<PrivateKey>> {
     match getrandom::fill(&mut *seed) {
         Ok(()) => Some(Arc::new(PrivateKey::new(seed))),
         Err(error) => {
-            tracing::error!(%error, "cannot generate a private key, so this host cannot decrypt \
-             exports");
+            tracing::error!(
+                %error,
+                "cannot generate a private key, so this host cannot decrypt exports"
+            );
             None
         }
     }

@@ -225,9 +225,10 @@ impl Publisher {
         }
         if self.granted.borrow().is_decommissioned(&self.host) {
             let host = &self.host;
-            let text = format!("XE03 exports of {host}: the host is decommissioned");
+            let text =
+                format!("XE03 cannot publish the exports of {host}: the host is decommissioned");
             let undo = format!("to undo, run `quorate host decommission {host} --undo`");
-            self.report((0, 0), vec![format!("{text}; this agent publishes no exports; {undo}")]);
+            self.report((0, 0), vec![format!("{text}; {undo}")]);
             return Ok(next);
         }
         // The publisher compares the wanted exports with the stored exports in `own`. Another task
@@ -646,7 +647,8 @@ impl Publisher {
         tracing::debug!(error = why, "cannot publish exports, retrying");
         if let StoreError::Refused(why) = error {
             let before = self.view.borrow().clone();
-            let messages = vec![format!("XE03 exports of {}: {why}; retrying", self.host)];
+            let messages =
+                vec![format!("XE03 cannot publish the exports of {}: {why}; retrying", self.host)];
             self.update_view(PublishView { messages, retrying: true, ..before });
         }
     }
@@ -738,9 +740,8 @@ fn name_in_use(host: &HostName, by: &Rival) -> String {
         Rival::Unknown => "another agent".to_owned(),
     };
     format!(
-        "XE05 host name {host} is already used by {by}; this agent publishes no exports; start \
-         one of the \
-         agents with another `--hostname`"
+        "XE05 host name {host} is already used by {by}; this agent publishes no exports; start one \
+         of the agents with another `--hostname`"
     )
 }
 

@@ -35,8 +35,7 @@ impl Excluded {
                  upgrade quorate on that host"
             }
             Excluded::NotChosen => {
-                "is not allowed to vote: it lacks the required label \
-             quorate/vote=yes"
+                "is not allowed to vote: it lacks the required label quorate/vote=yes"
             }
         }
     }

@@ -300,7 +300,7 @@ impl ChangeKind {
     pub fn doing(self) -> &'static str {
         match self {
             ChangeKind::Add => "adding",
-            ChangeKind::Promote => "giving a vote to",
+            ChangeKind::Promote => "promoting the learner",
             ChangeKind::Remove => "removing",
         }
     }

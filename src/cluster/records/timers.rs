@@ -124,8 +124,8 @@ mod tests {
         let said = Timers::disregarded(Some(short), Some(usual)).unwrap();
         assert_eq!(
             said,
-            "the cluster uses --etcd-heartbeat 20 and --etcd-election 200, which were fixed at \
-             its creation. This member ignores its own values, 100 and 1000"
+            "the cluster uses --etcd-heartbeat 20 and --etcd-election 200, which were fixed at its \
+             creation. This member ignores its own values, 100 and 1000"
         );
     }
 

@@ -159,8 +159,8 @@ pub enum TlsError {
     },
     /// The seed's certificate has expired, or is not valid yet.
     #[error(
-        "the certificate of {url} {when}; check this host's clock, or renew the certificate \
-     on that host"
+        "the certificate of {url} {when}; check this host's clock, or renew the certificate on \
+         that host"
     )]
     SeedOutOfTime {
         /// The seed.

@@ -103,8 +103,7 @@ fn consents(
             ReasonCode::Xc06,
             format!(
                 "`{}` resources are dangerous; the rule must permit them with `allow: [power]`; \
-                 not \
-                 applied",
+                 not applied",
                 kind.name()
             ),
         ));

@@ -47,7 +47,7 @@ mod tests {
             ),
             (
                 "XE05 host name web1 is already used by instance I; this agent publishes no \
-             exports",
+                 exports",
                 true,
             ),
             ("XC02 file[motd]: the local resource overrides the export from web1", false),

@@ -164,10 +164,12 @@ async fn guard_failure_skips_the_command_unless_it_cannot_start() {
     };
     assert_eq!(guarded("false").await, Ok(Outcome::Unchanged));
     changed(guarded("true").await);
-    assert!(guarded("/no/such/guard").await.unwrap_err().starts_with(
-        "cannot evaluate the guard: \
-     cannot run"
-    ));
+    assert!(
+        guarded("/no/such/guard")
+            .await
+            .unwrap_err()
+            .starts_with("cannot evaluate the guard: cannot run")
+    );
 }
 
 #[tokio::test]

@@ -223,8 +223,8 @@ pub(super) enum Problem {
     #[error("the path does not exist; to create it, add `state: exists`")]
     NothingCreates,
     #[error(
-        "is a directory; to manage it, end the path with a slash; to replace it, add \
-         `force: true`, and also `recurse: true` if it is not empty"
+        "is a directory. To manage it, end the path with a slash. To replace it, add `force: \
+         true`. A directory with content also needs `recurse: true`"
     )]
     IsDirectory,
     #[error(

@@ -245,11 +245,9 @@ impl EtcdStore {
             let until = deadline.min(Instant::now() + limit);
             let failure = match timeout_at(until, request(bound.client())).await {
                 Ok(Ok((header, value))) if bound.owns(header.as_ref()) => return Ok(value),
-                Ok(Ok(_)) => Failure::Switch(
-                    "the answer came from the wrong cluster or \
-                 member"
-                        .into(),
-                ),
+                Ok(Ok(_)) => {
+                    Failure::Switch("the answer came from the wrong cluster or member".into())
+                }
                 Ok(Err(error)) => classify(&error),
                 Err(_) => Failure::Switch("the request timed out".into()),
             };

@@ -171,7 +171,7 @@ fn check_kind(
     if kind.power() == Power::Powerful {
         let message = format!(
             "this rule has no effect: to collect `{name}` resources, write a rule with `allow: \
-                 [power]`"
+             [power]`"
         );
         sink.add(Diagnostic::warning(span, message).with_help("remove the rule"));
     }

@@ -369,8 +369,8 @@ fn directory(
     }))
 }
 
-/// Checks the deploys on each node. Reports a node if it applied only part of a deploy, or applied
-/// a deploy meant for another node.
+/// Checks the deploys on each node. Reports partly applied deploys. Also reports deploys that ran
+/// on the wrong node.
 async fn misled(cluster: &str, args: &Args, attempts: &[Attempt]) -> anyhow::Result<Vec<String>> {
     let mut wrong = Vec::new();
     for node in (1..=args.nodes).filter(|_| args.tls) {

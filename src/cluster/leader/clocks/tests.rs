@@ -150,11 +150,7 @@ fn removal_reason_distinguishes_lost_data_from_a_request() {
     assert_eq!(removal(&asked("disk-lost")), lost);
     assert_eq!(
         removal(&asked("leave")),
-        Some(Action::Remove {
-            id: 3,
-            why: "it was asked to \
-     leave"
-        })
+        Some(Action::Remove { id: 3, why: "it was asked to leave" })
     );
 }
 

@@ -55,11 +55,10 @@ pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
         let others = hosts.iter().take(NAMED).skip(1).copied().collect::<Vec<_>>().join(", ");
         // A reason starts with a verb, such as "stays" or "waiting".
         let is = if reason.starts_with("waiting ") { "is " } else { "" };
-        let said = format!("{first} {is}{reason}");
         match hosts.len().saturating_sub(NAMED) {
-            _ if others.is_empty() => said,
-            0 => format!("{said}. The same is true of {others}"),
-            more => format!("{said}. The same is true of {others} and {more} more"),
+            _ if others.is_empty() => format!("{first} {is}{reason}"),
+            0 => format!("{first} (like {others}) {is}{reason}"),
+            more => format!("{first} (like {others} and {more} more) {is}{reason}"),
         }
     };
     groups.into_iter().map(line).collect()
@@ -152,8 +151,7 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
     if learner.stable {
         "waits for its turn to become a voter".into()
     } else {
-        "becomes a voter after a trial of 10 s; the trial is needed while a voter is \
-         unhealthy"
+        "becomes a voter after a trial of 10 s; the trial is needed while a voter is unhealthy"
             .into()
     }
 }

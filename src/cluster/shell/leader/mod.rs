@@ -489,7 +489,9 @@ async fn order_one(
         return Ok(None);
     }
     let (rpc, url, id) = (&look.agent.rpc, &look.agent.own_url, ticket.member);
-    tracing::info!("{} {}: {}", ticket.kind.doing(), ticket.host, ticket.why);
+    // The stored reason must not change. Here, "the new member" would sound like another host.
+    let why = ticket.why.replacen("the new member", "it", 1);
+    tracing::info!("{} {}: {why}", ticket.kind.doing(), ticket.host);
     let outcome = match ticket.kind {
         ChangeKind::Add => rpc
             .add_learner(url, &ticket.peer)

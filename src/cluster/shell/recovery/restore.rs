@@ -100,8 +100,8 @@ async fn found(
     if identity.peer.is_empty() {
         return Err(Failure::Refused(format!(
             "the new cluster needs this host's peer URLs, but none are saved in {}. To save them, \
-             start the agent once with `--client-urls` and `--peer-urls`, and omit `--seeds`. \
-             Then stop the agent and repeat this command.",
+             start the agent once with `--client-urls` and `--peer-urls`, and omit `--seeds`. Then \
+             stop the agent and repeat this command.",
             folder.path().display()
         )));
     }

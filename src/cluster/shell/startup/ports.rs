@@ -75,8 +75,8 @@ fn taken(
     let service = owner.map_or(user, |owner| owner.service);
     let advice = match service {
         Some(service) if service == "etcd" => {
-            ". Debian's etcd package starts this service. To stop it, run `systemctl disable \
-             --now etcd`"
+            ". Debian's etcd package starts this service. To stop it, run `systemctl disable --now \
+             etcd`"
         }
         _ => "",
     };
@@ -250,9 +250,9 @@ mod tests {
             (
                 None,
                 user("etcd"),
-                "port 2379 on 127.0.0.1 is taken by a process of the user etcd; free it, or \
-                 choose another port with --client-urls. Debian's etcd package starts this \
-                 service. To stop it, run `systemctl disable --now etcd`",
+                "port 2379 on 127.0.0.1 is taken by a process of the user etcd; free it, or choose \
+                 another port with --client-urls. Debian's etcd package starts this service. To \
+                 stop it, run `systemctl disable --now etcd`",
             ),
             (
                 None,

@@ -344,9 +344,9 @@ impl StateFolder {
     }
 }
 
-/// Whether the agent created this archive automatically, rather than at a user's request. An
-/// archive counts as automatic if its name has the form `SECONDS.NANOSECONDS-REASON`. The exception
-/// is a name that ends in `-before-restore`. A restore creates such archives.
+/// Returns true for an automatic archive, which no user asked for. An archive counts as automatic
+/// if its name has the form `SECONDS.NANOSECONDS-REASON`. The exception is a name that ends in
+/// `-before-restore`. A restore creates such archives.
 fn is_automatic(archive: &Path) -> bool {
     let name = archive.file_name().unwrap_or_default().to_string_lossy();
     let parts = name.split_once('-').and_then(|(at, why)| Some((at.split_once('.')?, why)));

@@ -201,9 +201,8 @@ fn unchecked_rule_consents_to_nothing() {
     let wanted = [
         "XC04 file[a] from web1: the rule has no target directory (set one with `within`); not \
          applied (rule `r`)",
-        "XC06 exec[x] from deploy1: `exec` resources are dangerous; the rule must permit them \
-         with `allow: \
-         [power]`; not applied (rule `r`)",
+        "XC06 exec[x] from deploy1: `exec` resources are dangerous; the rule must permit them with \
+         `allow: [power]`; not applied (rule `r`)",
     ];
     assert_eq!(site.run().messages, wanted);
     rule.name = Some("{{ nobody }}".to_owned());

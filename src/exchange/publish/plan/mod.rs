@@ -223,8 +223,7 @@ fn sorted<'a>(
         } else if export.channel.is_empty() || export.kind.is_empty() {
             let id = address.id();
             messages.push(format!(
-                "XE01 {id}: the export has an empty `channel` or kind; not \
-             published"
+                "XE01 {id}: the export has an empty `channel` or kind; not published"
             ));
         } else if matches!(export.sealing, Sealing::Wanted(_)) {
             let id = address.id();

@@ -316,11 +316,8 @@ fn hosts_with_the_same_reason_share_a_line() {
     };
     assert_eq!(summed_up(&[]), Vec::<String>::new());
     assert_eq!(summed_up(&held(1)), ["h0 is dead", "h1 waits"]);
-    assert_eq!(summed_up(&held(3)), ["h0 is dead", "h1 waits. The same is true of h2, h3"]);
-    assert_eq!(
-        summed_up(&held(199)),
-        ["h0 is dead", "h1 waits. The same is true of h2, h3 and 196 more"]
-    );
+    assert_eq!(summed_up(&held(3)), ["h0 is dead", "h1 (like h2, h3) waits"]);
+    assert_eq!(summed_up(&held(199)), ["h0 is dead", "h1 (like h2, h3 and 196 more) waits"]);
     let blocked = [("h4".to_owned(), "waiting for a leader".to_owned())];
     assert_eq!(summed_up(&blocked), ["h4 is waiting for a leader"]);
 }
