@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(1);
 /// A host reports this reason if a deploy has cut the host off from its cluster.
 const CUT_OFF: &str = "the host lost contact with the cluster, and undid this deploy; run \
- `quorate deploy rollback`, or retry the deploy with --again";
+                       `quorate deploy rollback`, or retry the deploy with --again";
 
 pub(super) struct Follower {
     pub(super) reader: Reader,

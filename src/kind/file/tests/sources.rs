@@ -153,7 +153,7 @@ async fn file_and_directory_replace_each_other_only_with_force() {
     scene.write("d/in/it", "");
     let content = [("content", "x")];
     let error = scene.go("d", &content).await.unwrap_err();
-    assert!(error.contains("to replace it, add `force: true`"), "{error}");
+    assert!(error.contains("To replace it, add `force: true`"), "{error}");
     let forced = [("content", "x"), ("force", "true")];
     let error = scene.go("d", &forced).await.unwrap_err();
     assert!(error.contains("also add `recurse: true`"), "{error}");
