@@ -221,9 +221,8 @@ impl FieldTemplate {
         self.value(kind, field, seen.of(kind, field)).map_err(|(code, text)| {
             match seen.hides(kind, field) && !self.is_literal() {
                 true => {
-                    let text = format!(
-                        "cannot render `{field}` (details hidden: they could show a secret)"
-                    );
+                    let text =
+                        format!("cannot render `{field}`; the cause is hidden to protect a secret");
                     (code, format!("{text}; not applied"))
                 }
                 false => (code, text),
