@@ -307,7 +307,7 @@ impl Planner {
     }
 }
 
-/// Compiles the whole graph. The first parameter is the part of the program that applies on this
+/// Compiles the whole graph. The parameter `here` is the part of the program that applies on this
 /// host.
 fn compile(
     here: &Arc<Program>,

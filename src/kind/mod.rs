@@ -338,7 +338,7 @@ pub struct Context {
     /// and normalized. A collect rule can set this directory, so that an exporting host cannot
     /// choose a path outside it.
     pub within: Option<Arc<Path>>,
-    /// Cancelling this token makes the run kill its processes and return soon.
+    /// If this token is cancelled, the resource kills its child processes and returns soon.
     pub cancel: CancellationToken,
 }
 

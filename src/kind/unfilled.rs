@@ -25,9 +25,9 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
     Arc::new(Unfilled { why, planned })
 }
 
-/// Creates a substitute for a receiving resource. Running the substitute fails. Use this function
-/// when the sender cannot send the value. For example, a command's output may be too long to send.
-/// The error message ends with the text `why`.
+/// Creates the substitute for a resource that cannot get its `recv` value. For example, a command's
+/// output may be too long to send. The substitute always fails, except in a dry run. The error
+/// message ends with the text `why`.
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
     let why = format!("`{field}` comes from {from}, whose `{key}` {why}");
     Arc::new(Unfilled { planned: why.clone(), why })

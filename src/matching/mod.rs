@@ -1,8 +1,8 @@
 //! Decides whether an export matches a rule, and evaluates the templates of the rule.
 //!
-//! Other hosts cannot inject code, because all expressions and templates come from local files.
-//! Data from an exporting host is never run as a template or an expression. Only one part of an
-//! export is compiled: the list of host patterns in `to`. All functions here run in bounded time.
+//! All expressions and templates come from this host's files. Data from an exporting host is never
+//! run as a template or an expression. Only one part of an export is compiled: the list of host
+//! patterns in `to`. All functions here run in bounded time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -142,9 +142,9 @@ fn in_direction(columns: usize, forward: bool) -> Box<dyn Iterator<Item = usize>
     if forward { Box::new(0..columns) } else { Box::new((0..columns).rev()) }
 }
 
-/// The mean y coordinate of the neighbours of `spots[at]` on one side. A forward pass has already
-/// visited the predecessors, so it uses those. A backward pass uses the successors. If there are no
-/// such neighbours, returns the current y coordinate of `spots[at]`.
+/// The mean y coordinate of the neighbours of `spots[at]` on one side. A forward pass uses the
+/// predecessors, and a backward pass uses the successors. If there are no such neighbours, returns
+/// the current y coordinate of `spots[at]`.
 fn mean(spots: &[Spot], at: usize, forward: bool) -> f64 {
     let neighbours = if forward { &spots[at].before } else { &spots[at].after };
     if neighbours.is_empty() {

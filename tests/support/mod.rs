@@ -93,8 +93,8 @@ impl Site {
     }
 
     /// Creates an empty folder outside the system's temporary folder. The agent watches the parent
-    /// folders of its files. Other programs often create files in the system's temporary folder,
-    /// and each new file would wake the agent.
+    /// folders of its files. The system's temporary folder must not be such a parent. Other
+    /// programs often create files there, and each new file would wake the agent.
     pub(crate) fn apart() -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
         Site { folder: folder.expect("a temporary folder") }

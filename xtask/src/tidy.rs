@@ -153,6 +153,7 @@ fn check_sources(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
 }
 
 /// Checks the dependencies of a Linux build for forbidden licences and duplicate versions.
+/// [`packages::PERMISSIONS`] lists what is allowed.
 fn check_packages(root: &Path) -> anyhow::Result<Vec<Finding>> {
     let mut cargo = paths::cargo();
     cargo.args(["metadata", "--format-version", "1", "--locked", "--all-features"]);

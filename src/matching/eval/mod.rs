@@ -27,7 +27,8 @@ const BUDGET: usize = 16 << 20;
 /// How many units of [`BUDGET`] one evaluation step costs. Reading or creating one list item costs
 /// the same.
 pub(super) const STEP: usize = 32;
-/// The cost of scanning one byte, in units of [`BUDGET`]. A substring search is one such scan.
+/// The cost of scanning one byte, for example in a substring search. The unit is the same as for
+/// [`BUDGET`].
 pub(super) const SLOW: usize = 4;
 
 /// The maximum size of a field value or of JSON output, in bytes.

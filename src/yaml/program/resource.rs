@@ -57,8 +57,8 @@ pub(crate) const COMMON_KEYS: [&str; 6] = ["name", "meta", "recv", "hidden", "ex
 /// decoder.
 const ACCIDENTAL_META: [&str; 4] = ["base", "edgeable", "groupable", "reversible"];
 
-/// Reads one resource, such as one item of the list under `file:`. The resource is added to `specs`
-/// if it has a name.
+/// Reads one resource, such as one item of the list under `file:`. Only a resource with a name is
+/// added to `specs`.
 pub(crate) fn read(
     kinds: &[&Kind],
     kind: &Kind,

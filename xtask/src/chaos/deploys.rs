@@ -1,7 +1,7 @@
-//! Tests deploys while faults are active. This module creates a directory for each deploy and
-//! checks the results. Each deploy leaves a file on every host that applies it. The file reveals
-//! whether a host applied an incomplete deploy, or applied a deploy that was meant for another
-//! host.
+//! Checks that deploys work while faults are active. This module creates a directory for each
+//! deploy and checks the results. Each deploy leaves a file on every host that applies it. The file
+//! reveals whether a host applied an incomplete deploy, or applied a deploy that was meant for
+//! another host.
 
 use std::fs;
 

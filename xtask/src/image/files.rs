@@ -108,8 +108,8 @@ pub(crate) fn programs(chosen: &[(&PathBuf, &str)], arch: &str) -> anyhow::Resul
     Ok(with_parents(entries))
 }
 
-/// Returns an image layer that contains only `/run`. The image for helper containers needs no
-/// agent, and uses this layer as a placeholder.
+/// Returns an image layer that contains only `/run`. Helper containers need no agent. Their image
+/// has this layer in place of the agent's layer.
 pub(crate) fn nothing() -> Entries {
     with_parents(Entries::from([("run".to_owned(), Entry::Folder(0o755))]))
 }

@@ -108,8 +108,8 @@ fn send(process: u32, signal: Signal) -> anyhow::Result<()> {
 /// A free port outside the ephemeral range.
 ///
 /// The kernel picks the source ports of clients from the ephemeral range. Suppose that a client
-/// keeps retrying a closed port in this range. The client would connect to itself if the kernel
-/// picked the same number as the source port.
+/// keeps retrying a closed port in this range. One attempt could get a source port that equals the
+/// destination port. The client would then connect to itself.
 pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {

@@ -1,5 +1,5 @@
-//! Benchmarks for an agent that keeps running. They measure its time to repair a file (S7), its
-//! reaction time while a resource is busy (S8), and its cost when idle (S9).
+//! Benchmarks for a running agent: the time to repair a file (S7), the reaction time while a
+//! resource is busy (S8), and the cost when idle (S9).
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -42,7 +42,7 @@ impl Sent {
     /// Reads a directory, or a single file.
     ///
     /// # Errors
-    /// Fails if an entry is unreadable, a symbolic link or a special file. Also fails if the total
+    /// Fails on a symbolic link, a special file or an unreadable entry. Also fails if the total
     /// size is too large.
     pub(crate) fn read(path: &Path) -> anyhow::Result<Sent> {
         let wrong = |path: &Path, why: &dyn std::fmt::Display| {

@@ -67,7 +67,7 @@ pub(crate) const AMOUNT: &str = "dev.quorate.amount";
 /// The label that holds the end time of a network fault, in seconds of Unix time. The value is
 /// empty if the fault lasts until it is healed.
 pub(crate) const UNTIL: &str = "dev.quorate.until";
-/// The job of a helper container. For node h1, the label has one of these values:
+/// The job of a helper container. For a helper of node h1, the value is:
 ///
 /// - `h1`: the helper unblocks the node's connections at the end of a timed partition.
 /// - `h1/wear`: the helper delays the node's packets, or ends a timed fault such as packet loss.
