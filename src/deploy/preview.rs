@@ -112,9 +112,9 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
                 continue;
             }
             let address = crate::exchange::Address { channel, kind, from: host.clone(), name };
-            // Treat this simulated export as authenticated. An export is authenticated if its
-            // revision shows that it was written with etcd authentication enabled. So use the
-            // highest possible revision.
+            // Treat this simulated export as authenticated. An export counts as authenticated if it
+            // was written after etcd authentication was enabled. The check compares revisions, so
+            // use the highest possible revision.
             let (content, revision) = (Content::Fields(fields), i64::MAX);
             let export = Export { address: address.clone(), content, revision, labels, to };
             all.insert(address, Arc::new(export));

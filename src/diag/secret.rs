@@ -146,7 +146,7 @@ impl Indent {
         }
     }
 
-    /// Returns the first column that is too far to the right for this line's parent key.
+    /// Returns a column limit: this line's parent key must start to the left of that column.
     ///
     /// Usually, this limit is the line's own indentation. For a list item, YAML allows the parent
     /// key to start in the same column as the dash. The limit for a list item is therefore the

@@ -58,8 +58,8 @@ pub enum Event {
     /// The watch reported an event for the resource of this vertex.
     Touched(VertexId),
     /// Another program is writing to the file that the resource manages, or has truncated that
-    /// file. The engine runs the resource as a routine check. The check itself does not delay
-    /// convergence. But if it makes a change or ends in a new error, convergence is delayed.
+    /// file. The engine runs the resource as a routine check. Such a check delays convergence only
+    /// if it makes a change or ends in a new error.
     Written(VertexId),
     /// The agent's answer to [`Command::Run`]. The agent sends this event exactly once for each
     /// run, even if the run was cancelled.

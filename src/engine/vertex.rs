@@ -57,9 +57,9 @@ pub(super) struct VertexState {
     /// flag would not be enough: clearing it after a run would lose a trigger that arrived during
     /// the run.
     pub(super) reasons: u64,
-    /// How many triggers this vertex has handled. A trigger counts as handled once a later run has
-    /// started and finished. The vertex needs a run if `covered_reasons` is less than `reasons`,
-    /// the number of triggers received.
+    /// How many triggers this vertex has handled. A run handles all triggers that arrived before
+    /// its start. The count is updated when the run ends. The vertex needs a run if
+    /// `covered_reasons` is less than `reasons`, the number of triggers received.
     pub(super) covered_reasons: u64,
     /// The refreshes that this vertex has received and not yet carried out successfully. Each key
     /// identifies the sending resource. Each value is a copy of the counter `reasons`, taken when
@@ -74,10 +74,10 @@ pub(super) struct VertexState {
     /// Set while the rate limit is delaying an event. If something else triggers a run in the
     /// meantime, that run handles the event too. The flag is then cleared.
     pub(super) awaits_token: bool,
-    /// Whether the engine expects an echo. When a run changes something, the watch reports that
-    /// change as an event. This event is called an echo, and is exempt from the rate limit. The
-    /// engine expects no echo from a polled resource. The flag also stays false after a run that
-    /// was triggered by an echo.
+    /// Whether the engine expects an echo. When a run changes something, the watch usually reports
+    /// that change as an event. This event is called an echo, and is exempt from the rate limit.
+    /// The engine expects no echo from a polled resource. The flag also stays false after a run
+    /// that was triggered by an echo.
     pub(super) expects_echo: bool,
     /// Whether an echo is the trigger for the next run. An echo is a watch event that the previous
     /// run probably caused.

@@ -182,7 +182,7 @@ pub struct EdgeSpec {
     pub from: ResourceId,
     /// The resource that runs after the resource `from` has succeeded.
     pub to: ResourceId,
-    /// Whether the second resource gets a refresh when the first one makes a change.
+    /// Whether the resource `to` gets a refresh when the resource `from` makes a change.
     pub notify: bool,
     /// The position of `from` in the file.
     pub from_span: Span,

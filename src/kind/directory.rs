@@ -3,9 +3,8 @@
 //!
 //! A symbolic link in the path is followed only if it is trusted. A link is trusted if it belongs
 //! to root or to the agent's user. A link is also trusted if it is in a safe directory. A safe
-//! directory belongs to root or to the agent's user, and is writable only by its owner. Without
-//! this check, a user who owns a directory in the path could use a link to redirect the agent to
-//! any file.
+//! directory belongs to root or to the agent's user, and is writable only by its owner. If all
+//! links were followed, the owner of a directory in the path could redirect the agent to any file.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};

@@ -118,8 +118,8 @@ impl<'a> Reader<'a> {
         self.fields.contains_key(name)
     }
 
-    /// Reads the field `name` as a number, and records a mistake if it is outside `range`. The last
-    /// parameter is the unit to show in the error message.
+    /// Reads the field `name` as a number, and records a mistake if it is outside `range`. The
+    /// parameter `what` is the unit to show in the error message.
     pub(super) fn number(
         &mut self,
         name: &'static str,

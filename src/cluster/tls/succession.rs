@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::store::PREFIX;
 
-/// To approve its replacement, the old CA issues a certificate for the replacement's key. This
-/// constant is the DNS name in that certificate. No host can request a certificate with this name.
+/// When a CA is replaced, the old CA approves the new CA by issuing a certificate for the new key.
+/// This constant is the DNS name in that certificate. No host can request a certificate with this
+/// name.
 pub const CONFIRMED: &str = "_authority.host.quorate";
 
 /// The store key of the [`AuthorityRecord`].
@@ -38,10 +39,9 @@ pub struct AuthorityRecord {
     pub stage: Stage,
     /// The certificate of the new CA, in PEM form.
     pub certificate: String,
-    /// Proof that the old CA approves its replacement. The proof is a certificate for the new
-    /// public key, signed by the old CA. Hosts check this proof before they trust the new CA.
-    /// Without the check, anybody with write access to the store could make the hosts trust another
-    /// CA.
+    /// Proof that the old CA approves the new CA. The proof is a certificate for the new public
+    /// key, signed by the old CA. Hosts check this proof before they trust the new CA. Without the
+    /// check, anybody with write access to the store could make the hosts trust another CA.
     pub confirmed: String,
     /// The host on which an operator started the replacement.
     pub by: String,

@@ -63,7 +63,8 @@ pub struct Records {
     pub quarantined: ByHost<QuarantineRecord>,
     /// The site settings of each host: its labels, and whether it is decommissioned.
     pub site: ByHost<SiteRecord>,
-    /// The IDs of the members for which the store holds a hash of the public key.
+    /// The store can hold a hash of each member's public key. This set lists the IDs of the members
+    /// that have such a hash.
     pub noted: BTreeSet<u64>,
 }
 

@@ -201,8 +201,8 @@ impl Model {
         Ok(())
     }
 
-    /// Whether there is no work left. A vertex counts as work if it is pending or running. Waiting
-    /// for a retry is work too, unless the vertex has unlimited retries.
+    /// Whether there is no work left. A pending or running vertex counts as work, but a routine
+    /// check does not. A scheduled retry counts as work if the number of retries is limited.
     pub(super) fn is_quiet(&self) -> bool {
         let busy = |(id, state): (&ResourceId, State)| {
             matches!(state, State::Pending | State::Running)

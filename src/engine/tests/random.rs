@@ -372,9 +372,9 @@ impl Schedule {
         Err("the engine never converges".into())
     }
 
-    /// Runs the final checks of a test case. The test first simulates a failure of every resource,
-    /// and then lets every resource succeed. The engine must converge both times. Finally the
-    /// engine is stopped, and must report the stop exactly once.
+    /// Runs the final checks of a test case. First, the test makes all remaining runs fail. Then it
+    /// triggers every resource and lets the runs succeed. The engine must converge both times.
+    /// Finally the engine is stopped, and must report the stop exactly once.
     fn finish_schedule(&mut self) -> Result<(), String> {
         if !self.model.stopping && self.model.graph.is_some() {
             self.send(Event::Resume)?;

@@ -46,8 +46,8 @@ struct Hold {
 /// deliberate withdrawal.
 #[derive(Clone, Default)]
 struct SuddenDrop {
-    /// The number of exports that the rule last accepted. The current number of exports is compared
-    /// with this baseline.
+    /// The number of exports that the rule last accepted. This number is the baseline for detecting
+    /// a drop.
     good: usize,
     /// Set when the number of exports has suddenly dropped. The rule leaves its resources unchanged
     /// until this time. Afterwards, the lower number of exports becomes the new baseline.

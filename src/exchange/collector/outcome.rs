@@ -106,8 +106,8 @@ impl HeldExport {
     pub(super) fn may_be_applied(&self) -> bool {
         match self.code {
             ReasonCode::Xc01 | ReasonCode::Xc05 => true,
-            // The agent always rejects an export whose name has control characters. So it never
-            // applied an earlier version either.
+            // The agent always rejects an export whose name has control characters. So no earlier
+            // version of this export was applied.
             ReasonCode::Xc07 => !self.id.name().chars().any(char::is_control),
             // XC12 means an unknown kind or an unknown record format. If the kind is unknown, this
             // agent has never applied the export. But if only the format is unknown, the agent may

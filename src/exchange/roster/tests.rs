@@ -153,8 +153,8 @@ fn any_history() -> impl Strategy<Value = Vec<History>> {
     let name = prop_oneof![Just("a"), Just("b"), Just("/c")];
     // Give each export record a version number (generation) from 1 to 4. Each host also announces
     // its latest complete version, in its publisher record. The roster does not use exports with a
-    // higher version. Hosts h1 and h2 eventually announce version 5 (see below). Every export's
-    // version is below 5. In the end, the roster therefore uses all exports of these two hosts.
+    // higher version. Hosts h1 and h2 eventually announce version 5 (see below). So in the end,
+    // none of their exports has a version that is too high.
     let value = (1..5u64, any::<bool>(), 0..8u8).prop_map(|(generation, permanent, odd)| {
         let life = if permanent { Life::Permanent } else { Life::Session };
         match odd {

@@ -72,7 +72,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     let mut material = Material::gather(&wanted.body, job)?;
     let ids = resolve(wanted).map_err(Trouble::Lacking)?;
     let cannot_look = |error: io::Error| {
-        // An error of quorate's own, such as XC04, is a complete explanation.
+        // Errors that quorate creates itself, such as XC04, explain the problem and need no prefix.
         let lead = if error.get_ref().is_some() { "" } else { "cannot access it: " };
         let text = format!("{name}: {lead}{}", os_reason(&error));
         if Unsteady::is(&error) { Trouble::Raced(text) } else { Trouble::Failed(text) }

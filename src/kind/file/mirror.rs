@@ -221,8 +221,8 @@ fn bounded(base: &Path, entries: usize) -> Result<(), Trouble> {
     )))
 }
 
-/// Lists the existing entries of the managed directory. Descends only into subdirectories that also
-/// exist in the source directory, or that contain a path of another resource.
+/// Lists the existing entries of the managed directory. Descends into a subdirectory in two cases:
+/// the source has the same subdirectory, or another resource manages a path inside it.
 fn list_there(
     base: &Path,
     root: &mut Root,

@@ -117,7 +117,7 @@ async fn contact(
         let led = probe.is_some_and(|probe| probe.leader != 0);
         if identity.member.is_some() && !listed && !led {
             // Ignore this answer. The local member is missing from the list, but the contacted etcd
-            // reported no leader. Its list may therefore be out of date.
+            // did not report a leader. Its list may therefore be out of date.
             continue;
         }
         // Try to start etcd if this member is in the member list of at least one host. If the

@@ -84,7 +84,7 @@ pub(in crate::cluster::shell) async fn mint_shared(
     let done = store.txn(Txn { when, then: vec![put] }).await.map_err(failed)?;
     // Suppose the transaction wrote the record, but the response was lost. The store client then
     // sends the transaction again, and this time `Compare::Missing` fails. So read the record back
-    // from the store. No other host knows the new token, so only this call can have written its
+    // from the store. No other host knows the new token, so only this call can have written the
     // record. If the stored record equals `value`, the first attempt succeeded.
     let ours = done.applied
         || (done.repeated && {

@@ -32,8 +32,8 @@ const LOOK: Duration = Duration::from_secs(1);
 const SELDOM: Duration = Duration::from_secs(60);
 /// After a probe, the cluster status is considered up to date for this long.
 const MOMENT: Duration = Duration::from_millis(200);
-/// If this host is missing from etcd's member list in this many consecutive probes, the agent
-/// treats the host as removed. One probe is not enough, because a list may be outdated.
+/// How many probes in a row must show that this host is missing from etcd's member list. The agent
+/// then treats the host as removed. One probe is not enough, because a list may be outdated.
 const UNLISTED: u32 = 3;
 
 /// When the members are probed next.
