@@ -187,8 +187,8 @@ impl Agent {
         }
     }
 
-    /// Logs that the agent has converged. Returns an event that stops the engine if the agent is
-    /// configured to exit on convergence.
+    /// Logs that the agent has converged. If the agent is configured to exit on convergence,
+    /// returns the event that stops the engine.
     pub(super) fn log_convergence(&mut self) -> Option<Event> {
         let quiet = self.executor.is_quiet();
         // New exports may be waiting to be applied. In that case, the agent has not converged yet.

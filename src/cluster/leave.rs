@@ -22,7 +22,7 @@ const SUCCESSION: Duration = Duration::from_secs(45);
 /// The time limit for [`Command::RemoveSelf`], which asks another voter to remove this member.
 /// etcd's own timeout is 7 s, so this limit is slightly longer.
 const SELF_REMOVAL: Duration = Duration::from_secs(8);
-/// How long the agent waits for a removed etcd member to exit by itself.
+/// After this member's removal, the agent waits this long for the local etcd to exit by itself.
 const SETTLE: Duration = Duration::from_secs(1);
 /// How long etcd may take to exit after SIGTERM. In `Mode::Hurry`, the limit is `TERM_HURRY`
 /// instead.

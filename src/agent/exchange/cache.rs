@@ -27,7 +27,7 @@ use crate::state_file::{Survives, write_from_task};
 const FILE: &str = "collected.json";
 /// The shortest and the longest pause between two writes of the cache file.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_mins(1));
-/// The time taken to write the cache file is multiplied by this factor to get the next pause. For
+/// The pause after a write of the cache file equals the write's duration times this factor. For
 /// example, a 5 ms write leads to a 20 s pause. The pause is clamped to the range in [`PAUSE`].
 /// Pausing is needed because each write replaces the whole file, which is expensive.
 const PAUSE_FACTOR: u32 = 4000;

@@ -119,7 +119,7 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many exports are waiting to replace an earlier version in the store. With
+    /// How many exports are delayed while their earlier version stays in the store. With
     /// `export: true`, the agent delays publishing a resource until that resource starts to run on
     /// this host.
     pub stays: usize,

@@ -491,9 +491,8 @@ impl SiteRequests {
             // Do not delete the exports of a running agent. An agent writes its presence key when
             // it starts. So delete the exports only if that key has not changed since the exports
             // were listed. Take the key's expected revision from the same snapshot as the list
-            // (`parts`). Do not read the revision from the store again, because an agent may have
-            // started in the meantime. The guard would then miss that start, and a running agent
-            // would lose its exports.
+            // (`parts`). An agent may have started since that snapshot. With a revision from a
+            // later read, the guard would miss that start.
             let guard = match online.get(presence.as_str()).copied() {
                 // The host is online, but `Self::purge` did not skip it. That happens only if the
                 // host is decommissioned. Nobody collects the exports of a decommissioned host, so

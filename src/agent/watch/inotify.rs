@@ -321,9 +321,9 @@ impl FileWatcher {
         error
     }
 
-    /// Polls the paths that exceeded the kernel's limit on watches. This method first makes a new
-    /// attempt to watch each path. It then queues an event for each path that is now watched or has
-    /// changed.
+    /// Polls the paths that have no watch because of the kernel's limit on watches. This method
+    /// first makes a new attempt to watch each path. It then queues an event for each path that is
+    /// now watched or has changed.
     fn poll(&mut self) {
         let retried = self.registry.retry_starved();
         self.run_commands();

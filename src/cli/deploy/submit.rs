@@ -135,8 +135,9 @@ impl NewDeploy<'_> {
         let submission = known.deploys.submit(self.directory.sha256(), self.on.as_deref(), terms);
         let is_rejected = |id| known.hosts.values().any(|host| host.rejects() == Some(id));
         Ok(match submission.map_err(failed)? {
-            // A host has rejected this deploy, and the user passed `--again`. A host does not retry
-            // a deploy that it has rejected. The files therefore need a new deploy number.
+            // A host has rejected this deploy, and the user passed `--again`. Submitting the same
+            // deploy number would not make the host try again. So store the files under a new
+            // number.
             Submission::Nothing(id) | Submission::Extend(id, _)
                 if self.submit.again && is_rejected(id) =>
             {

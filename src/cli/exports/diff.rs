@@ -20,7 +20,7 @@ use crate::exchange::requests::{Answer, Request, listing};
 use crate::ident::HostName;
 use crate::matching::ThisHost;
 
-/// A difference between the given graph file and the store. It concerns one export of this host.
+/// One export of this host that differs between the given graph file and the store.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Difference {
     /// The symbol that is printed before the export: `+` new, `~` changed, `-` withdrawn, `!`

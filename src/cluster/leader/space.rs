@@ -10,7 +10,7 @@ use crate::cluster::topology::Member;
 
 /// A warning is logged when the store's size reaches this percentage of the quota.
 const WARN_PERCENT: u64 = 80;
-/// A member has enough free space if it uses less than this percentage of the quota. If all members
+/// A member has enough free space if it uses at most this percentage of the quota. If all members
 /// have enough free space after a cleanup, the controller clears any remaining NOSPACE alarms.
 const ROOM_PERCENT: u64 = 97;
 /// The minimum number of bytes that a defragmentation must free. Smaller gains are not worth it,

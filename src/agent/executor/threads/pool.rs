@@ -121,8 +121,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     }
 
     /// Connects the pool to the agent's event loop. The event loop is a future, and waits for
-    /// results in [`Pool::finished`]. After this call, a pool thread delivers its results by
-    /// running the event loop itself. To do so, the thread polls that future.
+    /// results in [`Pool::finished`]. After this call, a pool thread polls the event loop directly
+    /// to deliver results.
     pub(crate) fn set_loop(&self, agent_loop: Weak<dyn LoopPoll>) {
         // There is only one loop, so this is set once.
         self.shared.agent_loop.set(agent_loop).ok();

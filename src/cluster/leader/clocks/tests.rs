@@ -285,9 +285,9 @@ fn learner_without_order_or_agent_is_removed_at_once() {
 fn learner_may_vote_at_once_only_while_all_voters_are_up() {
     let stable = |seen: &Topology, from: u64, until: u64| {
         let mut clocks = clocks();
-        // Start the controller at second 0, long before the learner appears. A controller that is
-        // less than 10 s old treats every ready learner as stable. A stable learner is fit to
-        // become a voter.
+        // Start the controller at second 0, long before the learner appears. This skips the
+        // controller's first 10 s, in which every ready learner counts as stable (fit to become a
+        // voter).
         clocks.observe(&look(), seconds(0));
         (from..until).find(|n| clocks.observe(seen, seconds(*n)).learners[0].stable)
     };

@@ -30,9 +30,9 @@ pub struct Voter {
     /// It agrees with this host on the leader and the term. Its log is not far behind.
     pub up: bool,
     /// Whether the voter has been unreachable for too long. The option `--dead-after` sets the time
-    /// limit. If the voter's agent is still running, the limit is ten times as long. The limit is
-    /// extended by planned downtime, for example after `quorate cluster maintenance`. A dead voter
-    /// is never `up`.
+    /// limit. If the voter's agent is still running, the limit is ten times as long. If the agent
+    /// is stopped, planned downtime extends the limit, for example after
+    /// `quorate cluster maintenance`. A dead voter is never `up`.
     pub dead: bool,
     /// The voter has asked to leave, or must leave. It must leave if its host has lost its etcd
     /// data, was decommissioned, or has the label `quorate/vote=no`.

@@ -183,7 +183,7 @@ impl Membership {
     }
 
     /// Whether the state machine needs [`Event::Order`] from the I/O layer. That event says whether
-    /// the controller is asking this host to start etcd. As long as the result is true, the caller
+    /// the controller is asking this host to start etcd. While this method returns true, the caller
     /// must report the controller's current request and every later change.
     pub fn awaits_order(&self) -> bool {
         match self.stage {

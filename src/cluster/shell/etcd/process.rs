@@ -295,7 +295,7 @@ pub(crate) async fn spawn(spawner: &Spawner, start: Start<'_>) -> io::Result<Run
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         // Give etcd its own process group, so that a ^C at the terminal does not stop etcd. If this
-        // member is the leader, another voter must become the leader before etcd stops.
+        // member is the leader, the agent must first move the leadership to another voter.
         .process_group(0)
         .kill_on_drop(true);
     let child = spawner.spawn(command).await?;

@@ -294,7 +294,7 @@ impl Rpc {
     }
 }
 
-/// Asks etcd for the cluster ID and the member list, using the given client.
+/// Asks one etcd member, through `client`, for the cluster ID and the member list.
 pub(crate) async fn listed(mut client: Client) -> Option<(u64, Vec<Member>)> {
     let list = timeout(PROBE * 2, client.member_list()).await.ok()?.ok()?;
     let cluster = list.header().map(ResponseHeader::cluster_id)?;

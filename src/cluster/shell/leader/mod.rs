@@ -489,7 +489,8 @@ async fn order_one(
         return Ok(None);
     }
     let (rpc, url, id) = (&look.agent.rpc, &look.agent.own_url, ticket.member);
-    // The stored reason must not change. Here, "the new member" would sound like another host.
+    // The log line already names the host, so "the new member" would sound like a second host.
+    // Reword the reason only for the log, because controllers compare the stored text.
     let why = ticket.why.replacen("the new member", "it", 1);
     tracing::info!("{} {}: {why}", ticket.kind.doing(), ticket.host);
     let outcome = match ticket.kind {

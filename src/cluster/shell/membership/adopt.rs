@@ -41,9 +41,9 @@ pub(crate) async fn written(agent: &Context, revision: i64) -> Option<ClusterRec
 /// Returns the cluster record of an external etcd, and writes the record if it is missing. Returns
 /// `None` if a request fails.
 ///
-/// Also returns `None` if any member has a name of the form `HOST-ID`. Agents give such names to
-/// the members that they start. If agents run the etcd, only the host that created the cluster may
-/// write the record.
+/// Also returns `None` if any member has a name of the form `HOST-ID`. Such a name shows that an
+/// agent started the member, so the etcd is not external. If agents run the etcd, only the host
+/// that created the cluster may write the record.
 pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     if agent.rpc.names(&agent.endpoints.urls()).await?.iter().any(|n| is_member_name(n)) {
         return None;
