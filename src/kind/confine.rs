@@ -192,7 +192,7 @@ mod tests {
             let error = open(name).unwrap_err().to_string();
             let shown = srv.display();
             let start = format!("XC04: the symbolic link {shown}/");
-            let end = format!(" leads outside {shown}/, ");
+            let end = format!(" leads outside {shown}/. ");
             assert!(error.starts_with(&start) && error.contains(&end), "{name}: {error}");
         }
         for (name, code) in [("loop", Errno::ELOOP), ("none", Errno::ENOENT)] {
