@@ -67,7 +67,7 @@ async fn post_within<T: DeserializeOwned>(
     let (status, bytes) = asked.map_err(|_| silent("the request timed out"))??;
     match status {
         StatusCode::OK => serde_json::from_slice(&bytes).map_err(|_| silent("unexpected answer")),
-        StatusCode::SERVICE_UNAVAILABLE => Err(silent("that host cannot reach etcd")),
+        StatusCode::SERVICE_UNAVAILABLE => Err(silent("the server cannot answer yet")),
         _ => {
             let no = serde_json::from_slice::<JoinRefused>(&bytes)
                 .map_err(|_| silent("unexpected answer"))?;

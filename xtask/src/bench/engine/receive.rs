@@ -1,6 +1,6 @@
 //! Measures how soon the agent writes a new value to a file while another resource is busy
-//! (benchmark scenario S8). The value comes from a local resource or from another host's export.
-//! The measurement fails if the busy resource restarts.
+//! (`cargo xtask bench engine --only S8`). The value comes from a local resource or from another
+//! host's export. The measurement fails if the busy resource restarts.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -104,7 +104,7 @@ fn at_rest(target: &Path, n: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Measures how soon the agent writes the new output of an `exec` resource to a file (scenario S8).
+/// Measures how soon the agent writes the new output of an `exec` resource to a file.
 pub(super) fn sent(
     program: &Path,
     folder: &Path,
@@ -133,7 +133,7 @@ pub(super) fn sent(
     Ok(spread(["S8 recv p50", "S8 recv p99"], n, &times, None))
 }
 
-/// Measures how soon a collected file changes after another host exports a new value (scenario S8).
+/// Measures how soon a collected file changes after another host exports a new value.
 pub(super) fn exported(
     program: &Path,
     etcd: &Path,

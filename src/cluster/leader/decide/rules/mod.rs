@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use super::{Action, DecisionInput, Learner, Voter};
+use super::{Action, DecisionInput, Learner, RemovalReason, Voter};
 use crate::cluster::quorum::Votes;
 
 /// Tries the rules in order, and returns the first change that a rule selects.
@@ -46,7 +46,8 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
     }
     if let Some(voter) = leavers.into_iter().find(|v| seen.can_remove(v)) {
         let lost = "it has lost or discarded its etcd data";
-        return take_out(seen, voter, if voter.data_lost { lost } else { "it was asked to leave" });
+        let why = if voter.data_lost { lost } else { RemovalReason::Leaving.why() };
+        return take_out(seen, voter, why);
     }
     if seen.learners.is_empty() { add(seen) } else { promote_if_possible(seen) }
 }
