@@ -156,11 +156,24 @@ pub fn counted(n: usize, what: &str) -> String {
     if n == 1 { format!("1 {what}") } else { format!("{n} {what}s") }
 }
 
+/// Joins items as in a sentence: `a`, `a and b`, or `a, b and c`.
+pub(crate) fn listed<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
+    let mut items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    let last = items.pop().unwrap_or_default();
+    if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn list_has_and_before_its_last_item() {
+        let of = |count: usize| listed(&["a", "b", "c"][..count]);
+        assert_eq!([0, 1, 2, 3].map(of), ["", "a", "a and b", "a, b and c"]);
+    }
 
     #[test]
     fn name_with_a_slash_becomes_one_segment() {

@@ -262,9 +262,8 @@ fn collect_explain_works_from_files_alone() {
     let wanted = "\
 file[d] from db1: unmatched: the condition `labels.role` of rule vhosts is not met
 file[v] from web1: claimed: file[web1-v]
-file[../v] from web2: held: XC04 file[web2-../v] from web2: \"../v\" is not a single file or \
-directory name; \
-not applied (rule `vhosts`)
+file[../v] from web2: held: XC04 file[web2-../v] from web2 is not applied by rule `vhosts`: \
+\"../v\" is not a single file or directory name
 ";
     assert_eq!((stdout(&all).as_str(), all.status.code()), (wanted, Some(0)), "{}", stderr(&all));
     let one = quorate(&[&["collect", "explain", "file[d]"][..], &of_files].concat());

@@ -88,8 +88,8 @@ struct AcceptArgs {
     /// exports disappear at once (see `max_drop`)
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
-    /// Use the exports that are in the store now, even if the store was replaced or holds older
-    /// data
+    /// Use the exports that are in the store now, even if the store was replaced or restored from a
+    /// backup
     #[arg(long)]
     store: bool,
     #[command(flatten)]
@@ -110,7 +110,7 @@ struct ExplainArgs {
     /// Test the collect rules of this graph file
     #[arg(long, value_name = "FILE", requires = "on")]
     graph: Option<PathBuf>,
-    /// Test the rules with the name and labels of HOST
+    /// Test the rules as if this host had the name and labels of HOST
     #[arg(long, alias = "host", value_name = "HOST")]
     on: Option<String>,
     /// Print one JSON document

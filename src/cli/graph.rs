@@ -41,8 +41,8 @@ Values of `standing`:
   local      the resource comes from the graph file, and this host applies it
   collected  the resource comes from an export, and this host applies it
   hidden     this host exports the resource, but does not apply it
-  awaited    the resource is missing on this host, although an edge names it. It
-             is meant for other hosts, or has not been collected yet
+  awaited    an edge refers to the resource, but this host does not have it. The
+             resource is meant for other hosts, or has not been collected yet
 
 Keys of an edge:
   from       id of the resource that runs first

@@ -145,7 +145,7 @@ pub(super) struct Args {
     dead_after: Option<u64>,
     /// Minimum number of voters [default: 1]
     ///
-    /// No automatic change reduces the number of voters below this minimum. Only the host that
+    /// The cluster never shrinks below this number by itself. Only the host that
     /// creates the cluster uses this value.
     #[arg(long, global = true, env = "QUORATE_MIN_CLUSTER_SIZE", value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=7), help_heading = "Cluster")]
@@ -165,8 +165,8 @@ pub(super) struct Args {
     /// Start etcd with --strict-reconfig-check, so that etcd itself rejects unsafe membership
     /// changes
     ///
-    /// With this option, changes take longer, and a dead voter is removed before its replacement is
-    /// added.
+    /// With this option, membership changes take longer, and a dead voter is removed before its
+    /// replacement is added.
     #[arg(long, global = true, env = "QUORATE_ETCD_STRICT", help_heading = "Cluster")]
     etcd_strict: bool,
     /// Whether the host leaves the cluster when the agent gets SIGINT (ctrl-c)

@@ -11,7 +11,7 @@ use crate::cluster::shell::state_folder::reset::Keep;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate state reset --hostname h2  forget the cluster, but keep h2's identity
+  quorate state reset --hostname h2  make the host h2 forget its cluster
   quorate state reset --new-identity --prefix /var/lib/quorate/h2
                                      reset a copied state directory, for example
                                      on a cloned machine

@@ -299,19 +299,21 @@ mod tests {
         let shown = render(&json!({
             "host": "h1", "role": "standalone", "graph": {"name": "site", "file": "/x.yaml"},
             "converged": true, "resources": [
-                {"id": "file[/a/b]", "state": "failed", "error": "directory /a/ does not exist"},
+                {"id": "file[/a/b]", "state": "failed",
+                 "error": "the directory /a/ does not exist"},
                 {"id": "noop[n]", "state": "ok"}]}));
         assert_eq!(
             shown,
             "host       h1\nrole       standalone\ngraph      site from /x.yaml\n\
              resources  1 ok, 1 failed\n           \
-             file[/a/b] failed: directory /a/ does not exist\nconverged  yes\n"
+             file[/a/b] failed: the directory /a/ does not exist\nconverged  yes\n"
         );
     }
 
     #[test]
     fn status_shows_conflicting_exports_after_convergence() {
-        let held = "XC01 file[motd]: web1, web2 differ in content; no change applied";
+        let held =
+            "XC01 file[motd] is left unchanged: the exports from web1 and web2 differ in content";
         let shown = render(&json!({
             "host": "h1", "converged": true, "health": "degraded", "held": 1,
             "messages": [held], "resources": []}));

@@ -89,7 +89,8 @@ pub enum StartError {
     },
     /// The directory has etcd data but no `identity.json`.
     #[error(
-        "{} contains etcd data, but no quorate identity.json; give this agent its own --prefix",
+        "{} contains etcd data that quorate did not create (identity.json is missing); give this \
+         agent its own --prefix",
         folder.display()
     )]
     ForeignData {
@@ -99,8 +100,8 @@ pub enum StartError {
     /// This member has lost its etcd data. Too few other members answer, so the data cannot be
     /// copied again.
     #[error(
-        "cannot start etcd: its data in {} {found}. Start the other members. This host then copies \
-         the data from them",
+        "the etcd data in {} {found}. Start the rest of the cluster, so that this host can fetch \
+         a fresh copy",
         folder.display()
     )]
     DataGone {

@@ -109,9 +109,10 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     }
     if let Some(mute) = found.others.iter().find(|one| (one.term, one.index) == (0, 0)) {
         return Err(format!(
-            "cannot tell which host has the newest data. {1} is {2}, but the position of {0} is \
-             unknown. Repeat your `recover` command on {0} to see it. Then recover on the host \
-             that is further ahead, with `--from HOST`.",
+            "cannot tell which host has the newest data. {1} is {2}, but {0} did not report its \
+             position. Repeat this command on {0} to see that position. Then run the command with \
+             `--from HOST` on the host that is \
+             further ahead.",
             mute.host,
             own.host,
             place(own)
@@ -230,7 +231,7 @@ mod tests {
     #[test]
     fn members_with_unknown_logs_are_left_to_a_person() {
         let said = judge(&found(5, &[(0, 0)])).unwrap_err();
-        assert!(said.contains("Repeat your `recover` command on h2"), "{said}");
+        assert!(said.contains("Repeat this command on h2"), "{said}");
         assert!(said.contains("h1 is at term 4 and index 100,"), "{said}");
         let named = Survey { named: Some("h1".into()), ..found(5, &[(0, 0)]) };
         assert_eq!(judge(&named), Ok(()));

@@ -25,7 +25,7 @@ pub struct StartFacts {
 impl fmt::Display for StartFacts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let phase = match self.phase {
-            Phase::None if self.knows_cluster => "belongs to a cluster, but runs no etcd",
+            Phase::None if self.knows_cluster => "was a client or a spare",
             Phase::None => "belongs to no cluster yet",
             Phase::Bootstrapping => "was creating a cluster",
             Phase::Joining => "was joining",
@@ -35,7 +35,7 @@ impl fmt::Display for StartFacts {
         let data = match self.data {
             DataOwner::None => "it has no etcd data",
             DataOwner::Ours => "it has etcd data",
-            DataOwner::Foreign => "it has the etcd data of another member",
+            DataOwner::Foreign => "its etcd data has the wrong member ID",
         };
         let seeds = if self.seeds { "seeds are set" } else { "no seeds are set" };
         let contact = match self.contact {

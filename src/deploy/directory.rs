@@ -95,7 +95,7 @@ pub enum DirectoryError {
         largest: String,
     },
     /// A path is not valid.
-    #[error("the path `{}` cannot be deployed: {why}", shown(path))]
+    #[error("cannot deploy the path `{}`: {why}", shown(path))]
     Path {
         /// The path.
         path: String,
@@ -103,7 +103,7 @@ pub enum DirectoryError {
         why: &'static str,
     },
     /// The encoded directory cannot be read. It is damaged, or a newer version of quorate wrote it.
-    #[error("the deploy data cannot be read: {0}")]
+    #[error("cannot read the deploy: {0}")]
     Damaged(&'static str),
 }
 

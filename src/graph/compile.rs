@@ -92,19 +92,23 @@ fn without_memory(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
 fn add_collected(kinds: &[&Kind], graph: &mut Graph, one: &Collected) -> Result<(), String> {
     let from: Vec<&str> = one.from.iter().map(|host| host.as_str()).collect();
     let from = from.join(", ");
-    let refuse = |why: &str| Err(format!("XC07 {} from {from}: {why}; not applied", one.id));
+    let refuse = |why: &str| Err(format!("XC07 {} from {from} is not applied: {why}", one.id));
     if let Some(present) = graph.vertices.get(&one.id) {
         return match present.origin {
-            Origin::Local => {
-                Err(format!("XC02 {}: the local resource overrides the export from {from}", one.id))
-            }
+            Origin::Local => Err(format!(
+                "XC02 {} from {from} is ignored: a local resource has the same name",
+                one.id
+            )),
             Origin::Collected { .. } => {
                 refuse("a resource with this kind and name was already collected")
             }
         };
     }
     if !kinds.iter().any(|kind| kind.name() == one.id.kind()) {
-        return Err(format!("XC12 {} from {from}: unknown kind; not applied", one.id));
+        return Err(format!(
+            "XC12 {} from {from} is ignored: this version of quorate does not know its kind",
+            one.id
+        ));
     }
     let vertex = match collected_vertex(kinds, one) {
         Ok(vertex) => vertex,

@@ -146,11 +146,11 @@ fn a_collected_resource_never_refuses_the_graph() {
     assert_eq!(compiled.graph.vertices.keys().collect::<Vec<_>>(), [&id("a"), &id("fine")]);
     assert_eq!(compiled.graph.vertices[&id("a")].origin, Origin::Local);
     let expected = [
-        "XC07 thing[bad one] from h2: is bad; is bad; not applied",
-        "XC12 alien[x] from h2: unknown kind; not applied",
-        "XC02 thing[a]: the local resource overrides the export from h2",
-        "XC07 thing[fine] from h2: a resource with this kind and name was already collected; not \
-         applied",
+        "XC07 thing[bad one] from h2 is not applied: is bad; is bad",
+        "XC12 alien[x] from h2 is ignored: this version of quorate does not know its kind",
+        "XC02 thing[a] from h2 is ignored: a local resource has the same name",
+        "XC07 thing[fine] from h2 is not applied: a resource with this kind and name was already \
+         collected",
     ];
     assert_eq!(compiled.messages, expected);
 }

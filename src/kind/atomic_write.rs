@@ -125,7 +125,7 @@ fn explain(path: &Path, error: &io::Error) -> String {
     let hint = match error.kind() {
         ErrorKind::NotFound | ErrorKind::NotADirectory => {
             let parent = path.parent().unwrap_or(path).display();
-            format!("; declare its directory as a file resource (name: {parent}/) or create it")
+            format!("; create the directory {parent}/, or declare it as a file resource")
         }
         _ => remedy(path, error),
     };
@@ -197,7 +197,9 @@ pub(super) fn converge<'a>(
             match compared {
                 Ok(true) => return Ok(Outcome::Unchanged),
                 Ok(false) => format!("written{}", unlinked(names)),
-                Err(error) => return Err(format!("{}: {}", at.path.display(), reason(&error))),
+                Err(error) => {
+                    return Err(format!("cannot check {}: {}", at.path.display(), reason(&error)));
+                }
             }
         }
     };
@@ -331,7 +333,7 @@ mod tests {
         assert!(error.contains("is not a regular file"), "{error}");
         let deep = dir.path().join("no/f");
         let error = replace(&deep, 0o600, |_| Ok(())).unwrap_err();
-        assert!(error.contains("declare its directory as a file resource"), "{error}");
+        assert!(error.contains("/no/, or declare it as a file resource"), "{error}");
     }
 
     #[test]

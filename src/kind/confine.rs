@@ -41,7 +41,7 @@ impl<'a> From<&'a PathBuf> for ConfinedPath<'a> {
 
 /// The path leads out of the directory that a collect rule permits.
 #[derive(Debug, Error)]
-#[error("XC04: {what} outside {within}/. The collect rule allows only that directory; {remedy}")]
+#[error("{what} outside the collect rule's directory {within}/ (XC04); {remedy}")]
 struct Outside {
     within: String,
     /// The first words of the error message. They blame either the path or a symbolic link.
@@ -191,8 +191,8 @@ mod tests {
         for name in ["up", "away", "real/sly", "relative/sly", "real/back"] {
             let error = open(name).unwrap_err().to_string();
             let shown = srv.display();
-            let start = format!("XC04: the symbolic link {shown}/");
-            let end = format!(" leads outside {shown}/. ");
+            let start = format!("the symbolic link {shown}/");
+            let end = format!(" leads outside the collect rule's directory {shown}/ (XC04); ");
             assert!(error.starts_with(&start) && error.contains(&end), "{name}: {error}");
         }
         for (name, code) in [("loop", Errno::ELOOP), ("none", Errno::ENOENT)] {

@@ -109,10 +109,14 @@ impl Gzip {
                 let opened =
                     directory::file(input).and_then(|file| match file.metadata()?.is_file() {
                         true => Ok(file),
-                        false => Err(io::Error::other("`input` must be a regular file")),
+                        false => Err(io::Error::other("not a regular file")),
                     });
                 let mut file = opened.map_err(|error| {
-                    io::Error::other(format!("cannot read {}: {}", input.display(), reason(&error)))
+                    io::Error::other(format!(
+                        "the input {} is unusable ({})",
+                        input.display(),
+                        reason(&error)
+                    ))
                 })?;
                 io::copy(&mut file, &mut encoder)?;
             }
@@ -226,7 +230,7 @@ mod tests {
         let level = Compression::default();
         let gzip = Gzip { path: path.clone(), from: Source::File(input.clone()), level };
         let error = gzip.fill(&mut io::sink()).unwrap_err().to_string();
-        assert!(error.ends_with("`input` must be a regular file"), "{error}");
+        assert!(error.ends_with("is unusable (not a regular file)"), "{error}");
         fs::remove_file(&input).unwrap();
         fs::write(&input, "secret").unwrap();
         converge(&path, true, &context().cancel, |to| gzip.fill(to)).unwrap();

@@ -128,11 +128,11 @@ fn check_skip(value: Option<&str>, reader: &mut Reader) -> Skip {
     }
     match value {
         None => {
-            let message = "`skiplessthan` needs a `value` to compare".to_owned();
+            let message = "`skiplessthan` is set, but `value` is missing".to_owned();
             reader.refuse("value", message, "add `value`, or remove `skiplessthan`");
         }
         Some(value) if style == Skip::AsNumber && number(value).is_none() => {
-            let message = format!("`value` is `{value}`, which `skiplessthan` cannot compare");
+            let message = format!("`skiplessthan` compares numbers, but `value` is `{value}`");
             let help = "write a whole number, or set `skipcmpstyle: 1` to compare as text";
             reader.refuse("value", message, help);
         }
@@ -229,7 +229,7 @@ impl Kv {
                 }
                 Ok(Tried::Done(outcome)) => return Ok(outcome),
                 Ok(Tried::Refused(may_be_made)) => unsure = may_be_made,
-                Err(error) => return Err(format!("key {key}: {error}")),
+                Err(error) => return Err(format!("cannot access the key `{key}`: {error}")),
             }
         }
         Err(format!(

@@ -373,6 +373,6 @@ mod tests {
         let error = line(dir.path()).run(&context()).await.unwrap_err();
         assert!(error.contains("is not a regular file"), "{error}");
         let error = line(&dir.path().join("no/f")).run(&context()).await.unwrap_err();
-        assert!(error.contains("declare its directory"), "{error}");
+        assert!(error.contains("/no/, or declare it"), "{error}");
     }
 }

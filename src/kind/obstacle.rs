@@ -17,7 +17,7 @@ pub(super) fn remedy(path: &Path, error: &io::Error) -> String {
             fixed.unwrap_or_else(|| "; run the agent as a user who has access".to_owned())
         }
         ErrorKind::ResourceBusy if has(path, StatxAttributes::MOUNT_ROOT) => {
-            "; it is a mount point: unmount it, or remove the resource".to_owned()
+            ". It is a mount point; unmount it, or remove the resource".to_owned()
         }
         ErrorKind::ReadOnlyFilesystem => "; remount the file system read-write".to_owned(),
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "; free some disk space".to_owned(),
@@ -29,10 +29,10 @@ pub(super) fn remedy(path: &Path, error: &io::Error) -> String {
 fn fixed(path: &Path) -> Option<String> {
     let shown = path.display();
     if has(path, StatxAttributes::IMMUTABLE) {
-        return Some(format!("; {shown} is immutable: run `chattr -i {shown}` first"));
+        return Some(format!("; remove the immutable flag with `chattr -i {shown}`"));
     }
     let grows = has(path, StatxAttributes::APPEND);
-    grows.then(|| format!("; {shown} is append-only: run `chattr -a {shown}` first"))
+    grows.then(|| format!("; remove the append-only flag with `chattr -a {shown}`"))
 }
 
 fn has(path: &Path, attribute: StatxAttributes) -> bool {

@@ -35,7 +35,7 @@ use crate::spec::Fields;
 const TIME: u64 = 1;
 
 /// The error for a device, socket or pipe among the inputs.
-const NO_ENTRY: &str = "it is not a regular file, directory or link; move it out of `inputs`";
+const NO_ENTRY: &str = "not a regular file, directory or link; move it out of `inputs`";
 
 const FIELDS: &[FieldDef] = &[
     FieldDef {
@@ -217,7 +217,7 @@ impl Tar {
 
 /// Adds the path of the input to an error.
 fn in_words(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::other(format!("cannot add {} to the archive: {}", path.display(), reason(error)))
+    io::Error::other(format!("adding {} failed ({})", path.display(), reason(error)))
 }
 
 /// Reads an input file up to the size in its tar header. Fails if the file has become shorter.
@@ -339,7 +339,8 @@ mod tests {
         let tar = build_values("tar", archive.to_str().unwrap(), &[list(&[&input])]).unwrap();
         let cx = context();
         let error = tar.run(&cx).await.unwrap_err();
-        assert!(error.contains("cannot add") && error.contains("no such file"), "{error}");
+        let wanted = format!("adding {} failed (no such file", input.display());
+        assert!(error.contains(&wanted), "{error}");
         would_change(tar.run(&Context { apply: false, ..cx.clone() }).await);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "nothing is left over");
         fs::write(&input, "x").unwrap();
@@ -360,7 +361,7 @@ mod tests {
         nix::unistd::mkfifo(&tree.join("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
         let tar = build_values("tar", archive.to_str().unwrap(), &[list(&[&tree])]).unwrap();
         let error = tar.run(&context()).await.unwrap_err();
-        assert!(error.ends_with(NO_ENTRY), "{error}");
+        assert!(error.ends_with(&format!("({NO_ENTRY})")), "{error}");
         fs::remove_file(tree.join("pipe")).unwrap();
         fs::write(tree.join("secret"), "").unwrap();
         changed(tar.run(&context()).await);

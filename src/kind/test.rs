@@ -111,7 +111,7 @@ impl Resource for Double {
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         tracing::info!("{} runs with these fields:{}", self.id, self.shown);
         if let Some(name) = &self.missing {
-            return Err(format!("`{name}` was not received; add it below `recv`"));
+            return Err(format!("`{name}` was not received; add it to this resource's `recv`"));
         }
         if let Some(hello) = &self.hello {
             cx.outbox.put("hello", Value::Str(hello.clone()));
@@ -165,7 +165,7 @@ mod tests {
         let expect = ("expect_recv", Value::List(vec![Value::Str("str".to_owned())]));
         let test = build_values("test", "t", std::slice::from_ref(&expect)).unwrap();
         let error = test.run(&context()).await.unwrap_err();
-        assert_eq!(error, "`str` was not received; add it below `recv`");
+        assert_eq!(error, "`str` was not received; add it to this resource's `recv`");
         let received = ("str", Value::Str("x".to_owned()));
         let test = build_values("test", "t", &[expect, received]).unwrap();
         assert_eq!(test.run(&context()).await, Ok(Outcome::Unchanged));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::{Context, Outcome, Resource, Watch};
+use super::{Context, NOT_YET, Outcome, Resource, Watch};
 use crate::ident::ResourceId;
 
 /// Creates the substitute for a resource whose `recv` value has not arrived yet.
@@ -29,8 +29,8 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
 /// output may be too long to send. The substitute always fails, except in a dry run. The error
 /// message ends with the text `why`.
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
-    let why = format!("`{field}` comes from {from}, whose `{key}` {why}");
-    Arc::new(Unfilled { planned: why.clone(), why })
+    let why = format!("`{field}` needs `{key}` from {from}, but that value {why}");
+    Arc::new(Unfilled { planned: format!("{NOT_YET}{why}"), why })
 }
 
 #[derive(Debug)]

@@ -134,7 +134,7 @@ pub enum StoreError {
     #[error("the store does not answer: {0}")]
     Unavailable(String),
     /// The requested revision was compacted. The caller has to read all entries again.
-    #[error("cannot resume the watch: etcd has compacted its history past the watched revision")]
+    #[error("etcd has already discarded the revision that the watch needs")]
     Compacted,
     /// The lease has ended.
     #[error("the etcd lease has expired or was revoked")]

@@ -270,7 +270,8 @@ fn operator_labels_select_exports_and_collectors_at_once() {
         let messages = host.ask(&["status", "--json"]).json()["messages"].to_string();
         let held = messages.contains("me.labels.role is undefined")
             && messages.contains(
-                "XC14 file[for-web] from h1: the export's field `to` does not include h1",
+                "XC14 file[for-web] from h1 is ignored: the export's `to` list does not include \
+                 h1",
             );
         if held { Ok(()) } else { Err(messages) }
     });
@@ -284,7 +285,7 @@ fn operator_labels_select_exports_and_collectors_at_once() {
     there("for-all-db");
     wait("one is for others", || {
         let explained = host.ask(&["collect", "explain", "file[for-web]"]).out;
-        if explained.contains("the export's field `to` does not include h1") {
+        if explained.contains("the export's `to` list does not include h1") {
             Ok(())
         } else {
             Err(explained)
@@ -352,7 +353,8 @@ fn policy_applies_at_once_and_invalid_one_is_rejected() {
     wait("it is withdrawn", || {
         let status = host.ask(&["status", "--json"]).json();
         let messages = status["messages"].to_string();
-        let held = messages.contains("XE03 file[b]: denied by policy rule 1");
+        let held = messages
+            .contains("XE03 file[b] is not published: rule 1 of the export policy denies it");
         if held && status["collected"] == 1 { Ok(()) } else { Err(status.to_string()) }
     });
     let shown = good(host.ask(&["exports", "policy", "show"])).out;
@@ -416,10 +418,12 @@ fn expected(n: usize) -> (&'static str, String, &'static str) {
     match (ROLES[n % 4], n.is_multiple_of(5)) {
         ("web", _) | ("cache", true) => ("claimed", id, "]"),
         ("db", _) => {
-            ("held", format!("XC04 {id} from h1: the path /x/f{n} is outside "), " (rule `dbs`)")
+            let cause = format!("the path /x/f{n} is outside ");
+            ("held", format!("XC04 {id} from h1 is not applied by rule `dbs`: {cause}"), "/out/")
         }
         ("", true) => {
-            ("held", format!("XC05 {id} from h1: labels.role is undefined"), " (rule `tens`)")
+            let cause = "labels.role is undefined";
+            ("held", format!("XC05 {id} from h1 is not applied by rule `tens`: {cause}"), cause)
         }
         _ => ("unmatched", "the condition `labels.role` of rule webs".to_owned(), "is not met"),
     }

@@ -125,6 +125,6 @@ fn emptied_or_restored_store_takes_no_graph_from_a_host() {
         let applied = log.lines().filter(|line| line.contains("deploy applied"));
         let ids: Vec<&str> = applied.filter_map(|line| line.split("id=").nth(1)).collect();
         assert_eq!(ids, ["1", "2", "3", "4"], "{log}");
-        assert!(!log.contains("no deploy applies to this host any more"), "{log}");
+        assert!(!log.contains("this host is no longer part of any deploy"), "{log}");
     }
 }

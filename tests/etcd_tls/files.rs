@@ -156,14 +156,16 @@ async fn faulty_certificate_files_are_rejected_before_start() {
     config.flags.tls.cert_file = Some(site.path("absent"));
     let absent = site.path("absent");
     let want = format!(
-        "--cert-file {}: it cannot be read: No such file or directory (os error 2)",
+        "cannot use --cert-file {}: No such file or directory (os error 2)",
         absent.display()
     );
     assert_eq!(refused(config).await, (3, want));
 
     let mut config = good();
     config.flags.tls.trusted_ca_file = Some(key.clone());
-    let want = format!("--trusted-ca-file {shown_key}: it contains no certificate in PEM format");
+    let want = format!(
+        "cannot use --trusted-ca-file {shown_key}: it contains no certificate in PEM format"
+    );
     assert_eq!(refused(config).await, (3, want));
 
     let mut config = good();
@@ -178,8 +180,8 @@ async fn faulty_certificate_files_are_rejected_before_start() {
     let config = good();
     mode(&key, 0o644);
     let want = format!(
-        "--key-file {shown_key}: other users can read or change it (mode 0644); run: chmod 600 \
-         {shown_key}"
+        "cannot use --key-file {shown_key}: other users can read or change it (mode 0644); run: \
+         chmod 600 {shown_key}"
     );
     assert_eq!(refused(config).await, (3, want));
 

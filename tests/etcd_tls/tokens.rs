@@ -203,8 +203,8 @@ async fn token_file_must_be_private() {
     mode(&file, 0o644);
     let shown = file.display();
     let want = format!(
-        "--token-file {shown}: other users can read or change it (mode 0644); run: chmod 600 \
-         {shown}"
+        "cannot use --token-file {shown}: other users can read or change it (mode 0644); run: \
+         chmod 600 {shown}"
     );
     assert_eq!(refused(config()).await, (3, want));
     mode(&file, 0o600);

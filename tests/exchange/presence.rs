@@ -234,7 +234,7 @@ fn second_agent_with_same_host_name_publishes_nothing() {
         second
     });
     let view = second.published.borrow().clone();
-    let why = format!("XE05 host name web1 is already used by instance {};", site.instance());
+    let why = format!("XE05 host name web1 is already used by instance {}. ", site.instance());
     assert_eq!(view.exports, 0);
     assert!(view.messages[0].starts_with(&why), "{:?}", view.messages);
     assert_eq!(site.keys(), before);

@@ -142,15 +142,16 @@ fn sealed_fields_are_opened_only_by_named_hosts() {
         std::fs::read_to_string(file).is_ok_and(|found| found == text)
     };
     let mut agents = vec![Agent::start(folder, &etcd, "web1", &exporting(SECRET))];
-    let waits = "XE06 file[db-password]: this export is not published, because its recipients lb1, \
-        lb2 have no public keys yet";
+    let waits = "XE06 file[db-password] is not published: its recipients lb1 and lb2 have no \
+        public keys yet";
     wait_for("it is held", &agents, || agents[0].log().contains(waits));
     assert!(record(&etcd).is_none(), "nothing is published before it can be sealed");
     for host in ["lb1", "lb2", "lb3"] {
         agents.push(Agent::start(folder, &etcd, host, &collecting(host)));
     }
     wait_for("both open it", &agents, || is("lb1", SECRET) && is("lb2", SECRET));
-    let others = "XC13 file[db-password] from web1: encrypted for 2 other hosts; ignored";
+    let others =
+        "XC13 file[db-password] from web1 is ignored: it is encrypted only for 2 other hosts";
     wait_for("the message on the third host", &agents, || {
         ask(folder, "lb3", &["status", "--json"]).contains(others)
     });

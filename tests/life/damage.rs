@@ -75,7 +75,8 @@ fn member_rejoins_after_data_loss_while_running() {
     hosts[2].signal_etcd(Signal::SIGKILL);
     agents[2].until(LONG, |s| s["role"] == "voter" && hosts[2].identity("member") != old);
     let said = agents[2].log();
-    let wanted = "will try to rejoin as a new member. Cause: the etcd data on this host is missing";
+    let wanted =
+        "will try to rejoin as a new member, because the etcd data on this host is missing";
     assert!(said.contains(wanted), "{said}");
     healthy(&agents.each_ref(), 3);
 }
@@ -171,8 +172,9 @@ fn only_member_keeps_its_damaged_data() {
     let damaged = fs::read(log_of(&host)).expect("a test's own file");
     let agent = host.start(&[]);
     let reason = format!(
-        "etcd ended (*) after logging \"*\". etcd has failed 5 times. The etcd data is unchanged. \
-         Fix the error shown in {}, then restart the agent or wait for the next retry.",
+        "etcd ended (*) with the message \"*\". etcd has failed 5 times. The etcd data is \
+         unchanged. Fix the error shown in {}, then restart the agent or wait for the next \
+         retry.",
         host.state().canonicalize().expect("a test's own file").join("etcd.log").display()
     );
     agent.blocked(LONG, &reason);

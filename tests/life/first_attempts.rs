@@ -43,8 +43,8 @@ fn graph_without_directory_names_it_and_heals() {
     let mut agent = host.start_with(&host.words_for(&[], &["yaml", &graph]));
     let folder = host.folder().display();
     let failed = format!(
-        "file[filea] failed: {folder}/mgmtA/fA: directory {folder}/mgmtA/ does not exist; create \
-         it, declare it as a file resource (name: {folder}/mgmtA/), or set `parents: true`"
+        "file[filea] failed: cannot write {folder}/mgmtA/fA: the directory {folder}/mgmtA/ does \
+         not exist; create it, declare it as a file resource, or set `parents: true`"
     );
     wait_with(LONG, || agent.log(), || agent.log().contains(&failed).then_some(()));
     fs::create_dir(host.folder().join("mgmtA")).expect("a directory");
@@ -75,7 +75,10 @@ fn collected_resources_share_one_directory() {
     assert_eq!(code, 5, "converged, with failures: {log}");
     let folder = host.folder().display();
     for name in ["fA", "mgmtA/", "mgmtB/", "mgmtC/", "mgmtD/", "mgmtE/"] {
-        let failed = format!("failed: {folder}/mgmtA/{name}: directory {folder}/mgmtA/ does not");
+        let verb = if name.ends_with('/') { "create" } else { "write" };
+        let failed = format!(
+            "failed: cannot {verb} {folder}/mgmtA/{name}: the directory {folder}/mgmtA/ does not"
+        );
         assert_eq!(log.matches(&failed).count(), 1, "{name}: {log}");
     }
     fs::create_dir(host.folder().join("mgmtA")).expect("a directory");

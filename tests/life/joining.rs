@@ -180,8 +180,8 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     taken(&founder);
     taken(&joiner);
     let log = second.log();
-    let said = "the cluster uses --etcd-heartbeat 50 and --etcd-election 500, which were fixed at \
-                its creation. This member ignores its own values, 80 and 800";
+    let said = "ignoring --etcd-heartbeat 80 and --etcd-election 800: every member must use the \
+        cluster's values, 50 and 500";
     assert!(log.contains(said), "{log}");
     // Stop the first host. Then restart the second host with timing flags that differ from the
     // cluster's. The second host must still use the cluster's timings.

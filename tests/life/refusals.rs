@@ -99,8 +99,7 @@ fn addresses_of_other_hosts_are_rejected() {
 fn contradicting_and_incomplete_flags_are_rejected() {
     let host = Host::new("h1");
     let mixed = format!(
-        "{} does not use TLS, but you also passed https://127.0.0.1:1, which needs TLS; use \
-         https:// in all URLs",
+        "https://127.0.0.1:1 needs TLS, but {} does not use it; use https:// in all URLs",
         host.client_url()
     );
     for (flag, value, code, sentence) in [
@@ -200,7 +199,8 @@ fn state_without_valid_identity_is_rejected() {
     }
     fs::remove_file(&file).unwrap();
     let sentence = format!(
-        "{} contains etcd data, but no quorate identity.json; give this agent its own --prefix",
+        "{} contains etcd data that quorate did not create (identity.json is missing); give this \
+         agent its own --prefix",
         folder.display()
     );
     host.refused(&host.words(&[]), 3, &sentence);
@@ -208,8 +208,8 @@ fn state_without_valid_identity_is_rejected() {
     let etcd = folder.join("etcd");
     fs::rename(&etcd, folder.join("elsewhere")).unwrap();
     let sentence = format!(
-        "cannot start etcd: its data in {} is missing. Start the other members. This host then \
-         copies the data from them",
+        "the etcd data in {} is missing. Start the rest of the cluster, so that this host can \
+         fetch a fresh copy",
         folder.display()
     );
     host.refused(&host.words(&[]), 3, &sentence);
@@ -235,8 +235,8 @@ fn data_of_another_member_is_rejected_without_a_quorum() {
     fs::rename(&away, theirs.join("etcd")).unwrap();
     for (host, folder) in [(one, &mine), (two, &theirs)] {
         let sentence = format!(
-            "cannot start etcd: its data in {} belongs to another member. Start the other members. \
-             This host then copies the data from them",
+            "the etcd data in {} belongs to another member. Start the rest of the cluster, so \
+             that this host can fetch a fresh copy",
             folder.display()
         );
         host.refused(&host.words(&[]), 3, &sentence);

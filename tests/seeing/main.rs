@@ -124,7 +124,7 @@ fn graph_and_check_report_the_same_mistakes() {
     assert_eq!(stdout(&graph), "");
     let gone = quorate(&["graph", "/nonexistent/site.yaml"]);
     assert_eq!(gone.status.code(), Some(1));
-    assert!(stderr(&gone).contains("/nonexistent/site.yaml cannot be read"), "{}", stderr(&gone));
+    assert!(stderr(&gone).contains("cannot read /nonexistent/site.yaml"), "{}", stderr(&gone));
 }
 
 #[test]

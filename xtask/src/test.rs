@@ -35,8 +35,7 @@ use crate::ui::Ui;
   cargo xtask test                      all tests
 
 Without --filter, the tests use the optimised agent that users install. With --filter, the tests \
-use the debug
-build of the agent, which compiles much faster.")]
+use the debug build of the agent, which compiles much faster.")]
 pub(crate) struct Args {
     /// Also run slow tests, which take several more minutes
     #[arg(long)]

@@ -236,7 +236,8 @@ impl DeployFollower {
             _ if was == running => {}
             Some(deploy) => tracing::info!(id = deploy.id, "deploy applied"),
             None => tracing::info!(
-                "no deploy applies to this host any more; it stops managing the deployed resources"
+                "this host is no longer part of any deploy, so it stops managing the deployed \
+                 resources"
             ),
         }
     }

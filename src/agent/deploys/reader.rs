@@ -72,7 +72,7 @@ impl Reader {
                 fault::point("deploy-saved");
                 self.load(Some(deploy), Some(directory)).await
             }
-            Err(why) => Ok(Prepared::rejected(&deploy, format!("deploy {}: {why}", deploy.id))),
+            Err(why) => Ok(Prepared::rejected(&deploy, why)),
         }
     }
 

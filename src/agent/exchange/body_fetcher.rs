@@ -84,9 +84,7 @@ pub(in crate::agent) async fn fetch(store: &dyn Store, from: &HostName, body: &B
             match store.range(&key).await {
                 Ok(found) => break found.entries.into_iter().find(|entry| entry.key == key),
                 Err(StoreError::Refused(why)) => {
-                    return Content::Broken(format!(
-                        "its content cannot be read from the store: {why}"
-                    ));
+                    return Content::Broken(format!("the store answered: {why}"));
                 }
                 Err(error) => {
                     tracing::debug!(%error, key, "cannot read the content of an export, retrying")
@@ -99,7 +97,8 @@ pub(in crate::agent) async fn fetch(store: &dyn Store, from: &HostName, body: &B
             Some(entry) if entry.value.len() == wanted => bytes.extend(entry.value),
             Some(entry) => {
                 let found = entry.value.len();
-                let text = format!("part {number} of its content has {found} bytes, not {wanted}");
+                let text =
+                    format!("part {number} of its content has {found} bytes instead of {wanted}");
                 return Content::Broken(text);
             }
             None => return Content::Broken(format!("part {number} of its content is missing")),

@@ -138,7 +138,10 @@ impl Publisher {
             tracing::debug!(%error, "cannot remove this host's convergence status from the store");
         }
         for lease in state.lease.into_iter().chain(state.lifetimes.leases()) {
-            if let Err(error) = with_timeout(self.store.revoke(lease)).await {
+            // If the lease is gone, etcd has already removed its exports.
+            if let Err(error) = with_timeout(self.store.revoke(lease)).await
+                && error != StoreError::LeaseGone
+            {
                 tracing::warn!(
                     %error,
                     "cannot withdraw exports; they will be removed when their lease expires"
@@ -342,8 +345,8 @@ impl Publisher {
         if let Some(why) = why.as_ref().filter(|why| state.key_error.as_ref() != Some(*why)) {
             tracing::warn!(
                 error = %why,
-                "cannot publish this host's public key, retrying; until the key is published, the \
-                 host cannot receive encrypted exports"
+                "this host cannot receive encrypted exports yet, because it failed to publish its \
+                 public key; retrying"
             );
         }
         state.key_error = why;
@@ -740,8 +743,8 @@ fn name_in_use(host: &HostName, by: &Rival) -> String {
         Rival::Unknown => "another agent".to_owned(),
     };
     format!(
-        "XE05 host name {host} is already used by {by}; this agent publishes no exports; start one \
-         of the agents with another `--hostname`"
+        "XE05 host name {host} is already used by {by}. This agent publishes no exports. Start \
+         one of the two with another `--hostname`"
     )
 }
 

@@ -778,7 +778,7 @@ async fn too_large_export_does_not_block_the_others() {
     let site = Site::new();
     let one = site.start("h1", &[published("big", &"x".repeat(20 << 20)), published("a", "1")]);
     shows(&one, &["h1 a 1"]).await;
-    says(&one, "XE02 file[big]: the export has 209715").await;
+    says(&one, "XE02 file[big] is not published: the export has 209715").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -961,8 +961,7 @@ async fn sealed(site: &Site, hosts: &[&str]) -> Option<Vec<u8>> {
 async fn sealed_export_waits_for_keys_and_follows_their_changes() {
     let site = Site::new();
     let one = site.start("h1", &[sealed_for(&["h2"], "secret")]);
-    let waits = "XE06 file[a]: this export is not published, because its recipient h2 has no \
-        public key yet";
+    let waits = "XE06 file[a] is not published: its recipient h2 has no public key yet";
     says(&one, waits).await;
     sleep(Duration::from_secs(300)).await;
     assert_eq!(sealed(&site, &["h2"]).await, None);

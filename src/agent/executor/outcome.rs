@@ -38,7 +38,6 @@ fn planned(what: &str) -> String {
     let steps: Option<Vec<String>> = what.split(", ").map(planned_step).collect();
     match steps.filter(|_| !what.contains("; ")) {
         Some(steps) => steps.join(", "),
-        None if what.starts_with("removed ") => format!("would be {what}"),
         None => format!("would be changed: {what}"),
     }
 }
@@ -47,6 +46,12 @@ fn planned(what: &str) -> String {
 fn planned_step(step: &str) -> Option<String> {
     if let Some((subject, value)) = step.rsplit_once(" set to ") {
         return Some(format!("{subject} would be set to {value}"));
+    }
+    if step.starts_with("removed with ") {
+        return Some(format!("would be {step}"));
+    }
+    if let Some((step, note)) = step.rsplit_once(" (").filter(|_| step.ends_with(')')) {
+        return Some(format!("{} ({note}", planned_step(step)?));
     }
     let (subject, verb) = step.split_at(step.rfind(' ').map_or(0, |space| space + 1));
     STEP_VERBS.contains(&verb).then(|| format!("{subject}would be {verb}"))
@@ -108,7 +113,7 @@ impl Executor {
         let wanted =
             wanted.find_map(|one| reasons.get_key_value(&*one.key).filter(|_| one.from == *id));
         if let Some((key, why)) = wanted {
-            tracing::warn!("{id}: cannot send `{key}` to other resources: the value {why}");
+            tracing::warn!("{id} cannot send `{key}` to other resources: the value {why}");
         }
     }
 
@@ -157,6 +162,12 @@ mod tests {
             ("created", "would be created"),
             ("`touch` executed", "`touch` would be executed"),
             ("removed with all its content", "would be removed with all its content"),
+            (
+                "old directory tree removed, file created",
+                "old directory tree would be removed, file would be created",
+            ),
+            ("written (other links stay)", "would be written (other links stay)"),
+            ("report (1).txt written", "report (1).txt would be written"),
             ("a removed, my set removed", "a would be removed, my set would be removed"),
             (
                 "content written, mode set to 0644 (was 0600)",

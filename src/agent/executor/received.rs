@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::engine::VertexId;
 use crate::graph::Vertex;
 use crate::ident::ResourceId;
-use crate::kind::{self, FieldError, Resource, Withheld};
+use crate::kind::{self, FieldError, Kind, Resource, Withheld};
 use crate::spec::{Fields, Value};
 
 /// A resource whose fields were filled in through `recv`.
@@ -111,21 +111,52 @@ fn build(vertex: &Vertex, fields: &Fields, received: &Fields) -> Result<Arc<dyn 
         return Err(format!("there is no kind `{}`", vertex.id.kind()));
     };
     kind.build(&vertex.id, fields).map_err(|mistakes| {
-        let words: Vec<String> = mistakes.into_iter().map(|one| refusal(one, received)).collect();
-        format!("a received value is invalid: {}", words.join("; "))
+        let causes = mistakes.into_iter().map(|one| refusal(kind, one, received));
+        format!("cannot use the value from `recv`: {}", causes.collect::<Vec<_>>().join("; "))
     })
 }
 
-/// Describes why a field rejects a value from `recv`. The text omits the value, which may be a
-/// secret.
-fn refusal(mistake: FieldError, received: &Fields) -> String {
-    let found = mistake.field.and_then(|field| Some((field, received.get(field)?)));
-    let Some((field, value)) = found else { return mistake.message };
-    let shows = |help: &String| matches!(value, Value::Str(text) if help.contains(text.as_str()));
-    match mistake.help.filter(|help| !shows(help)) {
-        Some(help) => format!("`{field}` does not accept the received value; {help}"),
-        None => format!("`{field}` does not accept the received value"),
+/// Describes why a resource is invalid with the values from `recv`. The text omits these values,
+/// which may be secrets.
+fn refusal(kind: &Kind, mistake: FieldError, received: &Fields) -> String {
+    let cause = masked(kind, mistake.message, received).unwrap_or_else(|| match mistake.field {
+        Some(field) => format!("it makes `{field}` invalid"),
+        None => "it makes the resource invalid".to_owned(),
+    });
+    match mistake.help.filter(|help| !texts(received).any(|text| help.contains(text))) {
+        Some(help) => format!("{cause}; {help}"),
+        None => cause,
     }
+}
+
+/// Replaces each received value in `message` with `***`. Returns `None` if the message might still
+/// reveal a value.
+fn masked(kind: &Kind, mut message: String, received: &Fields) -> Option<String> {
+    for value in received.values() {
+        message = match value {
+            Value::Str(text) if text.contains('`') => return None,
+            Value::Str(text) => message.replace(&format!("`{text}`"), "`***`"),
+            Value::Int(number) => message.replace(&format!(" is {number};"), " is ***;"),
+            Value::Bool(_) | Value::List(_) | Value::Map(_) => message,
+        };
+    }
+    // A message can also quote a changed form of a value, such as a path that contains the value.
+    // So accept only quotes that cannot come from a value.
+    let is_harmless = |quote: &str| {
+        matches!(quote, "***" | "state: absent")
+            || kind.fields().iter().any(|one| one.name == quote)
+    };
+    let is_safe = message.split('`').skip(1).step_by(2).all(is_harmless)
+        && !texts(received).any(|text| message.contains(text));
+    is_safe.then_some(message)
+}
+
+/// The received values that are text and not empty.
+fn texts(received: &Fields) -> impl Iterator<Item = &str> {
+    received.values().filter_map(|value| match value {
+        Value::Str(text) if !text.is_empty() => Some(text.as_str()),
+        _ => None,
+    })
 }
 
 #[cfg(test)]
@@ -186,7 +217,7 @@ mod tests {
             !receivers.record_sent(&from, &Fields::new(), withheld()),
             "it was reported before"
         );
-        assert!(why(&mut receivers).contains("whose `stdout` is too long; cut it"));
+        assert!(why(&mut receivers).contains("but that value is too long; cut it"));
         let filled = receivers.resource(&id, &vertex, interval(5)).result.unwrap();
         assert_eq!(filled.watches().len(), 1);
     }
@@ -200,8 +231,49 @@ mod tests {
         let received = Fields::from([("cwd".to_owned(), Value::Str(secret.to_owned()))]);
         vertex.fields.clear();
         let why = receivers.resource(&id, &vertex, received).result.unwrap_err();
-        assert!(why.contains("`cwd` does not accept the received value; give a path"), "{why}");
+        assert!(why.contains("`cwd` is `***`, which is not absolute; give a path"), "{why}");
         assert!(!why.contains(secret), "{why}");
+    }
+
+    /// The error of a resource of this kind, whose field `received` gets `value` from `recv`.
+    fn error_of(kind: &str, own: &[(&str, &str)], (received, value): (&str, &str)) -> String {
+        let text =
+            |(name, value): &(&str, &str)| ((*name).to_owned(), Value::Str((*value).to_owned()));
+        let (id, mut vertex) = vertex(30);
+        vertex.id = ResourceId::new(kind, "x");
+        vertex.fields = own.iter().map(text).collect();
+        let received = [(received, value)].iter().map(text).collect();
+        ReceivedValues::default().resource(&id, &vertex, received).result.unwrap_err()
+    }
+
+    #[test]
+    fn error_names_the_cause_without_the_value() {
+        let both = error_of("file", &[("path", "/a"), ("content", "b")], ("source", "/hunter2"));
+        assert_eq!(
+            both,
+            "cannot use the value from `recv`: `content` and `source` cannot be used together; \
+             keep only one of them"
+        );
+        let lines = error_of("line", &[("file", "/a")], ("content", "hunter2\nhunter3"));
+        assert_eq!(
+            lines,
+            "cannot use the value from `recv`: `content` has more than one line; write only one \
+             line"
+        );
+    }
+
+    #[test]
+    fn error_about_another_field_hides_the_value() {
+        let why = error_of("file", &[("dirname", "etc/")], ("basename", "hunter2"));
+        assert!(why.contains("`recv`") && !why.contains("hunter2"), "{why}");
+    }
+
+    #[test]
+    fn backticks_in_a_value_do_not_reveal_it() {
+        for value in ["cwd`hunter2`cwd", "`hunter2", "hunter2`, which"] {
+            let why = error_of("exec", &[], ("cwd", value));
+            assert!(why.contains("`cwd`") && !why.contains("hunter2"), "{why}");
+        }
     }
 
     #[test]
@@ -211,7 +283,7 @@ mod tests {
         let refused = receivers.resource(&id, &vertex, interval(0));
         let why = refused.result.unwrap_err();
         let begin =
-            "a received value is invalid: `interval` does not accept the received value; write";
+            "cannot use the value from `recv`: `interval` is ***; it has to be between 1 and";
         assert!(why.starts_with(begin), "{why}");
         assert!(!refused.rearm);
         let mended = receivers.resource(&id, &vertex, interval(30));

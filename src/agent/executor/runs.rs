@@ -208,7 +208,7 @@ fn run_blocking(
     }
     let whole = || resource.run(context).now_or_never();
     let result = std::panic::catch_unwind(AssertUnwindSafe(whole));
-    let waits = || Err("internal error: the run returned before it was finished".to_owned());
+    let waits = || Err("internal error: the resource returned no result".to_owned());
     let result = result.map(|result| result.unwrap_or_else(waits));
     finish(vertex, run, resource, result, start, context)
 }

@@ -223,7 +223,10 @@ impl GraphFile {
         self.retries = false;
         if self.error.as_ref() != Some(&refused.summary) {
             warn_each(&refused.report);
-            tracing::error!("{}; the previous graph keeps running", refused.summary);
+            tracing::error!(
+                "the previous graph keeps running, because loading the new one failed: {}",
+                refused.summary
+            );
         }
         self.error = Some(refused.summary);
     }

@@ -315,7 +315,7 @@ fn read_stream(path: &Path) -> Result<String, String> {
         false => File::open(path)
             .and_then(|file| file.take(limit.saturating_add(1)).read_to_end(&mut bytes)),
     };
-    read.map_err(|failure| format!("{name} cannot be read: {failure}"))?;
+    read.map_err(|failure| format!("cannot read {name}: {failure}"))?;
     text(path, bytes)
 }
 
@@ -329,7 +329,7 @@ pub fn read(path: &Path) -> Result<String, String> {
         return read_stream(path);
     }
     let name = path.display();
-    let cannot = |why: &dyn std::fmt::Display| format!("{name} cannot be read: {why}");
+    let cannot = |why: &dyn std::fmt::Display| format!("cannot read {name}: {why}");
     // Without `O_NONBLOCK`, opening a pipe waits for a writer.
     let flags = (OFlag::O_NONBLOCK | OFlag::O_NOCTTY).bits();
     let open = || File::options().read(true).custom_flags(flags).open(path);
@@ -355,7 +355,7 @@ pub fn read(path: &Path) -> Result<String, String> {
 fn too_large(path: &Path) -> String {
     let most = TEXT_BYTES_MAX >> 20;
     format!(
-        "{} cannot be read: it is larger than {most} MiB; give each host its own file, or move \
+        "cannot read {}: it is larger than {most} MiB; give each host its own file, or move \
          large contents to `source` files",
         path.display()
     )
@@ -363,7 +363,7 @@ fn too_large(path: &Path) -> String {
 
 /// Converts the content of a graph file to text. Rejects oversized files and invalid UTF-8.
 pub(crate) fn text(path: &Path, bytes: Vec<u8>) -> Result<String, String> {
-    let cannot = |why: &str| format!("{} cannot be read: {why}", path.display());
+    let cannot = |why: &str| format!("cannot read {}: {why}", path.display());
     if bytes.len() > TEXT_BYTES_MAX {
         return Err(too_large(path));
     }

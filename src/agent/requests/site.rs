@@ -54,8 +54,7 @@ impl From<StoreError> for Refusal {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Refused(why) if why.contains("permission denied") => Refusal::Refused(
-                "this host has no permission for this change; run the command on a voter \
-                 (`quorate cluster status` lists the voters)"
+                "this change is allowed only on a voter; `quorate cluster status` lists the voters"
                     .to_owned(),
             ),
             error => Refusal::Failed(error),
@@ -212,7 +211,7 @@ impl SiteRequests {
             return Err(Refusal::Refused(why.to_owned()));
         };
         let name = name(host)?;
-        let members = cluster.hosts().await.map_err(Refusal::Refused)?;
+        let members = cluster.hosts().await.map_err(|why| Refusal::Refused(why.to_string()))?;
         if !members.contains(host) && !self.is_listed(&name).await? {
             let why = format!("unknown host {host}; list all hosts with `quorate host list`");
             return Err(Refusal::Refused(why));
@@ -447,8 +446,7 @@ impl SiteRequests {
         channels: &BTreeSet<String>,
     ) -> Result<cluster::etcd::users::Grants, Refusal> {
         let parts = self.read(None, None).await?;
-        let failed = |why: String| Refusal::Failed(StoreError::Unavailable(why));
-        let mut names = cluster.hosts().await.map_err(failed)?;
+        let mut names = cluster.hosts().await.map_err(Refusal::Failed)?;
         names.extend(listing::hosts(&parts).into_iter().map(|row| row.host));
         let hosts = names.iter().filter_map(|name| HostName::parse(name).ok()).collect();
         let slots = rights::slots(&parts, &hosts, channels);

@@ -142,7 +142,9 @@ impl FileWatcherHandle {
     /// Removes the watch with this ID. Earlier events may still be reported.
     pub async fn remove(&self, id: u64) {
         if self.commands.send(Command::Remove { id }).await.is_err() {
-            tracing::debug!("no need to remove watch {id}: the file watcher has already stopped");
+            tracing::debug!(
+                "no need to remove the file watch {id}: the file watcher has already stopped"
+            );
         }
     }
 
@@ -444,7 +446,7 @@ fn directories(dir: &Path, follow: bool) -> Vec<OsString> {
 }
 
 fn trace(dir: &Path, result: &Result<Wd, Refusal>) {
-    tracing::trace!(dir = %dir.display(), ?result, "directory watch requested");
+    tracing::trace!(dir = %dir.display(), ?result, "asked inotify to watch a directory");
 }
 
 /// The events to request from the kernel. Several watched paths can share one directory, and each

@@ -49,8 +49,8 @@ enum Verb {
     /// Enable authentication
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Enable {
-        /// Let hosts export to this new channel. You need not list channels that are already in
-        /// use, or that the policy names
+        /// Also let hosts publish exports in this channel. Channels that are already in use or
+        /// named in the policy are always allowed
         #[arg(long, value_name = "CHANNEL")]
         channel: Vec<String>,
         #[command(flatten)]

@@ -100,7 +100,7 @@ enum Verb {
     Token(token::Args),
     /// Show or replace the CA that issues the cluster's certificates
     Authority(authority::Args),
-    /// Lock out a host: revoke its certificate, remove its vote and ignore its exports
+    /// Lock out a host: revoke its certificate, remove it from the voters and ignore its exports
     Expel(expel::Args),
 }
 

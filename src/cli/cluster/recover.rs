@@ -61,11 +61,12 @@ pub(super) struct Args {
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
 struct Wanted {
-    /// Recover after too many voters were lost. The cluster continues with the data of this host
+    /// Recover after too many voters were lost. The cluster is rebuilt from this host's copy of the
+    /// data
     #[arg(long)]
     lost_quorum: bool,
-    /// Use this if all hosts have new addresses and cannot find each other. The cluster continues
-    /// with the data of this host
+    /// Use this if all hosts have new addresses and cannot find each other. The cluster is rebuilt
+    /// from this host's copy of the data
     #[arg(long)]
     addresses_changed: bool,
     /// Create a new cluster from a snapshot

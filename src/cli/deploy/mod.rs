@@ -77,7 +77,7 @@ Exit codes:
 const STATUS_HELP: &str = "\
 Examples:
   quorate deploy status          show the current state of each host
-  quorate deploy status --check  also fail if a host has not converged
+  quorate deploy status --check  exit with an error if a host has not converged
 
 JSON output:
   v       version of the format: 1
@@ -132,9 +132,9 @@ struct Submit {
     /// Deploy in steps instead of to all hosts at once, and roll back if a host fails. Example:
     /// `--steps 1,10%,all`
     ///
-    /// Each value is a number or a percentage of the online hosts. It says how many hosts in total
-    /// have the deploy after that step. The command selects hosts in the order of their names.
-    /// Ctrl-C pauses the deploy. To continue, run the same command again.
+    /// Each value is a number or a percentage of the online hosts. After each step, that many hosts
+    /// in total run the new deploy. The command selects hosts in the order of their names. Ctrl-C
+    /// pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
     /// After applying the deploy, each host must contact the store within this time. Otherwise, the
@@ -147,7 +147,7 @@ struct Submit {
     /// Deploy the files even if they were rolled back or rejected earlier
     #[arg(long)]
     again: bool,
-    /// Fail unless NUMBER is the newest existing deploy. Use 0 if there are no deploys yet
+    /// Deploy only if the newest existing deploy has this number. Use 0 if there are no deploys yet
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
 }

@@ -22,7 +22,7 @@ use crate::yaml;
 const EXAMPLES: &str = "\
 Examples:
   quorate exports policy set policy.yaml
-  quorate exports policy check policy.yaml  list the denied exports
+  quorate exports policy check policy.yaml  list the exports that it would deny
   quorate exports policy show > policy.yaml
   quorate exports policy clear
 

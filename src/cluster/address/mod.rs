@@ -263,7 +263,12 @@ mod tests {
                 "the client URL and the peer URL need different ports",
             ),
             ("0.0.0.0:5", "127.0.0.1:6", true, "use an address that other hosts can reach"),
-            ("https://127.0.0.1:5", "http://127.0.0.1:6", false, "which needs TLS; use https://"),
+            (
+                "https://127.0.0.1:5",
+                "http://127.0.0.1:6",
+                false,
+                "needs TLS, but http://127.0.0.1:6 does not use it; use https://",
+            ),
         ] {
             let said = judged(&[client], &[peer], &[], insecure);
             assert!(said.contains(want), "{client} {peer}: {said}");
@@ -282,8 +287,11 @@ mod tests {
             ("http://127.0.0.1:1", "", "https://127.0.0.1:3", "http://127.0.0.1:1"),
         ] {
             let said = judged(&[client], &[peer], &[seeds], false);
-            let want = format!("{plain} does not use TLS, but you also passed https://");
-            assert!(said.starts_with(&want), "{client} {peer} {seeds}: {said}");
+            let want = format!(" needs TLS, but {plain} does not use it");
+            assert!(
+                said.starts_with("https://") && said.contains(&want),
+                "{client} {peer} {seeds}: {said}"
+            );
         }
     }
 
@@ -307,7 +315,7 @@ mod tests {
         assert_eq!(judged("h1", false, Some("--token")), "https://h1:2379");
         assert!(
             judged("http://h1", true, Some("--token"))
-                .contains("but you also passed --token, which needs TLS")
+                .contains("--token needs TLS, but http://h1:2379 does not use it")
         );
     }
 

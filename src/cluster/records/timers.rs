@@ -68,9 +68,10 @@ impl Timers {
         let (cluster, asked) = (cluster?, asked?);
         (cluster != asked).then(|| {
             format!(
-                "the cluster uses --etcd-heartbeat {} and --etcd-election {}, which were fixed at \
-                 its creation. This member ignores its own values, {} and {}",
-                cluster.heartbeat, cluster.election, asked.heartbeat, asked.election
+                "ignoring --etcd-heartbeat {} and --etcd-election {}: every member must use the \
+                 cluster's values, {} and \
+                 {}",
+                asked.heartbeat, asked.election, cluster.heartbeat, cluster.election
             )
         })
     }
@@ -124,8 +125,8 @@ mod tests {
         let said = Timers::disregarded(Some(short), Some(usual)).unwrap();
         assert_eq!(
             said,
-            "the cluster uses --etcd-heartbeat 20 and --etcd-election 200, which were fixed at its \
-             creation. This member ignores its own values, 100 and 1000"
+            "ignoring --etcd-heartbeat 100 and --etcd-election 1000: every member must use the \
+             cluster's values, 20 and 200"
         );
     }
 

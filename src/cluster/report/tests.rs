@@ -234,10 +234,7 @@ fn learner_is_reported_with_its_reason() {
     let mut scene = three();
     let third = &mut scene.view().members[2];
     (third.role, third.host) = (Role::Learner, "h3".into());
-    scene.says(&[(
-        "h3",
-        "stays a learner: an even number of voters would not raise the failure tolerance",
-    )]);
+    scene.says(&[("h3", "stays a learner, because the cluster avoids an even number of voters")]);
     (scene.host, scene.status.role) = ("h3", Role::Learner);
     scene.is_like("learner");
 }

@@ -144,8 +144,7 @@ async fn keep(agent: &Context, claim: NameClaim) {
                 tracing::debug!(
                     %error,
                     silent,
-                    "cannot renew the lease that reserves this host's name (last success {silent} \
-                     s ago)"
+                    "this host has not renewed its registration in the cluster for {silent} s"
                 );
             }
         }

@@ -27,10 +27,7 @@ pub enum TlsError {
         other: &'static str,
     },
     /// A URL has `http`, but another option needs TLS.
-    #[error(
-        "{url} does not use TLS, but you also passed {asks}, which needs TLS; use https:// in all \
-         URLs"
-    )]
+    #[error("{asks} needs TLS, but {url} does not use it; use https:// in all URLs")]
     Mixed {
         /// The offending `http://` URL.
         url: String,
@@ -38,7 +35,7 @@ pub enum TlsError {
         asks: String,
     },
     /// A file cannot be read, or its content is wrong.
-    #[error("{flag} {}: {why}", file.display())]
+    #[error("cannot use {flag} {}: {why}", file.display())]
     File {
         /// The flag that names the file.
         flag: &'static str,
@@ -210,10 +207,7 @@ pub enum TlsError {
         url: String,
     },
     /// The seed rejects this host's certificate.
-    #[error(
-        "{url} rejects the certificate of this host ({alert}); the seed at this URL trusts a \
-         different CA"
-    )]
+    #[error("{url} trusts a different CA, so it rejects the certificate of this host ({alert})")]
     SeedRefusesOurs {
         /// The seed.
         url: String,

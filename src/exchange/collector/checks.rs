@@ -11,11 +11,14 @@ use crate::exchange::ReasonCode;
 use crate::exchange::records::record::shown;
 use crate::exchange::site::policy::Ruling;
 use crate::graph::Built;
-use crate::ident::ResourceId;
+use crate::ident::{HostName, ResourceId};
 use crate::kind::file::clean;
 use crate::kind::{FieldDef, FieldType, Kind, Power, str_field};
 use crate::spec::rule::Consent;
 use crate::spec::{Fields, FullRule, Value};
+
+/// The error for an export whose kind this agent does not know.
+pub(super) const UNKNOWN_KIND: &str = "this version of quorate does not know its kind";
 
 /// Whether `path` could lead outside the directory `within`. Any `..` counts as an escape, even in
 /// `a/..`, because `a` may be a symbolic link.
@@ -39,10 +42,9 @@ pub(super) fn rights(path: &str, within: &str, given: &Fields) -> Result<(), (Re
         None => Ok(()),
         Some(name) => {
             let text = format!(
-                "an export cannot set the {name} of {within}, which is the rule's \
-                 target directory"
+                "exports may not change the {name} of the rule's target directory {within}"
             );
-            Err((ReasonCode::Xc04, format!("{text}; not applied")))
+            Err((ReasonCode::Xc04, text))
         }
     }
 }
@@ -67,7 +69,7 @@ pub(super) fn build(
         }
         Err(errors) => {
             let all: Vec<String> = errors.iter().map(|error| shown(&error.message)).collect();
-            Err((ReasonCode::Xc07, format!("{}; not applied", all.join(", "))))
+            Err((ReasonCode::Xc07, all.join("; ")))
         }
     }
 }
@@ -75,16 +77,13 @@ pub(super) fn build(
 pub(super) fn check_fields(kind: &Kind, fields: &Fields) -> Result<(), (ReasonCode, String)> {
     for (name, value) in fields {
         let Some(known) = kind.fields().iter().find(|known| known.name == name) else {
-            return Err((
-                ReasonCode::Xc07,
-                format!("unknown field `{}`; not applied", shown(name)),
-            ));
+            return Err((ReasonCode::Xc07, format!("unknown field `{}`", shown(name))));
         };
         if !fits(known, value) {
             let (wanted, got) = (wanted(known.ty), got(value));
             return Err((
                 ReasonCode::Xc07,
-                format!("the field `{name}` must be {wanted}, not {got}; not applied"),
+                format!("the field `{name}` must be {wanted}, not {got}"),
             ));
         }
     }
@@ -123,6 +122,25 @@ fn got(value: &Value) -> &'static str {
     }
 }
 
+/// Describes the risk of a kind such as `exec`.
+pub(super) fn is_dangerous(kind: &Kind) -> String {
+    format!("`{}` is a dangerous kind", kind.name())
+}
+
+/// The error for a dangerous kind that the rule does not allow.
+pub(super) fn needs_power(kind: &Kind) -> String {
+    needs_consent(&is_dangerous(kind), Consent::Power)
+}
+
+fn needs_consent(risk: &str, consent: Consent) -> String {
+    format!("{risk}, so the rule needs `allow: [{}]`", consent.as_str())
+}
+
+/// The error for a dangerous export from a host that etcd has not authenticated.
+pub(super) fn not_authenticated(host: &HostName) -> String {
+    format!("{host} is not authenticated; see `quorate cluster auth enable`")
+}
+
 /// Checks that the rule may collect this kind from this exporting host.
 pub(super) fn consent_to_kind(
     rule: &FullRule,
@@ -132,26 +150,20 @@ pub(super) fn consent_to_kind(
         return Ok(());
     }
     let (name, allows) = (one.kind.name(), |consent| rule.allow.contains(&consent));
-    let refused = |text: String| Err((ReasonCode::Xc06, format!("{text}; not applied")));
+    let refused = |text: String| Err((ReasonCode::Xc06, text));
     if !allows(Consent::Power) {
-        return refused(format!(
-            "`{name}` resources are dangerous; the rule must permit them with `allow: [power]`"
-        ));
+        return refused(needs_power(one.kind));
     }
     if allows(Consent::Unauthenticated) {
         return Ok(());
     }
     if !one.authenticated {
-        return refused(
-            "the exporting host is not authenticated (see `quorate cluster auth enable`)"
-                .to_owned(),
-        );
+        return refused(not_authenticated(&one.export.address.from));
     }
     match one.ruling {
         Ruling::Allowed(_) => Ok(()),
         _ => refused(format!(
-            "the export policy has no rule that allows `{name}` resources (see `quorate exports \
-             policy`)"
+            "the export policy does not allow `{name}` resources; see `quorate exports policy`"
         )),
     }
 }
@@ -168,11 +180,7 @@ pub(super) fn consent_to_fields(
 ) -> Result<(), (ReasonCode, String)> {
     for (consent, what) in needed_consents(kind, given, whole) {
         if !rule.allow.contains(&consent) {
-            let word = consent.as_str();
-            return Err((
-                ReasonCode::Xc06,
-                format!("{what} needs `allow: [{word}]` in the rule; not applied"),
-            ));
+            return Err((ReasonCode::Xc06, needs_consent(&what, consent)));
         }
     }
     Ok(())
@@ -188,7 +196,7 @@ pub(super) fn needed_consents(
     match kind {
         "file" => consents_of_file(given),
         "kv" if !whole.contains_key("value") => {
-            vec![(Consent::Remove, "kv without a value removes the key, so it".to_owned())]
+            vec![(Consent::Remove, "a `kv` resource without a value deletes its key".to_owned())]
         }
         _ => Vec::new(),
     }
@@ -199,30 +207,24 @@ fn consents_of_file(given: &Fields) -> Vec<(Consent, String)> {
     let mut needs = Vec::new();
     for name in ["source", "fragments", "template"] {
         if given.contains_key(name) {
-            needs.push((Consent::LocalSource, format!("`{name}` reads files on this host, so it")));
+            needs.push((Consent::LocalSource, format!("`{name}` reads files on this host")));
         }
     }
     if flag("symlink") {
-        needs.push((
-            Consent::LocalSource,
-            "`symlink` points to files on this host, so it".to_owned(),
-        ));
+        needs.push((Consent::LocalSource, "`symlink` points to files on this host".to_owned()));
     }
     for name in ["recurse", "purge", "force"] {
         if flag(name) {
-            needs.push((Consent::Remove, format!("`{name}` can remove files on this host, so it")));
+            needs.push((Consent::Remove, format!("`{name}` can remove files on this host")));
         }
     }
     if str_field(given, "state") == Some("absent") {
-        needs.push((
-            Consent::Remove,
-            "`state: absent` removes a file on this host, so it".to_owned(),
-        ));
+        needs.push((Consent::Remove, "`state: absent` removes a file on this host".to_owned()));
     }
     if let Some(mode) = str_field(given, "mode")
         && is_setid(mode)
     {
-        needs.push((Consent::Setid, format!("mode {mode}")));
+        needs.push((Consent::Setid, format!("mode {mode} sets the setuid or setgid bit")));
     }
     needs
 }

@@ -11,7 +11,7 @@ use super::outcome::subject;
 use super::{Candidate, Context, Occupied};
 use crate::exchange::{HeldExport, ReasonCode};
 use crate::graph::Collected;
-use crate::ident::HostName;
+use crate::ident::{HostName, listed};
 use crate::kind;
 use crate::spec::Fields;
 use crate::spec::rule::{Conflict, mention};
@@ -57,10 +57,10 @@ fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<H
         .flat_map(|candidate| candidate.from.clone())
         .collect();
     let id = group.first().filter(|_| !others.is_empty())?.id.clone();
-    let (code, rules) = (ReasonCode::Xc02, suffix(group));
-    let hosts = names(&others);
+    let (code, rules) = (ReasonCode::Xc02, by_rules(group));
+    let hosts = listed(&others);
     let message = format!(
-        "{code} {}: the local resource overrides the export from {hosts}{rules}",
+        "{code} {} from {hosts} is ignored{rules}: a local resource has the same name",
         subject(&id)
     );
     Some(HeldExport { id, from: others, code, message })
@@ -85,10 +85,10 @@ fn among_exporters(
     let code = ReasonCode::Xc01;
     let mut from: Vec<HostName> = group.iter().flat_map(|one| one.from.clone()).collect();
     from.dedup();
-    let (id, hosts, fields) = (subject(&first.id), names(&from), differing(group));
+    let (id, hosts, fields) = (subject(&first.id), listed(&from), differing(group));
     let message = format!(
-        "{code} {id}: the exports from {hosts} differ in {fields}; no change applied{}",
-        suffix(group)
+        "{code} {id} is left unchanged{}: the exports from {hosts} differ in {fields}",
+        by_rules(group)
     );
     held.push(HeldExport { id: first.id.clone(), from, code, message });
     let kept = group
@@ -122,16 +122,15 @@ fn chosen(group: &[Candidate]) -> Option<&Candidate> {
     }
 }
 
-/// Builds the last part of a conflict message: the names of the rules that selected these
-/// candidates.
-fn suffix(group: &[Candidate]) -> String {
+/// Names the rules that selected these candidates, for use in a conflict message.
+fn by_rules(group: &[Candidate]) -> String {
     let rules: BTreeSet<&str> =
         group.iter().filter_map(|one| Some(&*one.rule.as_ref()?.declared.id)).collect();
     let rules: Vec<&str> = rules.into_iter().collect();
     match rules[..] {
         [] => String::new(),
-        [one] => format!(" ({})", mention(one)),
-        _ => format!(" (rules `{}`)", rules.join("`, `")),
+        [one] => format!(" by {}", mention(one)),
+        _ => format!(" by rules {}", listed(rules.iter().map(|rule| format!("`{rule}`")))),
     }
 }
 
@@ -162,7 +161,7 @@ fn differing(group: &[Candidate]) -> String {
         let first = values.next();
         values.any(|value| Some(value) != first)
     };
-    all.into_iter().filter(differ).collect::<Vec<_>>().join(", ")
+    listed(all.into_iter().filter(differ))
 }
 
 /// Splits `all` into groups of competing resources. All resources in `all` manage the same path. If
@@ -209,14 +208,16 @@ fn one_per_target(
             continue;
         }
         let code = ReasonCode::Xc03;
-        let subjects: Vec<String> = group.iter().map(|collected| subject(&collected.id)).collect();
-        let subjects = subjects.join(", ");
+        let subjects = listed(group.iter().map(|collected| subject(&collected.id)));
         let path = path.display();
-        let problem = match owner {
-            Some(id) => format!("the local resource {id} already manages {path}; not applied"),
-            None => format!("these resources all manage {path}; no change applied"),
+        let are = if group.len() == 1 { "is" } else { "are" };
+        let message = match owner {
+            Some(id) => format!(
+                "{code} {subjects} {are} not applied: the local resource {id} already manages \
+                 {path}"
+            ),
+            None => format!("{code} {subjects} manage the same path {path}; no change is applied"),
         };
-        let message = format!("{code} {subjects}: {problem}");
         let mut before = group.iter().filter(|collected| was_there(collected, applied));
         let keeps = match (owner, before.next(), before.next()) {
             (None, Some(one), None) => Some(one.id.clone()),
@@ -238,8 +239,4 @@ fn one_per_target(
 
 fn was_there(collected: &Collected, applied: &[Collected]) -> bool {
     applied.iter().any(|old| old.id == collected.id && old.fields == collected.fields)
-}
-
-fn names(hosts: &[HostName]) -> String {
-    hosts.iter().map(HostName::as_str).collect::<Vec<_>>().join(", ")
 }

@@ -100,14 +100,15 @@ impl OfferedExport<'_> {
         }
         match &self.export.content {
             Content::Fields(fields) => Ok(fields),
-            Content::Sealed(sealed) => {
-                Err((ReasonCode::Xc13, format!("{}; ignored", sealed.seal.words())))
-            }
+            Content::Sealed(_) => Err((
+                ReasonCode::Xc13,
+                "it is encrypted, and this host cannot decrypt it".to_owned(),
+            )),
             Content::Unknown(what) => {
-                Err((ReasonCode::Xc12, format!("cannot read {}; ignored", shown(what))))
+                Err((ReasonCode::Xc12, format!("this agent cannot read {}", shown(what))))
             }
             Content::Broken(why) => {
-                Err((ReasonCode::Xc07, format!("invalid export in the store: {why}; not applied")))
+                Err((ReasonCode::Xc07, format!("the export is unusable ({why})")))
             }
         }
     }

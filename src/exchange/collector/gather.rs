@@ -4,7 +4,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::checks::{build, check_fields, consent_to_fields};
+use super::checks::{
+    UNKNOWN_KIND, build, check_fields, consent_to_fields, needs_power, not_authenticated,
+};
 use super::export::{NO_FIELDS, TemplateValues, opened};
 use super::outcome::subject;
 use super::rule::{CompiledRule, FieldTemplate};
@@ -79,7 +81,7 @@ fn one(
             revision: exports.iter().map(|one| one.revision).max().unwrap_or_default(),
         })
         .map_err(|(code, text)| {
-            let message = format!("{code} {}: {text}{}", subject(&id), rule.suffix());
+            let message = code.message(&subject(&id), Some(&rule.declared), &text);
             HeldExport { id, from, code, message }
         })
 }
@@ -99,24 +101,12 @@ fn consents(
         return Ok(());
     }
     if !allows(Consent::Power) {
-        return Err((
-            ReasonCode::Xc06,
-            format!(
-                "`{}` resources are dangerous; the rule must permit them with `allow: [power]`; \
-                 not applied",
-                kind.name()
-            ),
-        ));
+        return Err((ReasonCode::Xc06, needs_power(kind)));
     }
     let stranger = |one: &&&Export| !context.is_proved(one);
     match exports.iter().find(stranger) {
         Some(one) if !allows(Consent::Unauthenticated) => {
-            let text = format!(
-                "exporting host {} is not authenticated (see `quorate cluster auth enable`); not \
-                 applied",
-                one.address.from
-            );
-            Err((ReasonCode::Xc06, text))
+            Err((ReasonCode::Xc06, not_authenticated(&one.address.from)))
         }
         _ => Ok(()),
     }
@@ -132,7 +122,7 @@ fn make(
     id: &ResourceId,
 ) -> Result<Made, (ReasonCode, String)> {
     let Some(kind) = kind::find(id.kind()) else {
-        return Err((ReasonCode::Xc12, "unknown kind; ignored".to_owned()));
+        return Err((ReasonCode::Xc12, UNKNOWN_KIND.to_owned()));
     };
     consents(context, rule, kind, exports)?;
     let secret: Vec<Option<Fields>> =
@@ -146,9 +136,14 @@ fn make(
                 setting.value_of(kind, field, &values).err().map(|(_, text)| text)
             };
             match cause(exports, &text, render) {
-                Some(Export { address, .. }) => {
-                    (code, format!("for {} from {}, {text}", subject(&address.id()), address.from))
-                }
+                Some(Export { address, .. }) => (
+                    code,
+                    format!(
+                        "{text} for the export {} from {}",
+                        subject(&address.id()),
+                        address.from
+                    ),
+                ),
                 None => (code, text),
             }
         })?;

@@ -14,7 +14,7 @@ use super::{Candidate, CompiledRule, Context, Rule};
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Address, HeldExport, ReasonCode};
 use crate::graph::Collected;
-use crate::ident::ResourceId;
+use crate::ident::{ResourceId, counted};
 use crate::kind::{self, Kind, Power};
 use crate::spec::rule::{Consent, Expect, Gone, Wait};
 use crate::spec::{CollectRule, Fields, FullRule};
@@ -173,25 +173,19 @@ impl Holds {
             let Rule::Full(rule) = rule else { continue };
             let (declared, expect) = (&rule.declared, rule.declared.expect);
             let drop = || self.of(declared).drop.violated(expect, *count, context.now);
-            let Some(wanted) = violated(expect, *count).or_else(drop) else { continue };
+            let Some(problem) = violated(expect, *count).or_else(drop) else { continue };
             short = true;
             candidates.retain(|one| !one.is_of(declared));
             let before = candidates.len();
             candidates.extend(last_set(context, rule));
             let holding = candidates.len() - before;
-            let (label, exports) =
-                (declared.mention(), if *count == 1 { "export" } else { "exports" });
+            let label = declared.mention();
             let kept = match holding {
-                0 => "nothing applied".to_owned(),
-                _ => format!(
-                    "keeping the {} collected earlier",
-                    crate::ident::counted(holding, "export")
-                ),
+                0 => "it applies nothing".to_owned(),
+                1 => "it keeps the export that it collected earlier".to_owned(),
+                _ => format!("it keeps the {holding} exports that it collected earlier"),
             };
-            messages.push(format!(
-                "{} {label}: found {count} {exports}, expected {wanted}; {kept}",
-                ReasonCode::Xc08
-            ));
+            messages.push(format!("{} {label} {problem}; {kept}", ReasonCode::Xc08));
         }
         short
     }
@@ -199,7 +193,7 @@ impl Holds {
 
 impl SuddenDrop {
     /// Checks whether the number of exports has dropped by more than `max_drop` percent. If so,
-    /// returns the expected number as text for an error message, such as `at least 50 % of 8`.
+    /// describes the loss for an error message.
     fn violated(&mut self, expect: Expect, count: usize, now: Duration) -> Option<String> {
         let percent = usize::from(expect.max_drop?);
         let hold = expect.hold.map_or(HOLD, Duration::from_secs);
@@ -210,7 +204,8 @@ impl SuddenDrop {
             return None;
         }
         self.until.get_or_insert(now.saturating_add(hold));
-        Some(format!("at least {} % of {}", 100_usize.saturating_sub(percent), self.good))
+        let (lost, before) = (self.good.saturating_sub(count), counted(self.good, "export"));
+        Some(format!("has lost {lost} of {before}, more than `max_drop` allows"))
     }
 }
 
@@ -250,11 +245,12 @@ fn same(one: &[Judged], other: &[Judged]) -> bool {
 }
 
 fn violated(expect: Expect, count: usize) -> Option<String> {
-    match expect.max {
-        _ if count < expect.min => Some(format!("at least {}", expect.min)),
-        Some(max) if count > max => Some(format!("at most {max}")),
-        _ => None,
-    }
+    let wanted = match expect.max {
+        _ if count < expect.min => format!("at least {}", counted(expect.min, "export")),
+        Some(max) if count > max => format!("at most {}", counted(max, "export")),
+        _ => return None,
+    };
+    Some(format!("expects {wanted}, but finds {count}"))
 }
 
 /// Returns the rule's resources from the running graph. This lets a rule keep them in the next

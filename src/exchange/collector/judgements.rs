@@ -159,13 +159,13 @@ impl Context<'_> {
     pub(super) fn judge(&self, export: &Export, trace: &mut Trace) -> Vec<Verdict> {
         let address = &export.address;
         let ignored = |code, text: &str| {
-            vec![Verdict::Held(held(address.id(), &address.from, code, text, ""))]
+            vec![Verdict::Held(held(address.id(), &address.from, code, text, None))]
         };
         let listens = self.rules.all.iter().any(|rule| rule.listens_to(&address.channel));
         let Some(kind) = kind::find(&address.kind).filter(|_| listens) else {
             trace.say("rules", "no rule selects its channel and kind");
             return match listens {
-                true => ignored(ReasonCode::Xc12, "unknown kind; ignored"),
+                true => ignored(ReasonCode::Xc12, super::checks::UNKNOWN_KIND),
                 false => Vec::new(),
             };
         };
@@ -176,10 +176,10 @@ impl Context<'_> {
         let host_labels = self.labels_of(&address.from);
         if self.site.hosts.get(&address.from).is_some_and(|info| info.decommissioned) {
             trace.say("host", "decommissioned");
-            return ignored(ReasonCode::Xc14, "the exporting host is decommissioned; ignored");
+            return ignored(ReasonCode::Xc14, "the exporting host is decommissioned");
         }
         if address.name.chars().any(char::is_control) {
-            return ignored(ReasonCode::Xc07, "its name has control characters; ignored");
+            return ignored(ReasonCode::Xc07, "its name has control characters");
         }
         let Ok(policy) = &*self.rules.policy else { return Vec::new() };
         let ruling = policy.ruling(address, host_labels);
@@ -189,7 +189,7 @@ impl Context<'_> {
                     "policy",
                     format!("denied by {}", trace::policy_rule(number, &self.site.policy)),
                 );
-                let text = format!("denied by policy rule {number}; ignored");
+                let text = format!("rule {number} of the export policy denies it");
                 return ignored(ReasonCode::Xc14, &text);
             }
             Ruling::Allowed(number) => {
@@ -213,7 +213,7 @@ impl Context<'_> {
             trace.say("to", format!("not for {}", me.host));
             return ignored(
                 ReasonCode::Xc14,
-                &format!("the export's field `to` does not include {}; ignored", me.host),
+                &format!("the export's `to` list does not include {}", me.host),
             );
         }
         trace.say("to", trace::to_us(&export.to, me));

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::checks::{build, check_fields, fence, leaves, needed_consents, rights};
+use super::checks::{build, check_fields, fence, is_dangerous, leaves, needed_consents, rights};
 use super::export::{Candidate, OfferedExport};
 use super::outcome::held;
 use crate::exchange::records::record::shown;
@@ -45,7 +45,7 @@ pub(super) fn one_per_kind<'a>(
         let pattern = pattern.clone().filter(|pattern| !pattern.is_empty());
         let wrong = pattern.as_deref().and_then(bad_pattern);
         if let Some(why) = wrong {
-            messages.push(format!("{} collect[{at}]: {why}; rule not used", ReasonCode::Xc10));
+            messages.push(format!("{} collect[{at}] is not used: {why}", ReasonCode::Xc10));
         }
         let Some(rule) = merged.get_mut(kind.as_str()) else {
             let refused = wrong.is_some();
@@ -74,9 +74,9 @@ pub(super) fn one_per_kind<'a>(
 /// every rule comes from that reader.
 fn bad_pattern(pattern: &str) -> Option<&'static str> {
     if !pattern.ends_with('/') {
-        Some("pattern must end in \"/\"")
+        Some("`pattern` must end in \"/\"")
     } else if !pattern.starts_with('/') {
-        Some("pattern must start with \"/\"")
+        Some("`pattern` must start with \"/\"")
     } else {
         None
     }
@@ -86,22 +86,26 @@ fn bad_pattern(pattern: &str) -> Option<&'static str> {
 /// not applied.
 pub(super) fn take(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candidate, HeldExport> {
     let address = &one.export.address;
-    make(rule, one).map_err(|(code, text)| held(address.id(), &address.from, code, &text, ""))
+    make(rule, one).map_err(|(code, text)| held(address.id(), &address.from, code, &text, None))
 }
 
 /// Builds the error for an export that needs an entry in the rule's `allow` list. Legacy rules (in
 /// mgmt's format) have no such list, so they always reject the export.
 fn cannot_allow(what: &str, consent: Consent) -> (ReasonCode, String) {
     let word = consent.as_str();
-    let text =
-        format!("{what} needs `allow: [{word}]`, but short-form rules do not support `allow`");
-    (ReasonCode::Xc06, format!("{text}; not applied"))
+    (
+        ReasonCode::Xc06,
+        format!(
+            "{what}. To accept the export, use a collect rule that has `allow: [{word}]` and no \
+             `pattern`"
+        ),
+    )
 }
 
 fn make(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candidate, (ReasonCode, String)> {
     let (kind, address) = (one.kind, &one.export.address);
     if kind.power() == Power::Powerful {
-        return Err(cannot_allow(kind.name(), Consent::Power));
+        return Err(cannot_allow(&is_dangerous(kind), Consent::Power));
     }
     let fields = one.fields()?;
     check_fields(kind, fields)?;
@@ -113,7 +117,7 @@ fn make(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candidate, (Reason
         fields.insert("dirname".to_owned(), Value::Str(pattern.clone()));
         let path = result_path(id.name(), &fields);
         if leaves(&path, pattern) {
-            let text = format!("the path {} is outside {pattern}; not applied", shown(&path));
+            let text = format!("the path {} is outside {pattern}", shown(&path));
             return Err((ReasonCode::Xc04, text));
         }
         rights(&path, pattern, &fields)?;

@@ -47,7 +47,7 @@ use self::hold::Holds;
 use self::judgements::{Judgements, Sorted};
 use self::legacy_rule::MergedRule;
 use self::occupied::Occupied;
-use self::outcome::{Collection, HeldExport, ReasonCode};
+use self::outcome::{Collection, HeldExport, ReasonCode, UNREADABLE_POLICY};
 pub use self::removal::{read_removals, write_removals};
 use self::rule::CompiledRule;
 use self::trace::Trace;
@@ -284,7 +284,7 @@ impl Rules {
                     Ok(rule) => all.push(Rule::Full(rule)),
                     Err(why) => {
                         let (code, label) = (ReasonCode::Xc10, rule.mention());
-                        messages.push(format!("{code} {label}: {why}; rule not used"));
+                        messages.push(format!("{code} {label} is not used: {why}"));
                     }
                 },
             }
@@ -369,9 +369,7 @@ impl Context<'_> {
     ) -> Collection {
         let mut messages = self.rules.messages.clone();
         if let Err(why) = &*self.rules.policy {
-            let text =
-                format!("{} exports: cannot read the export policy ({why})", ReasonCode::Xc14);
-            messages.push(format!("{text}; nothing new is collected"));
+            messages.push(format!("{UNREADABLE_POLICY}: {why}"));
             let resources = self.applied.to_vec();
             let edges = order::of(self.rules, &resources);
             let is_withheld = true;

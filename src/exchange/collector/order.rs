@@ -37,7 +37,7 @@ pub(super) fn apply(
             if wanted > EDGES_MAX {
                 refused = Some((
                     rule,
-                    format!("the rule would create {wanted} edges; the limit is {EDGES_MAX}"),
+                    format!("it would create {wanted} edges; the limit is {EDGES_MAX}"),
                 ));
                 break;
             }
@@ -45,7 +45,10 @@ pub(super) fn apply(
                 if let Some(way) = way(&after, &edge.to, &edge.from) {
                     let way: Vec<String> =
                         way.iter().chain(way.first()).map(ToString::to_string).collect();
-                    refused = Some((rule, format!("cycle {}", way.join(" -> "))));
+                    refused = Some((
+                        rule,
+                        format!("it would create the dependency cycle {}", way.join(" -> ")),
+                    ));
                     break 'rules;
                 }
                 add(&mut after, &edge);
@@ -54,7 +57,7 @@ pub(super) fn apply(
         }
         let Some((rule, why)) = refused else { return (resources, edges) };
         let (code, label) = (ReasonCode::Xc09, rule.mention());
-        messages.push(format!("{code} {label}: {why}; rule not applied"));
+        messages.push(format!("{code} {label} is not applied: {why}"));
         resources.retain(|one| one.rule.as_ref() != Some(&rule.id));
     }
 }

@@ -7,6 +7,11 @@ use crate::exchange::records::record::shown;
 use crate::graph::{Collected, EdgeSpec};
 use crate::ident::{HostName, ResourceId};
 use crate::kind;
+use crate::spec::FullRule;
+
+/// The start of the message that a host reports while it cannot read the export policy.
+pub const UNREADABLE_POLICY: &str =
+    "XC14 this host collects nothing new, because it cannot read the export policy";
 
 /// Why an export was not applied, or why a rule caused a warning. The codes are a stable interface
 /// and must not be renumbered.
@@ -66,6 +71,14 @@ impl ReasonCode {
         }
     }
 
+    /// Formats the message for a resource that this host does not apply. The message states the
+    /// result first and the cause last.
+    pub(super) fn message(self, subject: &str, rule: Option<&FullRule>, cause: &str) -> String {
+        let result = if self.degrades() { "not applied" } else { "ignored" };
+        let by = rule.map(|rule| format!(" by {}", rule.mention())).unwrap_or_default();
+        format!("{self} {subject} is {result}{by}: {cause}")
+    }
+
     /// Whether this code means that an expected resource is missing. The agent then reports its
     /// health as degraded.
     pub fn degrades(self) -> bool {
@@ -95,8 +108,7 @@ pub struct HeldExport {
     pub from: Vec<HostName>,
     /// The message code that says why the export was not applied, such as XC01.
     pub code: ReasonCode,
-    /// The complete message for the user. It has the form `CODE SUBJECT: TEXT`, optionally followed
-    /// by `; ACTION` and `(rule ID)`.
+    /// The complete message for the user. It starts with the code.
     pub message: String,
 }
 
@@ -118,16 +130,16 @@ impl HeldExport {
     }
 }
 
-/// Creates a [`HeldExport`] and formats its message. The parameter `suffix` is appended to the
-/// message. For example, the suffix can name the collect rule.
+/// Creates a [`HeldExport`] and formats its message. If a collect rule rejected the export, pass it
+/// as `rule`.
 pub(super) fn held(
     id: ResourceId,
     from: &HostName,
     code: ReasonCode,
     text: &str,
-    suffix: &str,
+    rule: Option<&FullRule>,
 ) -> HeldExport {
-    let message = format!("{code} {} from {from}: {text}{suffix}", subject(&id));
+    let message = code.message(&format!("{} from {from}", subject(&id)), rule, text);
     HeldExport { id, from: vec![from.clone()], code, message }
 }
 

@@ -87,11 +87,6 @@ impl CompiledRule {
         Arc::ptr_eq(&self.declared, rule) || same(rule)
     }
 
-    /// The text that names this rule at the end of a message.
-    pub(super) fn suffix(&self) -> String {
-        format!(" ({})", self.declared.mention())
-    }
-
     /// Checks that the resource's path is inside the rule's target directory. `given` holds the
     /// fields that the exporting host chose.
     pub(super) fn contains(
@@ -103,7 +98,7 @@ impl CompiledRule {
         let Some(path) = path_of(kind, id, fields) else { return Ok(()) };
         match &self.within {
             Some(within) if leaves(&path, within) => {
-                let text = format!("the path {} is outside {within}; not applied", shown(&path));
+                let text = format!("the path {} is outside {within}", shown(&path));
                 Err((ReasonCode::Xc04, text))
             }
             // An export normally must not set the mode, owner or group of the target directory
@@ -112,7 +107,7 @@ impl CompiledRule {
             Some(_) if self.declared.set.contains_key("path") => Ok(()),
             Some(within) => rights(&path, within, given),
             None => {
-                let text = "the rule has no target directory (set one with `within`); not applied";
+                let text = "the rule has no target directory; set one with `within`";
                 Err((ReasonCode::Xc04, text.to_owned()))
             }
         }
@@ -205,8 +200,8 @@ impl FieldTemplate {
             _ => self.any(vars),
         };
         made.map_err(|error| match error {
-            TemplateError::Segment(_) => (ReasonCode::Xc04, format!("{error}; not applied")),
-            _ => (ReasonCode::Xc05, format!("{error}; not applied")),
+            TemplateError::Segment(_) => (ReasonCode::Xc04, error.to_string()),
+            _ => (ReasonCode::Xc05, error.to_string()),
         })
     }
 
@@ -221,9 +216,11 @@ impl FieldTemplate {
         self.value(kind, field, seen.of(kind, field)).map_err(|(code, text)| {
             match seen.hides(kind, field) && !self.is_literal() {
                 true => {
-                    let text =
-                        format!("cannot render `{field}`; the cause is hidden to protect a secret");
-                    (code, format!("{text}; not applied"))
+                    let text = format!(
+                        "the template for `{field}` failed; the details are hidden \
+                        to protect a secret"
+                    );
+                    (code, text)
                 }
                 false => (code, text),
             }
@@ -251,9 +248,9 @@ impl FieldTemplate {
 /// several exports into one resource.
 pub(super) fn gathers(rule: &CompiledRule, one: &OfferedExport<'_>) -> Result<(), HeldExport> {
     let address = &one.export.address;
-    one.fields()
-        .map(drop)
-        .map_err(|(code, text)| held(address.id(), &address.from, code, &text, &rule.suffix()))
+    one.fields().map(drop).map_err(|(code, text)| {
+        held(address.id(), &address.from, code, &text, Some(&rule.declared))
+    })
 }
 
 /// Applies the rule to an export. Returns the resulting resource, or the reason why the rule
@@ -266,9 +263,9 @@ pub(super) fn take(
     trace: &mut Trace,
 ) -> Result<Candidate, HeldExport> {
     let address = &one.export.address;
-    let suffix = rule.suffix();
+
     let refuse = |id: ResourceId, (code, text): (ReasonCode, String)| {
-        held(id, &address.from, code, &text, &suffix)
+        held(id, &address.from, code, &text, Some(&rule.declared))
     };
     consent_to_kind(&rule.declared, one).map_err(|why| refuse(address.id(), why))?;
     one.fields().map_err(|why| refuse(address.id(), why))?;
@@ -281,9 +278,9 @@ pub(super) fn take(
     let id = match &rule.name {
         None => address.id(),
         Some(name) => {
-            let name = name.text(&seen.open).map_err(|error| {
-                refuse(address.id(), (ReasonCode::Xc05, format!("{error}; not applied")))
-            })?;
+            let name = name
+                .text(&seen.open)
+                .map_err(|error| refuse(address.id(), (ReasonCode::Xc05, error.to_string())))?;
             ResourceId::new(address.kind.as_str(), name)
         }
     };
@@ -301,11 +298,11 @@ fn make(
     if id.name().is_empty() {
         return Err((
             ReasonCode::Xc07,
-            "the rule's name template produced an empty name; not applied".to_owned(),
+            "the rule's name template produced an empty name".to_owned(),
         ));
     }
     if id.name().chars().any(char::is_control) {
-        let text = "its name on this host has control characters; not applied";
+        let text = "the rule's name template produced a name with control characters";
         return Err((ReasonCode::Xc07, text.to_owned()));
     }
     let mut fields = one.fields()?.clone();

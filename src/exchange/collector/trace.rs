@@ -130,7 +130,9 @@ pub fn text(all: &[Explained], in_full: bool) -> String {
     for one in all {
         let id = format!("{}[{}] from {}", shown(&one.kind), shown(&one.name), one.from);
         if !in_full {
-            text.push_str(&format!("{id}: {}: {}\n", one.state, one.result));
+            // The line already starts with the export's name, so the message need not repeat it.
+            let result = one.result.replacen(&format!(" {id} is "), " ", 1);
+            text.push_str(&format!("{id}: {}: {result}\n", one.state));
             continue;
         }
         text.push_str(&format!(

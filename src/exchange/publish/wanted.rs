@@ -132,7 +132,7 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
             }
             let made = terms.name.is_some() || !terms.set.is_empty();
             if made && let Err(why) = fill(resource, &mut published, &vars) {
-                published.problem = Some(format!("XE01 {}: {why}", resource.id));
+                published.problem = Some(format!("XE01 {} is not published: {why}", resource.id));
             }
             let refusal = || denied(&published, me, &judge).or_else(|| missing(terms, &published));
             published.problem = published.problem.clone().or_else(refusal);
@@ -149,7 +149,7 @@ fn missing(terms: &Terms, published: &WantedExport) -> Option<String> {
     let lacks = |field: &&String| !published.fields.contains_key(field);
     let field = terms.seal.iter().find(lacks)?;
     let id = shown(&format!("{}[{}]", published.kind, published.name));
-    Some(format!("XE06 {id}: cannot encrypt `{field}`: it has no value"))
+    Some(format!("XE06 {id} is not published: `seal` lists `{field}`, but this field has no value"))
 }
 
 fn denied(published: &WantedExport, me: &ThisHost, judge: &Judge) -> Option<String> {
@@ -158,7 +158,9 @@ fn denied(published: &WantedExport, me: &ThisHost, judge: &Judge) -> Option<Stri
     match judge.ruling(&address, &me.labels) {
         Ruling::Denied(number) => {
             let id = shown(&address.id().to_string());
-            Some(format!("XE03 {id}: denied by policy rule {number}"))
+            Some(format!(
+                "XE03 {id} is not published: rule {number} of the export policy denies it"
+            ))
         }
         Ruling::Allowed(_) | Ruling::Silent => None,
     }

@@ -1,16 +1,18 @@
 //! Decides which export-related messages degrade the agent's health. The decision depends on the
 //! code that starts each message, such as `XC05`. These codes are part of quorate's interface.
 
+use crate::exchange::collector::outcome::UNREADABLE_POLICY;
+
 /// Whether the message degrades the agent's health. The result is usually true if an export could
 /// not be applied or published. Some cases are exempt, for example an export that the policy
 /// excludes on purpose.
 pub fn degrades(message: &str) -> bool {
-    let (code, text) = message.split_once(' ').unwrap_or((message, ""));
+    let (code, _) = message.split_once(' ').unwrap_or((message, ""));
     match code {
         "XC02" | "XC11" | "XC12" | "XC13" => false,
         // XC14 usually reports an export that is excluded on purpose. But XC14 can also report an
         // unreadable policy. Only that second case degrades the agent's health.
-        "XC14" => text.starts_with("exports:"),
+        "XC14" => message.starts_with(UNREADABLE_POLICY),
         _ => ["XC", "XE"].iter().any(|kind| {
             let number = code.strip_prefix(kind);
             number.is_some_and(|n| n.len() == 2 && n.bytes().all(|byte| byte.is_ascii_digit()))
@@ -22,7 +24,7 @@ pub fn degrades(message: &str) -> bool {
 /// contain secrets, so the result omits them.
 pub fn template_failures(messages: &[String]) -> Vec<String> {
     let resource = |message: &String| {
-        let (subject, _) = message.strip_prefix("XC05 ")?.split_once(": ")?;
+        let (subject, _) = message.strip_prefix("XC05 ")?.split_once(" is not applied")?;
         Some(subject.to_owned())
     };
     messages.iter().filter_map(resource).collect()
@@ -30,29 +32,71 @@ pub fn template_failures(messages: &[String]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
     use super::*;
-    use crate::exchange::ReasonCode;
+    use crate::exchange::collector::tests::run;
+    use crate::exchange::{Address, Content, DEFAULT_CHANNEL, Export, ReasonCode};
+    use crate::ident::HostName;
+    use crate::spec::{Fields, HostSelector};
+
+    #[test]
+    fn template_failures_are_found_in_the_messages_of_the_collector() {
+        let graph = "graph: site
+collect:
+- {rule: r, kind: file, within: /srv/, set: {path: '/srv/{{ labels.role }}'}}
+";
+        let program = crate::yaml::parse(graph).0.unwrap();
+        let export = |name: &str, content| {
+            let address = Address {
+                channel: DEFAULT_CHANNEL.to_owned(),
+                kind: "file".to_owned(),
+                from: HostName::parse("web1").unwrap(),
+                name: name.to_owned(),
+            };
+            let (labels, to) = (BTreeMap::new(), HostSelector::everybody());
+            Arc::new(Export { address, content, revision: 1, labels, to })
+        };
+        let exports = [
+            export("a", Content::Fields(Fields::new())),
+            export("b", Content::Broken("torn".to_owned())),
+        ];
+        let me = HostName::parse("lb1").unwrap();
+        let messages = run(&exports, &program.collect, &me, &program, &[]).messages;
+        assert_eq!(messages.len(), 2, "{messages:?}");
+        assert_eq!(template_failures(&messages), ["file[a] from web1"], "{messages:?}");
+    }
 
     #[test]
     fn held_or_unpublished_exports_degrade_health() {
         for (message, wanted) in [
-            ("XC01 file[motd]: web1, web2 differ in content; no change applied", true),
             (
-                "XC08 rule `r`: found 1 export, expected at least 2; keeping the previous set of 2",
+                "XC01 file[motd] is left unchanged: the exports from web1 and web2 differ in \
+                 content",
                 true,
             ),
             (
-                "XC14 exports: cannot read the export policy (no JSON); nothing new is collected",
+                "XC08 rule `r` expects at least 2 exports, but finds 1; it keeps the 2 exports \
+                 that it collected earlier",
                 true,
             ),
             (
-                "XE05 host name web1 is already used by instance I; this agent publishes no \
-                 exports",
+                "XC14 this host collects nothing new, because it cannot read the export policy: \
+                 no JSON",
                 true,
             ),
-            ("XC02 file[motd]: the local resource overrides the export from web1", false),
-            ("XC14 file[a] from web1: not for lb1; ignored", false),
-            ("XC13 file[a] from web1: sealed for others; ignored", false),
+            (
+                "XE05 host name web1 is already used by instance I. This agent publishes no \
+                 exports. Start one of the two with another `--hostname`",
+                true,
+            ),
+            ("XC02 file[motd] from web1 is ignored: a local resource has the same name", false),
+            (
+                "XC14 file[a] from web1 is ignored: the export's `to` list does not include lb1",
+                false,
+            ),
+            ("XC13 file[a] from web1 is ignored: it is encrypted only for 2 other hosts", false),
             ("would withdraw 2 exports", false),
             ("XCUSE me", false),
             ("", false),

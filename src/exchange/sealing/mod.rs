@@ -126,7 +126,7 @@ impl Sealer<'_> {
         match &export.sealing {
             Sealing::Wanted(names) => self.sealed(export, names).unwrap_or_else(|why| {
                 let id = shown(&export.address(self.host).id().to_string());
-                let why = format!("XE06 {id}: {why}");
+                let why = format!("XE06 {id} is not published: {why}");
                 WantedExport { sealing: Sealing::Waits(why), ..without(export, names) }
             }),
             _ => export.clone(),
@@ -148,7 +148,7 @@ impl Sealer<'_> {
         let SealedData { keys, bytes } =
             self.key.seal(&context, &plain, &recipients).map_err(|host| {
                 format!(
-                    "this export is not published while its recipient {host} has an invalid \
+                    "its recipient {host} has an invalid \
                      public key"
                 )
             })?;
@@ -169,9 +169,7 @@ impl Sealer<'_> {
 
     fn recipients(&self, to: &HostSelector) -> Result<BTreeMap<String, PublicKey>, String> {
         let HostSelector::Names(names) = to else {
-            return Err(
-                "cannot encrypt for hosts selected by label; list host names in `to`".to_owned()
-            );
+            return Err("an encrypted export needs host names in `to`, not labels".to_owned());
         };
         let (mut found, mut missing) = (BTreeMap::new(), BTreeSet::new());
         for name in names {
@@ -191,14 +189,14 @@ impl Sealer<'_> {
             (1, _) => {
                 let host = &missing[0];
                 Err(format!(
-                    "this export is not published, because its recipient {host} has no public key \
+                    "its recipient {host} has no public key \
                      yet"
                 ))
             }
             _ => {
-                let hosts = missing.join(", ");
+                let hosts = crate::ident::listed(&missing);
                 Err(format!(
-                    "this export is not published, because its recipients {hosts} have no public \
+                    "its recipients {hosts} have no public \
                      keys yet"
                 ))
             }
@@ -239,16 +237,17 @@ pub fn open(
         kind.is_some_and(|kind| !kind.sealable().contains(&name.as_str()))
     };
     if let Some(name) = seal.fields.iter().find(unsealable) {
-        let text = format!("field {} cannot be encrypted; not applied", shown(name));
+        let text =
+            format!("its field `{}` is encrypted, but this field must be plain text", shown(name));
         return Err((ReasonCode::Xc07, text));
     }
-    let ignored = |why: String| (ReasonCode::Xc13, format!("{why}; ignored"));
+    let ignored = |why: String| (ReasonCode::Xc13, why);
     let Some(lock) = seal.keys.get(me.host.as_str()) else {
         let hosts = if seal.keys.len() == 1 { "host" } else { "hosts" };
-        return Err(ignored(format!("encrypted for {} other {hosts}", seal.keys.len())));
+        return Err(ignored(format!("it is encrypted only for {} other {hosts}", seal.keys.len())));
     };
     let Some(key) = &me.key else {
-        return Err(ignored(format!("{}, but this host has no key to decrypt it", seal.words())));
+        return Err(ignored("this host has no key to decrypt it".to_owned()));
     };
     let about = About { labels: &export.labels, to: &export.to, seal: None };
     let context = bound(&export.address, &sealed.open, &seal.fields, about);
@@ -258,7 +257,7 @@ pub fn open(
         .zip(BASE64.decode(&sealed.bytes).ok())
         .and_then(|(lock, bytes)| key.open(&context, me.host.as_str(), &lock, &bytes));
     let Some(opened) = opened else {
-        let text = format!("cannot decrypt it with the key of {}", me.host);
+        let text = format!("the key of {} cannot decrypt it", me.host);
         return Err(ignored(text));
     };
     let secret = fields_of(&opened)
@@ -266,7 +265,7 @@ pub fn open(
     let Some(secret) = secret else {
         return Err((
             ReasonCode::Xc07,
-            "the decrypted fields are not the fields that the record lists; not applied".to_owned(),
+            "its encrypted part does not contain the expected fields".to_owned(),
         ));
     };
     let mut all = sealed.open.clone();

@@ -110,11 +110,11 @@ fn sealed_export_is_collected_only_by_named_hosts() {
         assert_eq!(text(&collection, "path").as_deref(), Some("/etc/app"), "{name}");
         assert_eq!(collection.messages, [""; 0]);
     }
-    let lead = "XC13 file[app] from web1: ";
+    let lead = "XC13 file[app] from web1 is ignored: ";
     for (me, wanted) in [
-        (me("lb3", Some(3)), "encrypted for 2 other hosts; ignored"),
-        (me("lb1", None), "encrypted for 2 hosts, but this host has no key to decrypt it; ignored"),
-        (me("lb1", Some(2)), "cannot decrypt it with the key of lb1; ignored"),
+        (me("lb3", Some(3)), "it is encrypted only for 2 other hosts"),
+        (me("lb1", None), "this host has no key to decrypt it"),
+        (me("lb1", Some(2)), "the key of lb1 cannot decrypt it"),
     ] {
         assert_eq!(refused(&me, one.clone()), format!("{lead}{wanted}"));
     }
@@ -186,14 +186,14 @@ fn sealed_export_is_ignored_without_matching_key() {
         }
         other => panic!("{other:?}"),
     };
-    let lead = "XE06 file[app]: ";
-    let unpublished = format!("{lead}this export is not published, because its");
+    let lead = "XE06 file[app] is not published: ";
+    let unpublished = format!("{lead}its");
     assert_eq!(
         waits(&["lb1", "lb9"]),
         format!("{unpublished} recipient lb9 has no public key yet")
     );
     let two = waits(&["lb8", "lb9"]);
-    assert_eq!(two, format!("{unpublished} recipients lb8, lb9 have no public keys yet"));
+    assert_eq!(two, format!("{unpublished} recipients lb8 and lb9 have no public keys yet"));
     assert_eq!(waits(&["lb*"]), format!("{unpublished} recipient lb* has no public key yet"));
     assert_eq!(
         waits(&[]),
@@ -250,21 +250,32 @@ fn forged(names: &[&str], plain: &[u8]) -> Export {
 #[test]
 fn reason_for_bad_sealed_value_does_not_quote_it() {
     for (names, plain, wanted) in [
-        (&["content"][..], &b"secret garbage"[..], "are not the fields that the record lists"),
-        (&["content"], b"", "are not the fields that the record lists"),
-        (&["content"], b"[1]", "are not the fields that the record lists"),
-        (&["content"], b"{\"content\":1.5}", "are not the fields that the record lists"),
-        (&["content"], b"{\"mode\":\"4755\"}", "are not the fields that the record lists"),
+        (&["content"][..], &b"secret garbage"[..], "does not contain the expected fields"),
+        (&["content"], b"", "does not contain the expected fields"),
+        (&["content"], b"[1]", "does not contain the expected fields"),
+        (&["content"], b"{\"content\":1.5}", "does not contain the expected fields"),
+        (&["content"], b"{\"mode\":\"4755\"}", "does not contain the expected fields"),
         (
             &["content"],
             b"{\"content\":[\"secret\"]}",
             "the field `content` must be text, not a list",
         ),
-        (&["mode"], b"{\"mode\":\"4755\"}", "field mode cannot be encrypted"),
-        (&["colour"], b"{\"colour\":\"secret\"}", "field colour cannot be encrypted"),
+        (
+            &["mode"],
+            b"{\"mode\":\"4755\"}",
+            "its field `mode` is encrypted, but this field must be plain text",
+        ),
+        (
+            &["colour"],
+            b"{\"colour\":\"secret\"}",
+            "its field `colour` is encrypted, but this field must be plain text",
+        ),
     ] {
         let message = refused(&me("lb1", Some(1)), forged(names, plain));
-        assert!(message.starts_with("XC07 file[app] from web1: "), "{message}");
+        // The rule checks the types of the fields, after they were decrypted.
+        let by = if wanted.contains("must be text") { " by rule `r`" } else { "" };
+        let lead = format!("XC07 file[app] from web1 is not applied{by}: ");
+        assert!(message.starts_with(&lead), "{message}");
         assert!(message.contains(wanted) && !message.contains("secret"), "{message}");
     }
 }
@@ -353,8 +364,10 @@ fn sealed_record_is_read_as_written() {
             drop(one.fields.insert("content", Value::Bool(true)))
         }),
         ("fields of the record are missing", &|one| drop(one.fields.remove(SEALED))),
-        ("hosts that are not in `to`", &|one| one.to = HostSelector::everybody()),
-        ("hosts that are not in `to`", &|one| one.to = HostSelector::Names(vec!["lb1".into()])),
+        ("hosts that its `to` list does not name", &|one| one.to = HostSelector::everybody()),
+        ("hosts that its `to` list does not name", &|one| {
+            one.to = HostSelector::Names(vec!["lb1".into()])
+        }),
         ("is not valid", &|one| one.seal.as_mut().unwrap().fields.clear()),
         ("is not valid", &|one| {
             one.seal.as_mut().unwrap().keys.insert("lb1".to_owned(), "x".repeat(1000));

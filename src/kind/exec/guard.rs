@@ -42,7 +42,7 @@ pub(super) fn allows_not(line: &Line, ended: &Ended) -> Result<bool, String> {
 }
 
 fn code(line: &Line, ended: &Ended) -> Result<i32, String> {
-    ended.code.ok_or_else(|| format!("cannot evaluate the guard: {}", ended.describe(line)))
+    ended.code.ok_or_else(|| format!("cannot check the condition: {}", ended.describe(line)))
 }
 
 /// Whether any file was modified after the last run. `last` holds the modification times from that

@@ -81,7 +81,7 @@ impl Settings {
     }
 
     async fn start_guard(&self, line: &Line, cx: &Context) -> Result<Ended, String> {
-        self.start(line, cx).await.map_err(|why| format!("cannot evaluate the guard: {why}"))
+        self.start(line, cx).await.map_err(|why| format!("cannot check the condition: {why}"))
     }
 
     /// Whether conditions such as `creates` and `ifcmd` allow the command to run. The parameter
@@ -150,9 +150,10 @@ impl Settings {
             return Err(ended.describe(&self.command));
         }
         if let Some(after) = &self.after {
-            let done = self.start(after, cx).await.map_err(|why| format!("done: {why}"))?;
+            let done =
+                self.start(after, cx).await.map_err(|why| format!("error in `donecmd`: {why}"))?;
             if done.code != Some(0) {
-                return Err(format!("done: {}", done.describe(after)));
+                return Err(format!("error in `donecmd`: {}", done.describe(after)));
             }
         }
         if !times.is_empty() {

@@ -151,7 +151,7 @@ async fn failure_shows_exit_code_and_end_of_output() {
 #[tokio::test]
 async fn command_that_cannot_start_is_reported() {
     let error = run(&[("cmd", text("/no/such/program"))]).await.unwrap_err();
-    assert!(error.contains("the program `/no/such/program` was not found; install it"), "{error}");
+    assert!(error.contains("cannot find the program `/no/such/program`; install it"), "{error}");
     let error = run(&[("cmd", text("true")), ("cwd", text("/no/such"))]).await.unwrap_err();
     assert!(error.contains("the directory /no/such does not exist"), "{error}");
 }
@@ -168,7 +168,7 @@ async fn guard_failure_skips_the_command_unless_it_cannot_start() {
         guarded("/no/such/guard")
             .await
             .unwrap_err()
-            .starts_with("cannot evaluate the guard: cannot run")
+            .starts_with("cannot check the condition: cannot find the program")
     );
 }
 
@@ -398,7 +398,10 @@ async fn donecmd_runs_after_success_and_has_to_succeed() {
     run_in(&dir, &cx, &done("exit 1", "touch third")).await.unwrap_err();
     assert!(!dir.path().join("third").exists());
     let error = run_in(&dir, &cx, &done("true", "exit 7")).await.unwrap_err();
-    assert!(error.starts_with("done: ") && error.contains("exited with code 7"), "{error}");
+    assert!(
+        error.starts_with("error in `donecmd`: ") && error.contains("exited with code 7"),
+        "{error}"
+    );
 }
 
 #[tokio::test]

@@ -133,7 +133,8 @@ fn copy(path: &Path) -> Result<Material<'static>, Trouble> {
     read.map_err(|error| lacking("source", path, &error))?;
     if content.len() > CONTENT_MAX {
         return Err(Trouble::Failed(format!(
-            "the source {} reports no size and has more than {CONTENT_MAX} bytes; copy it with an \
+            "the source {} does not report its size, and the limit for such files is \
+             {CONTENT_MAX} bytes; copy it with an \
              `exec`",
             path.display()
         )));
@@ -153,7 +154,7 @@ fn fill(path: &Path, job: &Job<'_>) -> Result<Material<'static>, Trouble> {
     let read = file.take(limit + 1).read_to_end(&mut text);
     read.map_err(|error| lacking("template", path, &error))?;
     let content = template::fill(&text, job.host, job.labels)
-        .map_err(|why| Trouble::Failed(format!("the template {shown}: {why}")))?;
+        .map_err(|why| Trouble::Failed(format!("cannot render the template {shown}: {why}")))?;
     Ok(Material::Read { content: content.into_bytes(), mode: found.mode() })
 }
 
@@ -164,7 +165,7 @@ fn lacking(role: &str, path: &Path, error: &io::Error) -> Trouble {
         ErrorKind::NotFound => Trouble::Lacking(format!(
             "the {role} {path} does not exist; create it, or name another one"
         )),
-        _ => Trouble::Failed(format!("the {role} {path} cannot be read: {}", os_reason(error))),
+        _ => Trouble::Failed(format!("cannot read the {role} {path}: {}", os_reason(error))),
     }
 }
 
@@ -251,7 +252,7 @@ fn append(
     file.take(left + 1).read_to_end(content).map_err(|error| lacking("fragment", path, &error))?;
     if content.len() > CONTENT_MAX {
         return Err(Trouble::Failed(format!(
-            "the fragments up to {shown} exceed {CONTENT_MAX} bytes in total; make them smaller"
+            "the fragments exceed the limit of {CONTENT_MAX} bytes at {shown}; make them smaller"
         )));
     }
     Ok(found.mode())

@@ -58,10 +58,7 @@ fn converge<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcom
             // In a dry run, a missing prerequisite is not an error: another resource may create it
             // in a real run.
             Err(Trouble::Lacking(what)) if !job.apply => return Ok(Outcome::not_yet(&what)),
-            Err(Trouble::Lacking(what)) => {
-                return Err(format!("{}: {what}", shown(path, wanted.directory)));
-            }
-            Err(Trouble::Failed(error)) => return Err(error),
+            Err(Trouble::Lacking(error) | Trouble::Failed(error)) => return Err(error),
         }
     }
     Err(raced)
@@ -72,9 +69,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     let mut material = Material::gather(&wanted.body, job)?;
     let ids = resolve(wanted).map_err(Trouble::Lacking)?;
     let cannot_look = |error: io::Error| {
-        // Errors that quorate creates itself, such as XC04, explain the problem and need no prefix.
-        let lead = if error.get_ref().is_some() { "" } else { "cannot access it: " };
-        let text = format!("{name}: {lead}{}", os_reason(&error));
+        let text = format!("cannot access {name}: {}", os_reason(&error));
         if Unsteady::is(&error) { Trouble::Raced(text) } else { Trouble::Failed(text) }
     };
     let mut way = find_way(job.at(path), job.ways).map_err(cannot_look)?;
@@ -84,9 +79,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     let actions = match plan(&observed, wanted, rights) {
         Ok(actions) => actions,
         Err(problem) if matches!(observed, Observed::Missing | Observed::Orphan) => {
-            return Err(Trouble::Lacking(problem.to_string()));
+            return Err(Trouble::Lacking(format!("{name} {problem}")));
         }
-        Err(problem) => return Err(Trouble::Failed(format!("{name}: {problem}"))),
+        Err(problem) => return Err(Trouble::Failed(format!("{name} {problem}"))),
     };
     refuse_managed(path, &name, wanted, &actions, job)?;
     let rewrites = actions.iter().any(|action| matches!(action, Action::Write { new: false, .. }));
@@ -149,7 +144,7 @@ fn refuse_managed(
     match managed_below(path, job.managed.paths()).first() {
         None => Ok(()),
         Some(other) => Err(Trouble::Failed(format!(
-            "{name}: cannot be replaced, because another resource manages {} in it; remove one of \
+            "cannot replace {name}, because another resource manages {} in it; remove one of \
              the two resources from the graph",
             other.display()
         ))),
@@ -344,23 +339,23 @@ fn make_parents(at: ConfinedPath<'_>) -> io::Result<OwnedFd> {
 /// The error message for a failed action, with advice. If a parent directory is missing, the
 /// message names that directory.
 fn explain(path: &Path, name: &str, action: &Action, error: &io::Error) -> String {
+    let failed = match action {
+        Action::MakeParents => "cannot create the parent directories of",
+        Action::MakeDirectory(_) | Action::MakeFile(_) => "cannot create",
+        Action::Write { .. } | Action::MakeLink { .. } => "cannot write",
+        Action::SetOwner(_) => "cannot set the owner of",
+        Action::SetMode { .. } => "cannot set the mode of",
+        Action::RemoveTree if error.raw_os_error() == Some(Errno::EBUSY as i32) => {
+            return format!("{name} contains a mounted file system; unmount it first");
+        }
+        Action::RemoveFile | Action::RemoveDirectory | Action::RemoveTree => "cannot remove",
+    };
     if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
         && let Some(reason) = blocked_parent(path)
     {
-        return format!("{name}: {reason}");
+        return format!("{failed} {name}: {reason}");
     }
-    let failed = match action {
-        Action::MakeParents => "cannot create its parent directories",
-        Action::MakeDirectory(_) | Action::MakeFile(_) => "cannot create it",
-        Action::Write { .. } | Action::MakeLink { .. } => "cannot write it",
-        Action::SetOwner(_) => "cannot set its owner",
-        Action::SetMode { .. } => "cannot set its mode",
-        Action::RemoveTree if error.raw_os_error() == Some(Errno::EBUSY as i32) => {
-            return format!("{name}: contains a mounted file system; unmount it first");
-        }
-        Action::RemoveFile | Action::RemoveDirectory | Action::RemoveTree => "cannot remove it",
-    };
-    format!("{name}: {failed}: {}{}", os_reason(error), remedy(path, error))
+    format!("{failed} {name}: {}{}", os_reason(error), remedy(path, error))
 }
 
 /// The error message for the first ancestor of `path` that is missing or is not a directory.
@@ -379,8 +374,8 @@ fn blocked_parent(path: &Path) -> Option<String> {
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Some(format!(
-                    "directory {name} does not exist; create it, declare it as a file resource \
-                     (name: {name}), or set `parents: true`"
+                    "the directory {name} does not exist; create it, declare it as a file \
+                     resource, or set `parents: true`"
                 ));
             }
             Err(_) => return None,

@@ -83,8 +83,8 @@ pub(in crate::kind) enum Filling<'a> {
 /// for example, if the file changes while it is copied.
 #[derive(Debug, Error)]
 #[error(
-    "the source has an unexpected size, so it may still be changing; try again, or use `exec` for \
-     files in /proc and /sys"
+    "the source reported a wrong size; try again if it is still being written, or use `exec` if \
+     it is in /proc or /sys"
 )]
 pub(in crate::kind) struct Unsteady;
 

@@ -105,7 +105,9 @@ fn check_path(id: &ResourceId, fields: &Fields, errors: &mut Vec<FieldError>) ->
             help: Some("set `path` or the resource name to a path that starts with a slash".into()),
         });
     }
-    if path.contains('\0') {
+    // Do not repeat an error that `no_nul` has reported for a field.
+    let in_field = |name: &str| text(fields, name).is_some_and(|part| part.contains('\0'));
+    if path.contains('\0') && !["path", "dirname", "basename"].into_iter().any(in_field) {
         errors.push(FieldError {
             field: None,
             message: "the path contains a NUL byte".to_owned(),
@@ -208,7 +210,7 @@ fn check_fragments(
         let inside = fragment.directory && spot.path.parent() == Some(&fragment.path);
         if inside || fragment.path == spot.path {
             let message =
-                format!("the fragment `{path}` is the managed file itself, or its directory");
+                format!("the fragment `{path}` is the managed file, or that file's directory");
             refuse(message, "use another fragment, or change the path of the file");
         }
         fragments.push(fragment);
@@ -256,7 +258,7 @@ fn check_source(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>) 
             "change `source` or the path",
         ),
         (false, false) if clean == spot.path => refuse(
-            "`source` is the file itself".to_owned(),
+            "`source` is the same path as the managed file".to_owned(),
             "name another file, or remove `source`",
         ),
         _ => {}
@@ -283,7 +285,7 @@ fn check_template(
     } else if path.ends_with('/') {
         refuse(format!("`template` is the directory `{path}`"), "name a file");
     } else if clean == spot.path {
-        refuse("`template` is the file itself".to_owned(), "name another file");
+        refuse("`template` is the same path as the managed file".to_owned(), "name another file");
     }
     Some(clean)
 }
@@ -359,6 +361,10 @@ fn check_recurse(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>)
         );
     }
     if spot.path == Path::new("/") && (purge || absent || recurse) {
-        refuse("path", "cannot copy into, purge or remove the root directory", "name another path");
+        refuse(
+            "path",
+            "the root directory cannot be purged, removed or used as the target of a copy",
+            "name another path",
+        );
     }
 }

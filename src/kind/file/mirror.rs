@@ -40,9 +40,7 @@ impl Source {
                 "the source {shown} is not a directory; name a directory, or remove the \
                  slash at the end of both paths"
             )),
-            _ => {
-                Trouble::Failed(format!("the source {shown} cannot be read: {}", os_reason(&error)))
-            }
+            _ => Trouble::Failed(format!("cannot read the source {shown}: {}", os_reason(&error))),
         };
         let mut root = Root::source(path).map_err(cannot)?;
         let mode = fs::metadata(path).map_err(cannot)?.mode();
@@ -83,7 +81,7 @@ impl Mirror<'_> {
             // would copy them again after each purge.
             terms.spared = managed_below(self.path, job.managed.copies());
         }
-        let cannot = |error| failed(self.path, "access it", &error);
+        let cannot = |error| failed(self.path, "access", &error);
         let root = self.place.map(|place| place.enter().and_then(Root::of));
         let mut root = root.transpose().map_err(cannot)?;
         let found = match &mut root {
@@ -93,7 +91,7 @@ impl Mirror<'_> {
         let wants = self.source.as_ref().map_or(&nothing, |source| &source.wants);
         let plan = |terms: &Terms| {
             tree::plan(&found, wants, terms).map_err(|problem| {
-                Trouble::Failed(format!("{}: {problem}", self.path.join(problem.path()).display()))
+                Trouble::Failed(format!("{} {problem}", self.path.join(problem.path()).display()))
             })
         };
         let mut steps = plan(&terms)?;
@@ -181,7 +179,7 @@ fn list_source(
     let mut directories = vec![PathBuf::new()];
     while let Some(directory) = directories.pop() {
         job.go_on()?;
-        let cannot = |path: &Path, error: io::Error| failed(&base.join(path), "read it", &error);
+        let cannot = |path: &Path, error: io::Error| failed(&base.join(path), "read", &error);
         for name in root.names(&directory).map_err(|error| cannot(&directory, error))? {
             let path = directory.join(name);
             let place = root.at(&path).map_err(|error| cannot(&path, error))?;
@@ -234,7 +232,7 @@ fn list_there(
     let mut directories = vec![PathBuf::new()];
     while let Some(directory) = directories.pop() {
         job.go_on()?;
-        let cannot = |path: &Path, error: io::Error| failed(&base.join(path), "read it", &error);
+        let cannot = |path: &Path, error: io::Error| failed(&base.join(path), "read", &error);
         for name in root.names(&directory).map_err(|error| cannot(&directory, error))? {
             let path = directory.join(name);
             let want = source.as_deref().and_then(|source| source.wants.get(&path)).cloned();
@@ -325,11 +323,11 @@ fn explain(base: &Path, step: &Step, error: &io::Error) -> Trouble {
                 path.display()
             ));
         }
-        Step::RemoveTree(_) | Step::Remove(_) => "remove it",
-        Step::MakeDirectory(..) => "create it",
-        Step::Write { .. } | Step::Link { .. } => "write it",
-        Step::SetOwner(..) => "set its owner",
-        Step::SetMode(..) => "set its mode",
+        Step::RemoveTree(_) | Step::Remove(_) => "remove",
+        Step::MakeDirectory(..) => "create",
+        Step::Write { .. } | Step::Link { .. } => "write",
+        Step::SetOwner(..) => "set the owner of",
+        Step::SetMode(..) => "set the mode of",
     };
     failed(&base.join(step.path()), doing, error)
 }
@@ -337,7 +335,7 @@ fn explain(base: &Path, step: &Step, error: &io::Error) -> Trouble {
 /// Converts an I/O error into a [`Trouble`]. Some errors suggest that another program changed the
 /// tree at the same time. These errors become [`Trouble::Raced`], which makes the caller try again.
 fn failed(path: &Path, doing: &str, error: &io::Error) -> Trouble {
-    let text = format!("{}: cannot {doing}: {}", path.display(), os_reason(error));
+    let text = format!("cannot {doing} {}: {}", path.display(), os_reason(error));
     let raced = [Errno::ENOENT, Errno::ENOTDIR, Errno::EEXIST, Errno::ENOTEMPTY, Errno::ELOOP];
     match error.raw_os_error() {
         Some(code) if raced.contains(&Errno::from_raw(code)) => Trouble::Raced(text),

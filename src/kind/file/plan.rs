@@ -220,7 +220,7 @@ impl Action {
 /// the path in front of the error text.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Problem {
-    #[error("the path does not exist; to create it, add `state: exists`")]
+    #[error("does not exist; to create it, add `state: exists`")]
     NothingCreates,
     #[error(
         "is a directory. To manage it, end the path with a slash. To replace it, add `force: \
@@ -408,6 +408,7 @@ pub(super) fn describe(actions: &[Action], wanted: &Wanted) -> String {
         Action::MakeFile(_) | Action::Write { new: true, .. } if actions[0] != *action => {
             "file created".to_owned()
         }
+        Action::RemoveTree if actions.len() > 1 => "old directory tree removed".to_owned(),
         _ => describe_one(action, wanted),
     });
     words.collect::<Vec<_>>().join(", ")

@@ -37,7 +37,9 @@ impl Spared {
     /// does not exist yet, the purge must remove nothing. So the function returns every path that
     /// `steps` plans to remove. If `keep` is true, it also saves these paths as the new list.
     pub(super) fn paths(&self, steps: &[Step], keep: bool) -> Result<BTreeSet<PathBuf>, Trouble> {
-        let failed = |why: String| Trouble::Failed(format!("{}: {why}", self.directory.display()));
+        let failed = |why: String| {
+            Trouble::Failed(format!("cannot purge {}: {why}", self.directory.display()))
+        };
         match std::fs::read(&self.note) {
             Ok(bytes) => return Ok(read(&bytes)),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -55,9 +57,8 @@ impl Spared {
             write_state(&self.note, &render(&found)).map_err(failed)?;
             if !found.is_empty() {
                 tracing::warn!(
-                    "file[{}/]: `purge` keeps {} for now, because these files may belong to \
-                     exports that have not arrived yet; if you do not need the files, delete them \
-                     yourself",
+                    "file[{}/]: `purge` does not remove {} yet. They may belong to exports that \
+                     have not arrived. If they are obsolete, delete them by hand",
                     self.directory.display(),
                     shown(&found)
                 );

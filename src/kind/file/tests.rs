@@ -246,22 +246,28 @@ async fn directory_is_created_without_its_parents() {
     assert_eq!(changed(scene.run("d/", &fields).await), "directory created");
     assert_eq!(mode(&scene.path("d")), 0o1777);
     assert_eq!(scene.run("d/", &fields).await, Ok(Outcome::Unchanged));
-    let hint = "directory ~/x/ does not exist; create it, declare it as a file resource (name: \
-         ~/x/), or set `parents: true`";
-    assert_eq!(scene.refused("x/y/", &[("state", "exists")]).await, format!("~/x/y/: {hint}"));
-    assert_eq!(scene.refused("x/y/f", &[("content", "")]).await, format!("~/x/y/f: {hint}"));
+    let hint = "the directory ~/x/ does not exist; create it, declare it as a file resource, or \
+        set `parents: true`";
+    assert_eq!(
+        scene.refused("x/y/", &[("state", "exists")]).await,
+        format!("cannot create ~/x/y/: {hint}")
+    );
+    assert_eq!(
+        scene.refused("x/y/f", &[("content", "")]).await,
+        format!("cannot write ~/x/y/f: {hint}")
+    );
     let empty = [("state", "exists")];
-    assert_eq!(scene.refused("x/y/f", &empty).await, format!("~/x/y/f: {hint}"));
+    assert_eq!(scene.refused("x/y/f", &empty).await, format!("cannot create ~/x/y/f: {hint}"));
     fs::write(scene.path("x"), "").unwrap();
     let hint = "~/x is not a directory; remove it or choose another path";
-    assert_eq!(scene.refused("x/y/f", &empty).await, format!("~/x/y/f: {hint}"));
+    assert_eq!(scene.refused("x/y/f", &empty).await, format!("cannot create ~/x/y/f: {hint}"));
 }
 
 #[tokio::test]
 async fn missing_file_without_content_is_an_error() {
     let scene = Scene::new();
     let error = scene.refused("f", &[("mode", "0600")]).await;
-    assert!(error.starts_with("~/f: the path does not exist; to create it"), "{error}");
+    assert!(error.starts_with("~/f does not exist; to create it"), "{error}");
 }
 
 #[tokio::test]
@@ -316,7 +322,7 @@ async fn noop_changes_nothing_and_accepts_missing_files() {
         (
             "f",
             &[("mode", "0600")],
-            "cannot be applied yet: the path does not exist; to create it, add `state: exists`",
+            "cannot be applied yet: ~/f does not exist; to create it, add `state: exists`",
         ),
         (
             "f",
@@ -326,7 +332,8 @@ async fn noop_changes_nothing_and_accepts_missing_files() {
         ),
     ];
     for (name, fields, words) in cases {
-        assert_eq!(would_change(scene.run(name, fields).await), words);
+        let said = would_change(scene.run(name, fields).await);
+        assert_eq!(said.replace(scene.dir.path().to_str().unwrap(), "~"), words);
     }
     assert_eq!(scene.names(), Vec::<String>::new());
     fs::write(scene.path("f"), "y").unwrap();
@@ -339,7 +346,7 @@ async fn noop_changes_nothing_and_accepts_missing_files() {
 async fn missing_group_is_reported_by_name() {
     let scene = Scene::new();
     let error = scene.refused("f", &[("content", "x"), ("group", "no-such-group")]).await;
-    assert!(error.starts_with("~/f: the group `no-such-group` does not exist"), "{error}");
+    assert!(error.starts_with("the group `no-such-group` does not exist"), "{error}");
     assert!(!scene.path("f").exists(), "nothing is half done");
 }
 

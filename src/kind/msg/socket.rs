@@ -41,6 +41,9 @@ pub(super) fn send(socket: &Path, bytes: &[u8], what: &str) -> Result<(), String
         Err(error) if error.raw_os_error() == Some(nix::errno::Errno::EMSGSIZE as i32) => {
             Err(format!("the message is too long for {shown}; shorten it"))
         }
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            Err(format!("{shown} is too busy to accept the message; try again"))
+        }
         Err(error) => Err(format!("cannot write to {shown}: {}; try again", reason(&error))),
     }
 }

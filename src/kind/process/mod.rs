@@ -243,16 +243,17 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
     let program = &line.program;
     match error.kind() {
         ErrorKind::NotFound => format!(
-            "cannot run `{line}`: the program `{program}` was not found; install it, or give its \
+            "cannot find the program `{program}`; install it, or give its \
              full path"
         ),
         ErrorKind::PermissionDenied if line.user.is_some() && line.cwd.is_some() => format!(
-            "cannot run `{line}`: the configured `user` has no permission to execute `{program}` \
-             or to enter {}; change the permissions, or name another directory",
+            "the configured `user` has no permission to execute `{program}` or to enter {}; \
+             change the \
+             permissions, or name another directory",
             line.cwd.as_deref().unwrap_or(Path::new("/")).display()
         ),
         ErrorKind::PermissionDenied => format!(
-            "cannot run `{line}`: `{program}` cannot be executed by the agent; change the \
+            "the agent has no permission to execute `{program}`; change the \
              program's permissions, or run the agent as another user"
         ),
         _ => format!("cannot run `{line}`: {error}"),

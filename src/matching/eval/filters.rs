@@ -206,7 +206,9 @@ fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     let name = text(&given[0])?;
     let filter = PIPES.iter().find(|one| Some(one.name) == name.as_deref() && one.needs == 0);
     if filter.is_none() && name.is_some() {
-        return Err(wrong("`map` accepts only the name of a filter without required arguments"));
+        return Err(wrong(
+            "the template filter `map` can only apply filters that need no arguments",
+        ));
     }
     // The argument `default` replaces each missing attribute, and must be a single text or number.
     // A list as the default would allow exponential growth: each call of `map` could turn every
@@ -234,7 +236,8 @@ fn select<'v>(run: &mut Run<'v>, of: &Val<'v>, by: Given<'_, 'v>, wanted: bool) 
         || op.is_none() && !matches!(test.as_deref(), None | Some("defined"))
     {
         return Err(wrong(
-            "unknown test or wrong arguments; the supported tests are `defined`, \
+            "the template uses an unknown test, or wrong arguments; the supported tests are \
+             `defined`, \
             `startingwith`, `endingwith` and `in`",
         ));
     }

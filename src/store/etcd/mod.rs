@@ -192,7 +192,7 @@ impl EtcdStore {
         options: GetOptions,
         revision: i64,
     ) -> Result<Snapshot, StoreError> {
-        tracing::trace!(prefix, revision, "read a prefix from the store");
+        tracing::trace!(prefix, revision, "loaded the keys under a prefix");
         let mut snapshot = Snapshot { revision, entries: Vec::new() };
         let end = prefix_end(prefix.as_bytes());
         // Do not request a sort order. Keys are sorted anyway, and an explicit order makes etcd
@@ -239,14 +239,14 @@ impl EtcdStore {
     {
         let deadline = Instant::now() + CALL_TIMEOUT;
         let (mut limit, mut tries) = (ATTEMPT_TIMEOUT, 0);
-        let mut last = "no connection".to_owned();
+        let mut last = None;
         while Instant::now() < deadline {
             let Ok(bound) = timeout_at(deadline, self.acquire()).await else { break };
             let until = deadline.min(Instant::now() + limit);
             let failure = match timeout_at(until, request(bound.client())).await {
                 Ok(Ok((header, value))) if bound.owns(header.as_ref()) => return Ok(value),
                 Ok(Ok(_)) => {
-                    Failure::Switch("the answer came from the wrong cluster or member".into())
+                    Failure::Switch("the endpoint now belongs to another cluster or member".into())
                 }
                 Ok(Err(error)) => classify(&error),
                 Err(_) => Failure::Switch("the request timed out".into()),
@@ -254,8 +254,8 @@ impl EtcdStore {
             match failure {
                 Failure::Final(error) => return Err(error),
                 Failure::Switch(why) => {
-                    last = format!("{}: {why}", bound.url());
                     tracing::debug!(endpoint = bound.url(), why, "switching store endpoint");
+                    last = Some((why, bound.url().to_owned()));
                     self.endpoints.fail(&bound);
                     tries += 1;
                     if tries >= SHORT_ATTEMPTS {
@@ -270,9 +270,20 @@ impl EtcdStore {
                 }
             }
         }
-        let listed = self.endpoints.urls();
-        let among = if listed.is_empty() { "none known yet".into() } else { listed.join(", ") };
-        Err(StoreError::Unavailable(format!("{last} (endpoints: {among})")))
+        let mut urls = self.endpoints.urls();
+        Err(StoreError::Unavailable(match last {
+            None if urls.is_empty() => "its address is not known yet".to_owned(),
+            None => format!("no connection to {}", urls.join(" or ")),
+            Some((why, url)) => {
+                urls.retain(|other| *other != url);
+                match urls.is_empty() {
+                    true => format!("{why} (endpoint: {url})"),
+                    false => {
+                        format!("{why} (endpoint: {url}; other endpoints: {})", urls.join(", "))
+                    }
+                }
+            }
+        }))
     }
 }
 
@@ -309,7 +320,7 @@ impl Store for EtcdStore {
                 Ok(watched) => return Ok(watched),
                 Err(Failure::Final(error)) => return Err(error),
                 Err(Failure::Switch(why)) => {
-                    last = StoreError::Unavailable(format!("{}: {why}", bound.url()));
+                    last = StoreError::Unavailable(format!("{why} (endpoint: {})", bound.url()));
                     self.endpoints.fail(&bound);
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
@@ -495,6 +506,21 @@ mod tests {
         assert_eq!(next_page_size([3 << 20].into_iter()), 1);
         assert_eq!(next_page_size(std::iter::empty()), MAX_PAGE);
         assert!(FIRST_PAGE as usize * (64 << 10) < 4 << 20);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn error_lists_the_endpoints_if_none_answers() {
+        // These listeners never accept a connection.
+        let silent = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let [a, b] = silent.each_ref().map(|one| format!("http://{}", one.local_addr().unwrap()));
+        for (urls, wanted) in [
+            (vec![], "its address is not known yet".to_owned()),
+            (vec![a.clone()], format!("no connection to {a}")),
+            (vec![a.clone(), b.clone()], format!("no connection to {a} or {b}")),
+        ] {
+            let store = EtcdStore::new(Endpoints::new(urls, None, true));
+            assert_eq!(store.range("/a/").await.unwrap_err(), StoreError::Unavailable(wanted));
+        }
     }
 
     #[test]

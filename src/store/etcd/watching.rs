@@ -49,7 +49,9 @@ pub(super) async fn open(
         Err(_) => return Err(Failure::Switch("the watch was not confirmed in time".into())),
     };
     if !bound.owns(first.header()) {
-        return Err(Failure::Switch("the answer came from the wrong cluster or member".into()));
+        return Err(Failure::Switch(
+            "the endpoint now belongs to another cluster or member".into(),
+        ));
     }
     if first.canceled() {
         return Err(end_reason(&first));
@@ -65,7 +67,7 @@ pub(super) async fn open(
             Failure::Final(error) => error,
             Failure::Switch(why) => {
                 endpoints.fail(&bound);
-                StoreError::Unavailable(format!("{}: {why}", bound.url()))
+                StoreError::Unavailable(format!("{why} (endpoint: {})", bound.url()))
             }
         };
         // Ignore the error: the receiver may have been dropped.
@@ -86,7 +88,9 @@ async fn forward(
     loop {
         if let Some(response) = next.take() {
             if !bound.owns(response.header()) {
-                return Failure::Switch("the answer came from the wrong cluster or member".into());
+                return Failure::Switch(
+                    "the endpoint now belongs to another cluster or member".into(),
+                );
             }
             if response.canceled() {
                 return end_reason(&response);
@@ -111,7 +115,7 @@ async fn forward(
             // the member answers, continue watching.
             Err(_) if asked => match bound.answers().await {
                 true => asked = false,
-                false => return Failure::Switch("timed out while watching for changes".into()),
+                false => return Failure::Switch("the watch timed out".into()),
             },
             Err(_) => {
                 asked = true;
@@ -127,7 +131,7 @@ fn end_reason(response: &WatchResponse) -> Failure {
     if response.compact_revision() > 0 {
         return Failure::Final(StoreError::Compacted);
     }
-    Failure::Switch(format!("the watch was cancelled: {}", response.cancel_reason()))
+    Failure::Switch(format!("etcd cancelled the watch with \"{}\"", response.cancel_reason()))
 }
 
 /// The changes in a response; `None` if it only confirms the watch or reports progress.

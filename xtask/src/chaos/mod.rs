@@ -77,10 +77,11 @@ pub(crate) struct Args {
     #[arg(long = "for", value_name = "DURATION", default_value = "30s")]
     #[arg(value_parser = humantime::parse_duration)]
     over: Duration,
-    /// How many seeds are tested at the same time, each with its own cluster
+    /// How many tests run at the same time, each with its own cluster
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=8))]
     jobs: u8,
-    /// Run the clusters with TLS and join tokens; the faults `deploy` and `rollback` need this
+    /// Run the clusters with TLS and join tokens; required for `--kinds deploy` and `--kinds
+    /// rollback`
     #[arg(long)]
     #[arg(required_if_eq_any([("kinds", "deploy"), ("kinds", "rollback")]))]
     tls: bool,

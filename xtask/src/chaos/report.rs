@@ -38,10 +38,9 @@ In total, the test injected {faults} while clients wrote and read.
 
 A schedule is a list of faults, generated from a random seed. A new fault follows about every
 two seconds, even if earlier faults are still active. Meanwhile, six clients write, read and
-increment a counter. Each client uses any node that answers. At the end, all faults are \
-repaired, and the
-responses that clients received are compared with the data in the store. The checks ignore \
-requests without a response.
+increment a counter. Each client uses any node that answers. At the end, all faults are
+repaired, and the responses that clients received are compared with the data in the store. The
+checks ignore requests without a response.
 
 ",
         count = counted(rows.len(), "schedule"),

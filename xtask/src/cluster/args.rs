@@ -149,7 +149,7 @@ pub(crate) enum Verb {
         /// Change nothing; fail if a file is out of date
         #[arg(long)]
         check: bool,
-        /// Write only .env and the Compose file of this preset
+        /// Write only .env and the Compose file of this sample cluster
         #[arg(long, value_parser = compose::presets())]
         preset: Option<String>,
     },

@@ -10,8 +10,7 @@ use crate::engine::Engine;
 /// The values of `--engine`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Choice {
-    /// An existing cluster keeps its engine; a new cluster uses containers if possible, otherwise
-    /// plain processes
+    /// Use containers if possible, otherwise plain processes. An existing cluster is not changed
     Auto,
     /// Containers in Docker, or in Podman (through Podman's socket)
     Docker,

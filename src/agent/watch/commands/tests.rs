@@ -183,7 +183,10 @@ async fn missing_program_is_reported_and_retried() {
     let line = Line { program: program.display().to_string(), ..Line::default() };
     commands.add(1, line);
     let error = next(&mut receiver).await.error.unwrap().message;
-    assert!(error.contains("was not found; install it"), "{error}");
+    assert!(
+        error.contains("cannot find the program `") && error.contains("/later`; install it"),
+        "{error}"
+    );
     std::os::unix::fs::symlink("/bin/true", &program).unwrap();
     assert_eq!(next(&mut receiver).await, event(1));
     commands.stop(true).await;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::rules::victims;
 use super::{Action, DecisionInput, Learner, SpareHost, UnusableReason, Voter};
-use crate::ident::counted;
+use crate::ident::{counted, listed};
 
 /// Returns the hosts that keep their present roles for now, with a reason for each host.
 pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String, String)> {
@@ -52,13 +52,14 @@ pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
     }
     let line = |(reason, hosts): (&str, Vec<&str>)| {
         let first = hosts.first().copied().unwrap_or_default();
-        let others = hosts.iter().take(NAMED).skip(1).copied().collect::<Vec<_>>().join(", ");
+        let named = hosts.iter().take(NAMED).skip(1).map(|host| (*host).to_owned());
+        let more = (hosts.len() > NAMED).then(|| format!("{} more", hosts.len() - NAMED));
+        let others = listed(named.chain(more));
         // A reason starts with a verb, such as "stays" or "waiting".
         let is = if reason.starts_with("waiting ") { "is " } else { "" };
-        match hosts.len().saturating_sub(NAMED) {
-            _ if others.is_empty() => format!("{first} {is}{reason}"),
-            0 => format!("{first} (like {others}) {is}{reason}"),
-            more => format!("{first} (like {others} and {more} more) {is}{reason}"),
+        match others.is_empty() {
+            true => format!("{first} {is}{reason}"),
+            false => format!("{first} {is}{reason}; the same applies to {others}"),
         }
     };
     groups.into_iter().map(line).collect()
@@ -142,8 +143,7 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
         return reason;
     }
     if seen.voters.len() >= seen.target() {
-        return "stays a learner: an even number of voters would not raise the failure tolerance"
-            .into();
+        return "stays a learner, because the cluster avoids an even number of voters".into();
     }
     if !seen.can_promote() {
         return "cannot become a voter yet: too few voters are reachable".into();
@@ -151,7 +151,7 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
     if learner.stable {
         "waits for its turn to become a voter".into()
     } else {
-        "becomes a voter after a trial of 10 s; the trial is needed while a voter is unhealthy"
+        "must run stably for 10 s before it becomes a voter, because another voter is unhealthy"
             .into()
     }
 }
@@ -160,7 +160,7 @@ fn of_voter(seen: &DecisionInput, voter: &Voter) -> Option<String> {
     let n = seen.voters.len();
     let wish = match voter {
         Voter { leaving: true, .. } => "cannot leave",
-        Voter { stranger: true, .. } => "was added by hand, and cannot be removed",
+        Voter { stranger: true, .. } => "was not added by quorate and should leave, but cannot",
         Voter { dead: true, .. } => return Some(of_dead(seen, voter)),
         Voter { up: false, .. } => return Some("does not answer".into()),
         _ => return None,
@@ -188,7 +188,7 @@ fn of_dead(seen: &DecisionInput, voter: &Voter) -> String {
     match (seen.usable().next(), cannot_go(seen, voter)) {
         (Some(_), _) => "is dead, and will be replaced".into(),
         (None, Some(reason)) => {
-            format!("is dead and has no replacement; it stays a voter because {reason}")
+            format!("is dead, and cannot be replaced or removed yet: {reason}")
         }
         (None, None) => "is dead, and no other host can replace it".into(),
     }
@@ -212,7 +212,7 @@ fn cannot_go(seen: &DecisionInput, voter: &Voter) -> Option<String> {
     }
     let least = seen.least();
     Some(match n <= least {
-        true => format!("the cluster keeps at least {}", counted(least, "voter")),
+        true => format!("the minimum cluster size is {}", counted(least, "voter")),
         false => "too few other voters answer".into(),
     })
 }

@@ -236,7 +236,9 @@ impl Exit {
     /// Describes the exit in one sentence.
     pub(crate) fn sentence(&self) -> String {
         match self.line.as_ref().filter(|_| !self.by_signal) {
-            Some(line) => format!("etcd ended ({}) after logging \"{}\"", self.how, line.message),
+            Some(line) => {
+                format!("etcd ended ({}) with the message \"{}\"", self.how, line.message)
+            }
             None => format!("etcd ended ({})", self.how),
         }
     }

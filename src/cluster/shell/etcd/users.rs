@@ -21,7 +21,7 @@ use crate::cluster::shell::requests::Operator;
 use crate::cluster::shell::{Context, now_seconds};
 use crate::cluster::tls::names;
 use crate::store::etcd::{Access, ChannelOptions};
-use crate::store::{Entry, Op, Store, Txn};
+use crate::store::{Entry, Op, Store, StoreError, Txn};
 
 /// How long a request to etcd may take.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -185,11 +185,12 @@ impl Operator {
     }
 
     /// Returns all hosts that are etcd members or have a running agent.
-    pub async fn hosts(&self) -> Result<BTreeSet<String>, String> {
-        let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
+    pub async fn hosts(&self) -> Result<BTreeSet<String>, StoreError> {
+        let stopping = || StoreError::Unavailable("the agent is stopping".to_owned());
+        let agent = self.agent.upgrade().ok_or_else(stopping)?;
         let mut hosts = BTreeSet::new();
         for of in [PerHost::Host, PerHost::Volunteer, PerHost::Nominate] {
-            let found = agent.store.range(&of.all()).await.map_err(|why| why.to_string())?;
+            let found = agent.store.range(&of.all()).await?;
             hosts.extend(found.entries.iter().filter_map(|entry| of.host(&entry.key)));
         }
         if let Some((_, members)) = agent.rpc.members(&agent.own_url).await {

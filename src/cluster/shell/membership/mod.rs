@@ -189,7 +189,7 @@ impl<'a> MembershipRunner<'a> {
                 Box::pin(async move {
                     let accepted = match probe {
                         Some(probe) => etcd::accept(agent, mode, votes, &probe).await,
-                        None => Err(io::Error::other("etcd has not reported its member ID")),
+                        None => Err(io::Error::other("internal error (the member ID is unknown)")),
                     };
                     outcome(agent, accepted)
                 })
@@ -346,13 +346,10 @@ fn tell(why: &str, follows: Follows) {
         }
         Follows::AskAgain => tracing::warn!("this host failed to join and will try again: {why}"),
         Follows::Volunteer => {
-            tracing::warn!(
-                "this host's member list differs from the cluster's. The host is now a spare and \
-                 may rejoin later. Cause: {why}"
-            );
+            tracing::warn!("this host cannot join now, because its member list is outdated: {why}");
         }
         Follows::GiveUp => {
-            tracing::error!("this host will try to rejoin as a new member. Cause: {why}");
+            tracing::error!("this host will try to rejoin as a new member, because {why}");
         }
     }
 }

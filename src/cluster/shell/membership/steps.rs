@@ -119,7 +119,7 @@ pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
         None => adopt::record(agent).await,
     };
     let record = record.ok_or_else(|| {
-        unknown("the seeds run etcd, but no quorate cluster has been created there yet".into())
+        unknown("the seeds run etcd, but no agent has created a cluster there yet".into())
     })?;
     let cluster = agent.endpoints.expected();
     let identity = agent.folder.identity();
@@ -209,9 +209,8 @@ fn ordered(key: &str, batch: &Batch) -> Option<NominateRecord> {
 /// Prepares the state directory so that this host can join as a member. Call this after the
 /// controller has selected this host.
 pub(crate) fn follow(agent: &Context, order: Option<&NominateRecord>) -> io::Result<()> {
-    let order = order.ok_or_else(|| {
-        io::Error::other("the controller has not selected this host as a new member")
-    })?;
+    let order = order
+        .ok_or_else(|| io::Error::other("internal error (the invitation to join is missing)"))?;
     fault::point("nominated");
     agent.folder.archive("stale")?;
     fault::point("archived");

@@ -96,8 +96,8 @@ fn clause(seed: &Url, found: ProbeResult) -> String {
         ProbeResult::Open => format!("{url} accepts connections"),
         ProbeResult::NoName => format!("the name {} in {url} does not resolve", seed.host),
         ProbeResult::Refused => format!("{url} refused the connection"),
-        ProbeResult::Silent => format!("{url} does not answer: the host is down or unreachable"),
-        ProbeResult::Failed(kind) => format!("cannot connect to {url}: {kind}"),
+        ProbeResult::Silent => format!("the host of {url} is down or unreachable"),
+        ProbeResult::Failed(kind) => format!("the connection to {url} failed ({kind})"),
     }
 }
 
@@ -115,7 +115,7 @@ mod tests {
             ("http://h1:2379", ProbeResult::Refused, "with `--ideal-cluster-size` and"),
             ("http://10.0.0.1:2379", ProbeResult::Refused, "and `--client-urls`"),
             ("http://h1:2379", ProbeResult::NoName, "h1 in http://h1:2379 does not resolve"),
-            ("http://h1:2379", ProbeResult::Silent, "http://h1:2379 does not answer"),
+            ("http://h1:2379", ProbeResult::Silent, "http://h1:2379 is down or unreachable"),
             ("http://127.0.0.1:2379", ProbeResult::Refused, "refused the connection"),
             ("http://localhost:2379", ProbeResult::Refused, "refused the connection"),
         ] {

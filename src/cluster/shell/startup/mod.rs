@@ -95,10 +95,10 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         && let Some(why) = server.cannot_follow(&folder)
     {
         tracing::warn!("{why}. For now, this host acts as a client and does not run etcd");
-        (server, listen) = (Server::Nowhere(why), Listen::default());
+        (server, listen) = (Server::TooNew(why), Listen::default());
         first = startup::decide(StartFacts { server: startup::Server::Nowhere, ..facts });
     }
-    tracing::debug!(first = first.describe(), %facts, "the agent has decided what to do first");
+    tracing::debug!(first = first.describe(), %facts, "chose the first step of the startup");
     judge_seeds(first, &config, mistaken.first())?;
     refuse(first, (&server, facts.data), &folder, &contact)?;
     match first {
@@ -162,6 +162,8 @@ enum Server {
     Never,
     /// The host has no usable etcd program. The string says why.
     Nowhere(String),
+    /// The installed etcd is too new for this host's data. The text says how to upgrade the data.
+    TooNew(String),
 }
 
 impl Server {
@@ -170,7 +172,7 @@ impl Server {
         match self {
             Server::Etcd(_) => startup::Server::Etcd,
             Server::Never => startup::Server::Never,
-            Server::Nowhere(_) => startup::Server::Nowhere,
+            Server::Nowhere(_) | Server::TooNew(_) => startup::Server::Nowhere,
         }
     }
 
@@ -186,8 +188,8 @@ impl Server {
         let newer = (program.version.major, program.version.minor) > (last.major, last.minor);
         let first = program.version.step_before(last).filter(|_| newer)?;
         Some(format!(
-            "{} is version {}, but this host's data is from etcd {last}, which is too old. First \
-             upgrade the data with etcd {first}",
+            "{} (version {}) cannot open this host's data from etcd {last}. First upgrade the \
+             data with etcd {first}",
             program.path.display(),
             program.version
         ))
@@ -274,7 +276,10 @@ fn refuse(
         }
         Start::RefuseNoSeeds => Err(StartError::NoSeeds),
         Start::RefuseNoEtcd => {
-            let why = if let Server::Nowhere(why) = server { why.clone() } else { String::new() };
+            let why = match server {
+                Server::Nowhere(why) | Server::TooNew(why) => why.clone(),
+                _ => String::new(),
+            };
             Err(StartError::NoEtcd { why })
         }
         _ => Ok(()),
@@ -303,6 +308,7 @@ fn agent(
         Server::Etcd(program) => (Some(program), None),
         Server::Never => (None, None),
         Server::Nowhere(why) => (None, Some(StartError::NoEtcd { why }.to_string())),
+        Server::TooNew(why) => (None, Some(why)),
     };
     let identity = folder.identity();
     let mut status = ClusterStatus::new(Role::Starting, &identity.instance);

@@ -94,7 +94,7 @@ pub(super) async fn ask_for_key(agent: &Context, of: Option<&str>) -> Result<Sec
 async fn fetch_key(agent: &Context) -> Result<(), String> {
     let tls = &agent.tls;
     let key = ask_for_key(agent, None).await?;
-    let material = tls.material().ok_or("there is no certificate")?;
+    let material = tls.material().ok_or("this host has no certificate")?;
     prove(&material, &key, &tls.host)?;
     tls.set_key(key);
     tls.take(material);
@@ -108,7 +108,7 @@ async fn fetch_key(agent: &Context) -> Result<(), String> {
 /// Checks that a key belongs to the CA that this host trusts. The check uses the key to issue a
 /// trial certificate, and then verifies that certificate.
 fn prove(material: &Material, key: &Secret, host: &str) -> Result<(), String> {
-    let own = material.own.as_ref().ok_or("there is no certificate")?;
+    let own = material.own.as_ref().ok_or("this host has no certificate")?;
     let (now, authority) = (now_seconds(), Authority::load(material.authority.clone(), key)?);
     let public = authority::public(&own.1)?;
     let issued = authority.issue(host, &[], &public, Validity::new(now, 60))?;
@@ -116,7 +116,9 @@ fn prove(material: &Material, key: &Secret, host: &str) -> Result<(), String> {
     let held = trial.check(&names::identity(host), now);
     held.map_err(|fault| match fault {
         Fault::Issuer => "the key does not belong to the CA certificate".to_owned(),
-        other => format!("a test certificate from this key is not usable: {other}"),
+        other => format!(
+            "the key failed a test: a new certificate signed with it is not usable ({other})"
+        ),
     })
 }
 

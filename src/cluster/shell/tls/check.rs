@@ -39,7 +39,9 @@ impl fmt::Display for Fault {
                 write!(f, "it is valid only from {}; check the clock", date_to_minute(*at))
             }
             Fault::Issuer => f.write_str("an unknown CA issued it"),
-            Fault::Name(names) => write!(f, "it is only for {}", names.join(", ").escape_debug()),
+            Fault::Name(names) => {
+                write!(f, "it is valid only for the names {}", names.join(", ").escape_debug())
+            }
             Fault::Other(why) => f.write_str(why),
         }
     }
@@ -56,7 +58,7 @@ pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, S
     match found {
         Ok(found) if found.is_empty() => Err("it contains no certificate in PEM format".into()),
         Ok(found) => Ok(found),
-        Err(why) => Err(format!("it is not a PEM file: {why}")),
+        Err(why) => Err(format!("it is not a PEM file ({why})")),
     }
 }
 
@@ -64,7 +66,7 @@ pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, S
 pub(super) fn roots(certificates: &[CertificateDer<'static>]) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     for one in certificates {
-        roots.add(one.clone()).map_err(|why| format!("it is not a valid certificate: {why}"))?;
+        roots.add(one.clone()).map_err(|why| format!("it is not a valid certificate ({why})"))?;
     }
     Ok(roots)
 }

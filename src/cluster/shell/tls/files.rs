@@ -128,7 +128,7 @@ fn refusal(flags: Flags, trust: &Trust, cert: &Path, name: &str, fault: Fault) -
 /// The text of a file.
 fn text(flag: &'static str, file: &Path) -> Result<Secret, TlsError> {
     let bad = |why| TlsError::File { flag, file: file.to_owned(), why };
-    let bytes = std::fs::read(file).map_err(|error| bad(format!("it cannot be read: {error}")))?;
+    let bytes = std::fs::read(file).map_err(|error| bad(error.to_string()))?;
     String::from_utf8(bytes).map(Secret::new).map_err(|_| bad("it is not text".into()))
 }
 
@@ -136,7 +136,7 @@ fn text(flag: &'static str, file: &Path) -> Result<Secret, TlsError> {
 pub(super) fn secret(flag: &'static str, file: &Path) -> Result<Secret, TlsError> {
     let bad = |why| TlsError::File { flag, file: file.to_owned(), why };
     let found = std::fs::metadata(file);
-    let mode = found.map_err(|error| bad(format!("it cannot be read: {error}")))?;
+    let mode = found.map_err(|error| bad(error.to_string()))?;
     let mode = mode.permissions().mode() & 0o777;
     // Allow read access for the file's group, because Debian shares keys through the group
     // `ssl-cert`.

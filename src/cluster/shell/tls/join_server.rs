@@ -267,7 +267,7 @@ async fn admit(agent: &Context, text: &str, host: &str, key: &str) -> Result<(),
             return Ok(());
         }
     }
-    Err(Denied::Unable("other hosts are using the join token; try again".into()))
+    Err(Denied::Unable("too many hosts are using this join token at the same time".into()))
 }
 
 /// Returns the CA's key to a member. Learners get it too, since they may replace a voter.

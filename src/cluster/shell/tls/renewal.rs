@@ -176,7 +176,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
                 tracing::warn!(
-                    "cannot save etcd's members-only setting in the state directory: {why}"
+                    "cannot save the setting that lets only members connect to etcd's peer port: \
+                     {why}"
                 );
             }
         }

@@ -13,8 +13,8 @@ fn content(found: &Collection) -> Vec<&str> {
     found.resources.iter().map(|it| one(&it.fields)).collect()
 }
 
-const WANTED: &str = "XC01 file[motd]: the exports from web1, web2 differ in content; no change \
-    applied (rule `motd`)";
+const WANTED: &str = "XC01 file[motd] is left unchanged by rule `motd`: the exports from web1 and \
+    web2 differ in content";
 
 #[test]
 fn equal_exports_become_one_resource() {
@@ -68,7 +68,7 @@ fn local_resource_wins_over_export() {
         with_local("{name: motd, path: /etc/motd, content: local}", vec![motd("web1", "1", 1)]);
     assert_eq!(
         found.messages,
-        ["XC02 file[motd]: the local resource overrides the export from web1 (rule `r`)"]
+        ["XC02 file[motd] from web1 is ignored by rule `r`: a local resource has the same name"]
     );
     assert!(found.resources.is_empty());
     let same =
@@ -82,7 +82,7 @@ fn two_exports_of_one_path_are_both_held() {
     let found = files(exports, &["rule: r"]).run();
     assert_eq!(
         found.messages,
-        ["XC03 file[a], file[b]: these resources all manage /srv/x; no change applied"]
+        ["XC03 file[a] and file[b] manage the same path /srv/x; no change is applied"]
     );
     assert!(found.resources.is_empty());
 }
@@ -92,7 +92,7 @@ fn export_with_path_of_local_resource_is_held() {
     let found = with_local("{name: a, path: /srv/x}", vec![file("web2", "b", "/srv/x")]);
     assert_eq!(
         found.messages,
-        ["XC03 file[b]: the local resource file[a] already manages /srv/x; not applied"]
+        ["XC03 file[b] is not applied: the local resource file[a] already manages /srv/x"]
     );
     assert!(found.resources.is_empty());
 }
@@ -109,9 +109,9 @@ fn unknown_record_holds_only_itself() {
     ];
     let found = files(exports, &["rule: r"]).run();
     let wanted = [
-        "XC07 file[a] from web1: unknown field `colour`; not applied (rule `r`)",
-        "XC12 file[n] from web1: cannot read record version 9; ignored (rule `r`)",
-        "XC12 warp[w] from web1: unknown kind; ignored",
+        "XC07 file[a] from web1 is not applied by rule `r`: unknown field `colour`",
+        "XC12 file[n] from web1 is ignored by rule `r`: this agent cannot read record version 9",
+        "XC12 warp[w] from web1 is ignored: this version of quorate does not know its kind",
     ];
     assert_eq!(found.messages, wanted);
     assert_eq!(ids(&found), ["file[good]"]);

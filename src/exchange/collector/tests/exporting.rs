@@ -77,7 +77,7 @@ fn shared_file_exports_only_on_named_hosts() {
 fn export_with_bad_terms_is_reported_and_not_published() {
     let text = VHOST.replace("{{ me.host }};", "{{ me.facts.ip }};");
     let found = published(&text, "web1");
-    let wanted = "XE01 file[vhost]: me.facts.ip is undefined";
+    let wanted = "XE01 file[vhost] is not published: me.facts.ip is undefined";
     assert_eq!(found[0].problem.as_deref(), Some(wanted));
     let session = Session {
         instance: "i".to_owned(),
@@ -86,7 +86,7 @@ fn export_with_bad_terms_is_reported_and_not_published() {
         at: None,
     };
     let plan = plan(&host("web1"), &StoredExports::default(), &found, &session);
-    assert_eq!(plan.messages, [format!("{wanted}; not published")]);
+    assert_eq!(plan.messages, [wanted]);
     assert_eq!(plan.exports, 0);
 }
 

@@ -188,7 +188,7 @@ fn path_outside_pattern_directory_is_refused() {
         let exports = [export("h1", "a", given), export("h1", "b", &[("path", "/tmp/b")])];
         let collection = collect(&exports, &[rule("file", "/tmp/mgmtA/")]);
         let wanted =
-            format!("XC04 file[a] from h1: the path {path} is outside /tmp/mgmtA/; not applied");
+            format!("XC04 file[a] from h1 is not applied: the path {path} is outside /tmp/mgmtA/");
         assert_eq!(collection.messages, [wanted]);
         assert_eq!(collection.held[0].code, ReasonCode::Xc04);
         assert_eq!(paths(&collection), ["/tmp/mgmtA/b"]);
@@ -201,7 +201,7 @@ fn invalid_pattern_takes_nothing_and_is_reported() {
         let exports = [export("h1", "a", &[("path", "/tmp/x")])];
         let collection = collect(&exports, &[rule("file", pattern)]);
         assert!(collection.resources.is_empty());
-        let wanted = format!("XC10 collect[0]: pattern {why}; rule not used");
+        let wanted = format!("XC10 collect[0] is not used: `pattern` {why}");
         assert_eq!(collection.messages, [wanted]);
     }
 }
@@ -235,8 +235,8 @@ fn legacy_rule_refuses_powerful_kinds() {
         let collection =
             collect(&[exec(from), export("h1", "/tmp/x", &[])], &[plain("exec"), plain("file")]);
         let wanted = format!(
-            "XC06 exec[x] from {from}: exec needs `allow: [power]`, but short-form rules do not \
-             support `allow`; not applied"
+            "XC06 exec[x] from {from} is not applied: `exec` is a dangerous kind. To accept the \
+             export, use a collect rule that has `allow: [power]` and no `pattern`"
         );
         assert_eq!(collection.messages, [wanted]);
         assert_eq!(ids(&collection), ["file[/tmp/x]"]);
@@ -274,7 +274,7 @@ fn legacy_rule_holds_conflicting_exports() {
         [motd("web2", "two"), motd("web1", "one"), export("web1", "/tmp/x", &[("content", "")])];
     let collection = collect(&exports, &[plain("file")]);
     let wanted =
-        ["XC01 file[motd]: the exports from web1, web2 differ in content; no change applied"];
+        ["XC01 file[motd] is left unchanged: the exports from web1 and web2 differ in content"];
     assert_eq!(ids(&collection), ["file[/tmp/x]"]);
     assert_eq!(collection.messages, wanted);
     assert!(collection.held[0].code.degrades());
@@ -302,7 +302,7 @@ fn legacy_rule_lets_local_resource_win() {
     assert!(collection.resources.is_empty());
     assert_eq!(
         collection.messages,
-        ["XC02 file[motd]: the local resource overrides the export from web1"]
+        ["XC02 file[motd] from web1 is ignored: a local resource has the same name"]
     );
     let equal = run(&exports[1..], &[plain("file")], &me, &local, &[]);
     assert_eq!(
@@ -320,7 +320,7 @@ fn legacy_rule_holds_two_exports_of_one_path() {
     assert!(collection.resources.is_empty());
     assert_eq!(
         collection.messages,
-        ["XC03 file[a], file[b]: these resources all manage /srv/x; no change applied"]
+        ["XC03 file[a] and file[b] manage the same path /srv/x; no change is applied"]
     );
     assert_eq!(collection.held.len(), 2);
 
@@ -332,7 +332,7 @@ fn legacy_rule_holds_two_exports_of_one_path() {
     let local = local(vec![spec("a", &[("path", "/srv/x")], None)]);
     let collection = run(&[b], &[plain("file")], &me, &local, &[]);
     assert!(collection.resources.is_empty());
-    let wanted = "XC03 file[b]: the local resource file[a] already manages /srv/x; not applied";
+    let wanted = "XC03 file[b] is not applied: the local resource file[a] already manages /srv/x";
     assert_eq!(collection.messages, [wanted]);
 }
 
@@ -351,11 +351,11 @@ fn unknown_kind_field_or_record_holds_only_itself() {
     let collection = collect(&exports, &[plain("file")]);
     assert_eq!(ids(&collection), ["file[/tmp/x]"]);
     let wanted = [
-        "XC07 file[a] from h1: unknown field `colour`; not applied",
-        "XC07 file[b] from h1: the field `content` must be text, not a list; not applied",
-        "XC07 file[e] from h1: invalid export in the store: the record has no fields; not applied",
-        "XC12 file[d] from h1: cannot read record version 9; ignored",
-        "XC12 warp[c] from h1: unknown kind; ignored",
+        "XC07 file[a] from h1 is not applied: unknown field `colour`",
+        "XC07 file[b] from h1 is not applied: the field `content` must be text, not a list",
+        "XC07 file[e] from h1 is not applied: the export is unusable (the record has no fields)",
+        "XC12 file[d] from h1 is ignored: this agent cannot read record version 9",
+        "XC12 warp[c] from h1 is ignored: this version of quorate does not know its kind",
     ];
     assert_eq!(collection.messages, wanted);
 }
@@ -468,10 +468,10 @@ fn legacy_rule_refuses_reading_or_removing_local_files() {
     assert_eq!(
         collection.messages,
         [
-            "XC06 file[/x/d/] from h1: `recurse` can remove files on this host, so it needs \
-             `allow: [remove]`, but short-form rules do not support `allow`; not applied",
-            "XC06 file[/x/f] from h1: `source` reads files on this host, so it needs `allow: \
-             [local-source]`, but short-form rules do not support `allow`; not applied",
+            "XC06 file[/x/d/] from h1 is not applied: `recurse` can remove files on this host. To \
+             accept the export, use a collect rule that has `allow: [remove]` and no `pattern`",
+            "XC06 file[/x/f] from h1 is not applied: `source` reads files on this host. To accept \
+             the export, use a collect rule that has `allow: [local-source]` and no `pattern`",
         ]
     );
 }

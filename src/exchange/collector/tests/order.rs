@@ -59,7 +59,8 @@ fn rule_that_closes_a_cycle_makes_nothing() {
     let found = site(exports, &format!("{local}{rules}")).run();
     assert_eq!(
         found.messages,
-        ["XC09 rule `r`: cycle file[a] -> exec[n] -> file[a]; rule not applied"]
+        ["XC09 rule `r` is not applied: it would create the dependency cycle file[a] -> exec[n] \
+          -> file[a]"]
     );
     assert_eq!(ids(&found), ["file[b]"]);
     assert_eq!(links(&found), []);
@@ -86,8 +87,8 @@ fn too_few_exports_keep_last_set() {
     assert_eq!(kept.resources, good.resources);
     assert_eq!(
         kept.messages,
-        ["XC08 rule `r`: found 1 export, expected at least 2; keeping the 2 exports collected \
-             earlier"]
+        ["XC08 rule `r` expects at least 2 exports, but finds 1; it keeps the 2 exports that it \
+          collected earlier"]
     );
     site.exports.push(lost);
     assert_eq!(site.run(), good, "the message ends when the export returns");
@@ -96,7 +97,7 @@ fn too_few_exports_keep_last_set() {
     let none = site.run();
     assert_eq!(
         none.messages,
-        ["XC08 rule `r`: found 1 export, expected at least 2; nothing applied"]
+        ["XC08 rule `r` expects at least 2 exports, but finds 1; it applies nothing"]
     );
     assert!(none.resources.is_empty(), "there never was a good set");
 }
@@ -110,8 +111,8 @@ fn too_many_exports_keep_last_set() {
     assert_eq!(ids(&found), ["file[a]"]);
     assert_eq!(
         found.messages,
-        ["XC08 rule `r`: found 2 exports, expected at most 1; keeping the 1 export collected \
-             earlier"]
+        ["XC08 rule `r` expects at most 1 export, but finds 2; it keeps the export that it \
+          collected earlier"]
     );
 }
 
@@ -126,7 +127,7 @@ fn frozen_resource_stays_after_withdrawal() {
     assert_eq!(ids(&found), ["file[a]"], "a frozen resource keeps its target");
     assert_eq!(
         found.messages,
-        ["XC03 file[a], file[other]: these resources all manage /etc/a; no change applied"]
+        ["XC03 file[a] and file[other] manage the same path /etc/a; no change is applied"]
     );
     let mut site = files(vec![file("web1", "a", "/etc/a")], &["rule: r"]);
     site.previous = site.run().resources;
@@ -161,7 +162,7 @@ fn gathering_no_exports_makes_empty_resource() {
     assert!(none.resources.is_empty());
     assert_eq!(
         none.messages,
-        ["XC08 rule `r`: found 0 exports, expected at least 1; nothing applied"]
+        ["XC08 rule `r` expects at least 1 export, but finds 0; it applies nothing"]
     );
 }
 
@@ -176,14 +177,18 @@ fn bad_path_holds_only_the_gathered_resource() {
     let found = site(exports.clone(), &rule).run();
     assert_eq!(
         found.messages,
-        ["XC04 file[up]: \"../etc\" is not a single file or directory name; not applied (rule \
-             `r`)"]
+        ["XC04 file[up] is not applied by rule `r`: \"../etc\" is not a single file or directory \
+          name"]
     );
     assert_eq!(ids(&found), ["noop[n]"]);
     exports[0].labels.clear();
     let found = site(exports, &rule).run();
     assert_eq!(found.messages.len(), 1);
-    assert!(found.messages[0].starts_with("XC05 file[up]: "), "{:?}", found.messages);
+    assert!(
+        found.messages[0].starts_with("XC05 file[up] is not applied by rule `r`: "),
+        "{:?}",
+        found.messages
+    );
 }
 
 #[test]
@@ -230,7 +235,11 @@ fn gathered_resource_keeps_last_value_on_template_error() {
     site.exports.push(up("web2", &[]));
     let held = site.run();
     assert_eq!(held.resources, first.resources, "its last good value");
-    assert!(held.messages[0].starts_with("XC05 file[up]: "), "{:?}", held.messages);
+    assert!(
+        held.messages[0].starts_with("XC05 file[up] is not applied by rule `r`: "),
+        "{:?}",
+        held.messages
+    );
 }
 
 /// Runs a `gather` rule with this template over the exports of web1 to web5, and returns the
@@ -251,8 +260,8 @@ fn gather_error_names_the_first_export_that_causes_it() {
     let template = "{% for e in exports %}{{ e.labels.role }}{% endfor %}";
     for unlabelled in [&[1][..], &[2, 4], &[3], &[4, 5], &[5]] {
         let wanted = format!(
-            "XC05 file[up]: for kv[up] from web{}, e.labels.role is undefined; not applied (rule \
-             `r`)",
+            "XC05 file[up] is not applied by rule `r`: e.labels.role is undefined for the export \
+             kv[up] from web{}",
             unlabelled[0]
         );
         assert_eq!(messages_of_gather(template, unlabelled), [wanted]);
@@ -261,7 +270,7 @@ fn gather_error_names_the_first_export_that_causes_it() {
 
 #[test]
 fn gather_error_blames_no_export_for_a_label_of_this_host() {
-    let wanted = "XC05 file[up]: me.labels.dc is undefined; not applied (rule `r`)";
+    let wanted = "XC05 file[up] is not applied by rule `r`: me.labels.dc is undefined";
     assert_eq!(messages_of_gather("{{ me.labels.dc }}", &[]), [wanted]);
     let in_loop = "{% for e in exports %}{{ me.labels.dc }}{% endfor %}";
     assert_eq!(messages_of_gather(in_loop, &[]), [wanted]);
@@ -285,8 +294,8 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
     };
     assert_eq!(step(10, 0, &[]), (10, vec![], None, false));
     assert_eq!(step(5, 1, &[]), (5, vec![], None, false), "a drop by half is allowed");
-    let wanted = "XC08 rule `r`: found 1 export, expected at least 50 % of 5; keeping the 5 \
-        exports collected earlier";
+    let wanted = "XC08 rule `r` has lost 4 of 5 exports, more than `max_drop` allows; it keeps \
+        the 5 exports that it collected earlier";
     assert_eq!(step(1, 2, &[]), (5, vec![wanted.to_owned()], Some(62), true));
     assert_eq!(step(1, 61, &[]).0, 5);
     assert_eq!(step(1, 62, &[]), (1, vec![], None, false), "the set was kept for a minute");

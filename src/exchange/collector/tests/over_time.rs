@@ -402,7 +402,7 @@ fn removal_continues_while_rule_keeps_its_last_set() {
     agent.hears(&[]);
     let found = agent.at(2);
     assert_eq!(found.resources, before.resources);
-    let held = "XC08 rule `r`: found 0 exports, expected at least 1; keeping the 1 export \
+    let held = "XC08 rule `r` expects at least 1 export, but finds 0; it keeps the export that it \
         collected earlier";
     assert_eq!(found.messages, [held]);
 }

@@ -83,15 +83,16 @@ fn rule_for_powerful_kind_needs_host_filter() {
 #[test]
 fn powerful_kind_needs_authenticated_exporter() {
     let mut site = site(vec![exec()], EXEC);
-    let refused =
-        ["XC06 exec[x] from deploy1: the exporting host is not authenticated (see `quorate \
-             cluster auth enable`); not applied (rule `r`)"];
+    let refused = [
+        "XC06 exec[x] from deploy1 is not applied by rule `r`: deploy1 is not authenticated; see \
+         `quorate cluster auth enable`",
+    ];
     assert_eq!(site.run().messages, refused);
     let info = HostInfo { authenticated: true, ..HostInfo::default() };
     site.hosts.insert(host("deploy1"), info);
     let silent =
-        ["XC06 exec[x] from deploy1: the export policy has no rule that allows `exec` resources \
-         (see `quorate exports policy`); not applied (rule `r`)"];
+        ["XC06 exec[x] from deploy1 is not applied by rule `r`: the export policy does not allow \
+          `exec` resources; see `quorate exports policy`"];
     assert_eq!(site.run().messages, silent);
     let all = || vec!["*".to_owned()];
     let names = HostSelector::Names(vec!["deploy*".into()]);
@@ -132,7 +133,10 @@ fn policy_denies_export_at_both_hosts() {
     let mut site = files(exports, &["rule: r"]);
     site.policy = no_files_of_databases();
     let found = site.run();
-    assert_eq!(found.messages, ["XC14 file[b] from db1: denied by policy rule 1; ignored"]);
+    assert_eq!(
+        found.messages,
+        ["XC14 file[b] from db1 is ignored: rule 1 of the export policy denies it"]
+    );
     assert_eq!(ids(&found), ["file[a]"]);
 
     let own = program("resources: {file: [{name: \"@@b\", path: /etc/b}]}\n");
@@ -143,7 +147,10 @@ fn policy_denies_export_at_both_hosts() {
             &no_files_of_databases(),
         )
     };
-    assert_eq!(wanted("db1")[0].problem.as_deref(), Some("XE03 file[b]: denied by policy rule 1"));
+    assert_eq!(
+        wanted("db1")[0].problem.as_deref(),
+        Some("XE03 file[b] is not published: rule 1 of the export policy denies it")
+    );
     assert_eq!(wanted("web1")[0].problem, None);
 }
 
@@ -156,7 +163,7 @@ fn unreadable_policy_keeps_applied_resources() {
     let found = site.run();
     assert_eq!(found.resources, site.previous);
     let wanted =
-        ["XC14 exports: cannot read the export policy (not JSON); nothing new is collected"];
+        ["XC14 this host collects nothing new, because it cannot read the export policy: not JSON"];
     assert_eq!(found.messages, wanted);
 }
 
@@ -170,7 +177,7 @@ fn exports_of_decommissioned_host_are_ignored() {
     assert_eq!(ids(&found), ["file[a]"]);
     assert_eq!(
         found.messages,
-        ["XC14 file[b] from web2: the exporting host is decommissioned; ignored"]
+        ["XC14 file[b] from web2 is ignored: the exporting host is decommissioned"]
     );
 }
 
@@ -199,15 +206,15 @@ fn unchecked_rule_consents_to_nothing() {
     let mut site = site(vec![exec(), file("web1", "a", "/etc/a")], "");
     Arc::make_mut(&mut site.program).collect = vec![CollectRule::Full(Arc::new(rule.clone()))];
     let wanted = [
-        "XC04 file[a] from web1: the rule has no target directory (set one with `within`); not \
-         applied (rule `r`)",
-        "XC06 exec[x] from deploy1: `exec` resources are dangerous; the rule must permit them with \
-         `allow: [power]`; not applied (rule `r`)",
+        "XC04 file[a] from web1 is not applied by rule `r`: the rule has no target directory; set \
+         one with `within`",
+        "XC06 exec[x] from deploy1 is not applied by rule `r`: `exec` is a dangerous kind, so the \
+         rule needs `allow: [power]`",
     ];
     assert_eq!(site.run().messages, wanted);
     rule.name = Some("{{ nobody }}".to_owned());
     Arc::make_mut(&mut site.program).collect = vec![CollectRule::Full(Arc::new(rule))];
-    assert_eq!(site.run().messages, ["XC10 rule `r`: unknown variable nobody; rule not used"]);
+    assert_eq!(site.run().messages, ["XC10 rule `r` is not used: unknown variable nobody"]);
 }
 
 #[test]
@@ -231,8 +238,8 @@ fn gathered_resource_needs_same_consents() {
         format!("collect:\n- {{{head}, {gather}}}\n")
     };
     let exports = || vec![export("h9", "kv[k]", &[("m", "4755")], &[("value", "; evil")])];
-    let refused = ["XC06 exec[up]: exporting host h9 is not authenticated (see `quorate cluster \
-         auth enable`); not applied (rule `r`)"];
+    let refused = ["XC06 exec[up] is not applied by rule `r`: h9 is not authenticated; see \
+        `quorate cluster auth enable`"];
     assert_eq!(super::site(exports(), &rule("power")).run().messages, refused);
     assert_eq!(ids(&super::site(exports(), &rule("power, unauthenticated")).run()), ["exec[up]"]);
     let anybody = rule("power").replace("where: {host: h9}, ", "");
@@ -247,7 +254,8 @@ fn gathered_resource_needs_same_consents() {
         super::site(exports(), &format!("collect:\n- {{rule: r, kind: kv, {mode}}}\n")).run();
     assert_eq!(
         found.messages,
-        ["XC06 file[up]: mode 4755 needs `allow: [setid]` in the rule; not applied (rule `r`)"]
+        ["XC06 file[up] is not applied by rule `r`: mode 4755 sets the setuid or setgid bit, so \
+          the rule needs `allow: [setid]`"]
     );
 }
 

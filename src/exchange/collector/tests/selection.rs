@@ -141,7 +141,7 @@ fn export_for_another_host_is_ignored() {
     let found = site.run();
     assert_eq!(
         found.messages,
-        ["XC14 file[a] from h1: the export's field `to` does not include lb1; ignored"]
+        ["XC14 file[a] from h1 is ignored: the export's `to` list does not include lb1"]
     );
     assert!(!found.held[0].code.degrades());
     site.me = ThisHost::new(host("lb2"));

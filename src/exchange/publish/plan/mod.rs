@@ -162,7 +162,7 @@ pub fn plan(
                 value
             }
             Err(why) => {
-                messages.push(format!("XE02 {}: {why}; not published", address.id()));
+                messages.push(format!("XE02 {} is not published: {why}", address.id()));
                 continue;
             }
         };
@@ -198,7 +198,7 @@ fn make_room(total: &mut usize, address: &Address, export: &WantedExport) -> Res
     if *total + bytes > HOST_BYTES_MAX {
         let (id, most) = (address.id(), HOST_BYTES_MAX >> 20);
         return Err(format!(
-            "XE02 {id}: the exports of this host would exceed {most} MiB; not published"
+            "XE02 {id} is not published: the exports of this host would exceed {most} MiB"
         ));
     }
     *total += bytes;
@@ -216,25 +216,23 @@ fn sorted<'a>(
     for export in wanted {
         let address = export.address(me);
         if let Some(problem) = &export.problem {
-            messages.push(format!("{problem}; not published"));
+            messages.push(problem.clone());
         } else if let Some(why) = bad_name(&export.name) {
             let name = record::shown(&export.name);
-            messages.push(format!("XE01 {}[{name}]: {why}; not published", export.kind));
+            messages.push(format!("XE01 {}[{name}] is not published: {why}", export.kind));
         } else if export.channel.is_empty() || export.kind.is_empty() {
             let id = address.id();
-            messages.push(format!(
-                "XE01 {id}: the export has an empty `channel` or kind; not published"
-            ));
+            messages.push(format!("XE01 {id} is not published: its `channel` or kind is empty"));
         } else if matches!(export.sealing, Sealing::Wanted(_)) {
             let id = address.id();
             messages.push(format!(
-                "XE06 {id}: cannot encrypt the fields listed in `seal`; not published"
+                "XE06 {id} is not published: the agent cannot encrypt the fields listed in `seal`"
             ));
         } else if let Some(first) = sorted.get(&address) {
             if !first.says_as(export) {
                 let id = address.id();
                 let text = "exported twice with different values; only the first is published";
-                messages.push(format!("XE04 {id}: {text}"));
+                messages.push(format!("XE04 {id} is {text}"));
             }
         } else {
             sorted.insert(address, export);
@@ -247,7 +245,7 @@ fn bad_name(name: &str) -> Option<String> {
     if name.is_empty() {
         Some("the name is empty".to_owned())
     } else if name.len() > NAME_BYTES_MAX {
-        Some(format!("the name has {} bytes, the limit is {NAME_BYTES_MAX}", name.len()))
+        Some(format!("the name has {} bytes; the limit is {NAME_BYTES_MAX}", name.len()))
     } else if name.chars().any(char::is_control) {
         Some("the name has control characters".to_owned())
     } else {

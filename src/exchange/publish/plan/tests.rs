@@ -241,7 +241,9 @@ fn invalid_export_is_reported_and_others_are_published() {
     let plan = model.publish(&wanted, "s", 9);
     let codes: Vec<&str> = plan.messages.iter().map(|message| &message[..4]).collect();
     assert_eq!(codes, ["XE01", "XE01", "XE04", "XE02"]);
-    assert!(plan.messages[3].starts_with("XE02 file[large]: the export has 167772"));
+    assert!(
+        plan.messages[3].starts_with("XE02 file[large] is not published: the export has 167772")
+    );
     assert_eq!((plan.exports, shown(&model.roster)), (1, set(&wanted[..1])));
 }
 
@@ -253,7 +255,7 @@ fn exports_of_one_host_are_limited_in_size() {
     model.present("s");
     let plan = model.publish(&wanted, "s", 9);
     assert_eq!(plan.exports, HOST_BYTES_MAX / large.len());
-    let want = "XE02 file[f8]: the exports of this host would exceed 128 MiB; not published";
+    let want = "XE02 file[f8] is not published: the exports of this host would exceed 128 MiB";
     assert_eq!(plan.messages, [want]);
 }
 
@@ -427,7 +429,10 @@ fn open_record_is_deleted_while_export_waits_for_sealing() {
     let sealed = |done: bool| WantedExport {
         sealing: match done {
             true => Sealing::Done(seal()),
-            false => Sealing::Waits("XE06 file[a]: web2 has no public key yet".to_owned()),
+            false => Sealing::Waits(
+                "XE06 file[a] is not published: its recipient web2 has no public key yet"
+                    .to_owned(),
+            ),
         },
         to: HostSelector::Names(vec!["web2".to_owned()]),
         ..published("a", "cipher")

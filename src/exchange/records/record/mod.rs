@@ -213,7 +213,7 @@ fn written_at(session: &str) -> Option<u64> {
 pub fn decode(kind: &str, bytes: &[u8]) -> Decoded {
     if bytes.len() > RECORD_BYTES_MAX {
         let (bytes, most) = (bytes.len(), RECORD_BYTES_MAX);
-        let why = format!("the record has {bytes} bytes, the limit is {most}");
+        let why = format!("the record has {bytes} bytes; the limit is {most}");
         return unreadable(broken(why));
     }
     decode_any(kind, bytes)
@@ -310,7 +310,7 @@ impl StoredFields {
             StoredFields::Body(body) => (body.digest.clone(), body.unread(), Some(body)),
         };
         if digest_with(found, about) != declared {
-            return Err(broken("the digest does not match the fields"));
+            return Err(broken("its checksum does not match its fields"));
         }
         Ok((content, body))
     }
@@ -327,7 +327,7 @@ fn check_schema(kind: &str, schema: &str) -> Result<(), Content> {
     match version.map(str::parse::<u64>) {
         Some(Ok(SCHEMA)) => Ok(()),
         Some(Ok(version)) => Err(Content::Unknown(format!("schema {kind}@{version}"))),
-        _ => Err(broken(format!("schema `{}` does not belong to {kind}", shown(schema)))),
+        _ => Err(broken(format!("its schema is `{}`, but its kind is `{kind}`", shown(schema)))),
     }
 }
 
@@ -344,7 +344,7 @@ fn generation(map: &mut serde_json::Map<String, Json>) -> Result<u64, Content> {
     let value = map.remove("gen").as_ref().and_then(Json::as_u64);
     value
         .filter(|value| *value <= GENERATION_MAX)
-        .ok_or_else(|| broken("the record has no generation"))
+        .ok_or_else(|| broken("the record has no generation number"))
 }
 
 pub(super) fn text(map: &mut serde_json::Map<String, Json>, key: &str) -> Result<String, Content> {
@@ -368,7 +368,7 @@ fn value(field: &str, json: Json) -> Result<Value, Content> {
         Json::String(text) => Value::Str(text),
         Json::Number(number) => Value::Int(number.as_i64().ok_or_else(|| {
             broken(format!(
-                "field {} has the number {number}, which is not a 64-bit integer",
+                "the value {number} of the field `{}` is not a 64-bit integer",
                 shown(field)
             ))
         })?),
@@ -376,7 +376,7 @@ fn value(field: &str, json: Json) -> Result<Value, Content> {
             Value::List(items.into_iter().map(|item| value(field, item)).collect::<Result<_, _>>()?)
         }
         Json::Object(map) => Value::Map(values(map)?),
-        Json::Null => return Err(broken(format!("field {} is null", shown(field)))),
+        Json::Null => return Err(broken(format!("the field `{}` is null", shown(field)))),
     })
 }
 
@@ -453,10 +453,7 @@ impl Body {
     /// Returns a placeholder that stands in for the export's fields until this host has fetched
     /// them.
     pub fn unread(&self) -> Content {
-        Content::Unknown(format!(
-            "the export's data ({} bytes), which this host has not fetched",
-            self.size
-        ))
+        Content::Unknown(format!("the content ({} bytes), which is not downloaded yet", self.size))
     }
 }
 
@@ -469,11 +466,11 @@ pub fn pieces(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// digest of the bytes. If the size or the digest differs, the content is marked as broken.
 pub fn content_of(body: &Body, bytes: &[u8]) -> Content {
     if bytes.len() != body.size || sha256(bytes) != body.digest {
-        return broken("the body does not match the digest and size in the record");
+        return broken("its content has the wrong checksum or size");
     }
     let fields = match serde_json::from_slice(bytes) {
         Ok(Json::Object(map)) => values::<Fields>(map),
-        _ => Err(broken("the body is not a JSON object")),
+        _ => Err(broken("its content is not a JSON object")),
     };
     fields.map_or_else(|content| content, Content::Fields)
 }
@@ -484,13 +481,15 @@ pub(crate) fn named_body(map: &mut serde_json::Map<String, Json>) -> Result<Body
     let digits = digest.strip_prefix("sha256:").unwrap_or_default();
     let plain = digits.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     if digits.len() != 64 || !plain {
-        return Err(broken("the digest of the body is not valid"));
+        return Err(broken("the checksum of its content is not valid"));
     }
     let size = map.remove("size").as_ref().and_then(Json::as_u64);
-    let size = size.ok_or_else(|| broken("the record has no size for its body"))?;
+    let size = size.ok_or_else(|| broken("the record does not state the size of its content"))?;
     match usize::try_from(size) {
         Ok(size) if (1..=BODY_BYTES_MAX).contains(&size) => Ok(Body { digest, size }),
-        _ => Err(broken(format!("the body has {size} bytes, the limit is {BODY_BYTES_MAX} bytes"))),
+        _ => Err(broken(format!(
+            "its content has {size} bytes; the limit is {BODY_BYTES_MAX} bytes"
+        ))),
     }
 }
 
@@ -554,7 +553,7 @@ impl Seal {
         let hosts = self.keys.keys().all(|host| HostName::parse(host).is_ok() && named(host));
         hosts
             .then_some(())
-            .ok_or_else(|| broken("the record is encrypted for hosts that are not in `to`"))
+            .ok_or_else(|| broken("it is encrypted for hosts that its `to` list does not name"))
     }
 
     /// Splits stored fields into the readable fields and the ciphertext.
@@ -688,7 +687,9 @@ pub(crate) fn of_wire(to: To) -> Result<HostSelector, Content> {
 fn matcher(label: Label) -> Result<Matcher, Content> {
     Ok(match label {
         Label::Exists(_) => {
-            return Err(broken("`exists` must be the only condition of a label"));
+            return Err(broken(
+                "its `to` list combines `exists` with another condition on the same label",
+            ));
         }
         Label::Is(text) => Matcher::Is(text),
         Label::Glob(text) => Matcher::Glob(text),
@@ -712,8 +713,8 @@ pub(crate) type Terms = (BTreeMap<String, String>, HostSelector);
 pub(crate) fn terms(map: &mut serde_json::Map<String, Json>) -> Result<Terms, Content> {
     let mut part =
         |key: &str| map.remove(key).ok_or_else(|| broken(format!("the record has no `{key}`")));
-    let labels = serde_json::from_value(part("labels")?)
-        .map_err(|_| broken("the labels of the record are not text"))?;
+    let labels =
+        serde_json::from_value(part("labels")?).map_err(|_| broken("its labels are not text"))?;
     let to: To = serde_json::from_value(part("to")?)
         .map_err(|_| broken("`to` in the record is not valid"))?;
     let many = match &to {
@@ -722,7 +723,7 @@ pub(crate) fn terms(map: &mut serde_json::Map<String, Json>) -> Result<Terms, Co
     };
     if many > PATTERNS_MAX {
         let text = format!("`to` in the record has {many} patterns");
-        return Err(broken(format!("{text}, the limit is {PATTERNS_MAX}")));
+        return Err(broken(format!("{text}; the limit is {PATTERNS_MAX}")));
     }
     Ok((labels, of_wire(to)?))
 }

@@ -118,11 +118,11 @@ fn invalid_record_says_why() {
         ("not a valid lifetime", edited(|map| drop(map.insert("life".into(), "10m".into())))),
         ("no fields", edited(|map| drop(map.insert("fields".into(), Json::Null)))),
         (
-            "digest does not match",
+            "checksum does not match",
             edited(|map| drop(map.insert("digest".into(), "sha256:00".into()))),
         ),
         (
-            "does not belong to file",
+            "its schema is `exec@1`, but its kind is `file`",
             edited(|map| drop(map.insert("schema".into(), "exec@1".into()))),
         ),
     ];

@@ -55,8 +55,9 @@ async fn planted_link_leads_no_run_out_of_the_directory() {
                 &[("content", "theirs"), ("force", "true"), ("recurse", "true")],
             ] {
                 let refused = fenced.run(name, fields).await.unwrap_err();
-                assert!(refused.contains(": XC04: the symbolic link"), "{refused}");
-                assert!(!refused.contains("cannot access it"), "{refused}");
+                assert!(refused.starts_with("cannot access "), "{refused}");
+                assert!(refused.contains(": the symbolic link"), "{refused}");
+                assert!(refused.contains("/srv/ (XC04); "), "{refused}");
                 assert!(refused.contains("leads outside"), "{refused}");
             }
         }

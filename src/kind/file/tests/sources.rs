@@ -73,13 +73,10 @@ async fn missing_source_is_reported_and_the_copy_is_kept() {
     scene.write("dst/f", "kept");
     let fields = [TREE, &[("purge", "true")]].concat();
     let error = scene.go("dst/", &fields).await.unwrap_err();
-    assert_eq!(
-        error,
-        "~/dst/: the source ~/src/ does not exist; create it, or name another `source`"
-    );
+    assert_eq!(error, "the source ~/src/ does not exist; create it, or name another `source`");
     assert_eq!(scene.read("dst/f"), "kept");
     let error = scene.go("f", &[("source", "~/none")]).await.unwrap_err();
-    assert_eq!(error, "~/f: the source ~/none does not exist; create it, or name another one");
+    assert_eq!(error, "the source ~/none does not exist; create it, or name another one");
     assert!(!scene.path("f").exists(), "no empty file is made");
     fs::create_dir(scene.path("src")).unwrap();
     let error = scene.go("dst/", &fields).await.unwrap_err();
@@ -130,7 +127,7 @@ async fn link_in_the_destination_is_never_followed() {
     symlink(scene.path("out"), scene.path("dst/sub")).unwrap();
     symlink(scene.path("out/script"), scene.path("dst/f")).unwrap();
     let error = scene.go("dst/", TREE).await.unwrap_err();
-    assert!(error.starts_with("~/dst/sub: is not a directory"), "{error}");
+    assert!(error.starts_with("~/dst/sub is not a directory"), "{error}");
     let fields = [TREE, &[("force", "true")]].concat();
     scene.go("dst/", &fields).await.unwrap();
     assert_eq!(scene.read("out/script"), "untouched");
@@ -143,7 +140,7 @@ async fn link_in_the_destination_is_never_followed() {
     fs::rename(scene.path("dst"), scene.path("away")).unwrap();
     symlink(scene.path("out"), scene.path("dst")).unwrap();
     let error = scene.go("dst/", TREE).await.unwrap_err();
-    assert!(error.starts_with("~/dst/: is a symbolic link"), "{error}");
+    assert!(error.starts_with("~/dst/ is a symbolic link"), "{error}");
     assert!(!scene.path("out/f").exists());
 }
 
@@ -162,7 +159,7 @@ async fn file_and_directory_replace_each_other_only_with_force() {
     assert!(error.contains("add `recurse: true`"), "{error}");
     assert!(scene.path("d/in/it").exists());
     let forced = [("content", "x"), ("force", "true"), ("recurse", "true")];
-    assert_eq!(changed(scene.go("d", &forced).await), "removed with all its content, file created");
+    assert_eq!(changed(scene.go("d", &forced).await), "old directory tree removed, file created");
     assert_eq!(scene.read("d"), "x");
     let directory = [("state", "exists")];
     assert!(scene.go("d/", &directory).await.unwrap_err().contains("add `force: true`"));
@@ -179,7 +176,9 @@ async fn directory_stays_until_its_replacement_is_written() {
     let source = "/sys/kernel/mm/transparent_hugepage/enabled";
     let forced = [("source", source), ("force", "true"), ("recurse", "true")];
     if Path::new(source).exists() {
-        assert!(scene.go("d", &forced).await.unwrap_err().contains("has an unexpected size"));
+        assert!(
+            scene.go("d", &forced).await.unwrap_err().contains("the size of the source changed")
+        );
         assert_eq!(scene.read("d/in/it"), "kept");
     }
     scene.manage(&["d", "d/in/it"]);
@@ -188,7 +187,7 @@ async fn directory_stays_until_its_replacement_is_written() {
     assert!(error.contains("another resource manages in/it in it"), "{error}");
     assert_eq!(scene.read("d/in/it"), "kept");
     scene.manage(&["d"]);
-    assert_eq!(changed(scene.go("d", &forced).await), "removed with all its content, file created");
+    assert_eq!(changed(scene.go("d", &forced).await), "old directory tree removed, file created");
     fs::remove_file(scene.path("d")).unwrap();
     fs::create_dir(scene.path("d")).unwrap();
     let forced = [("content", "x"), ("force", "true")];
@@ -236,7 +235,7 @@ async fn fragments_are_joined_in_order_and_a_missing_one_is_named() {
     scene.write("parts/sub/30", "x\n");
     let fields = [("fragments", "~/head,~/parts/,~/tail")];
     let error = scene.go("f", &fields).await.unwrap_err();
-    assert_eq!(error, "~/f: the fragment ~/tail does not exist; create it, or name another one");
+    assert_eq!(error, "the fragment ~/tail does not exist; create it, or name another one");
     assert!(!scene.path("f").exists());
     scene.write("tail", "t\n");
     assert_eq!(changed(scene.go("f", &fields).await), "created");
@@ -293,7 +292,7 @@ async fn source_with_a_wrong_size_is_copied_once_or_rejected() {
     let page = Path::new("/sys/kernel/mm/transparent_hugepage/enabled");
     if page.exists() {
         let error = scene.go("s", &[("source", page.to_str().unwrap())]).await.unwrap_err();
-        assert!(error.contains("has an unexpected size"), "{error}");
+        assert!(error.contains("the size of the source changed"), "{error}");
         assert!(!scene.path("s").exists());
     }
 }

@@ -28,7 +28,7 @@ use crate::processes::hosts::{Host, Programs, form, script};
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Options {
-    /// Run only these measurements (rows) of `bench cluster` or `bench collect`, such as `A1,A7`
+    /// With `bench cluster` or `bench collect`: run only these measurements, for example `A1,A7`
     ///
     /// Each row measures one situation. Optional rows run only if you name them.
     ///
@@ -72,7 +72,7 @@ pub(super) struct Options {
     #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
     #[arg(value_parser = humantime::parse_duration)]
     over: Duration,
-    /// Time between two injected faults in the soak test, which you select with `--rows A26`
+    /// For the soak test (`--rows A26`): the time between two injected faults
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = humantime::parse_duration)]
     every: Duration,

@@ -47,7 +47,8 @@ pub(super) struct Options {
     /// 100,1000,10000]
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS")]
     sizes: Vec<usize>,
-    /// With `engine`: also run CFEngine, Puppet and Salt on large graphs, which takes minutes
+    /// In `bench engine`, include CFEngine, Puppet and Salt even for large graphs. This takes
+    /// minutes
     #[arg(long)]
     all_peers: bool,
     /// With `engine`: skip the comparison with CFEngine, Puppet and Salt

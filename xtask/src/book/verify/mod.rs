@@ -41,7 +41,8 @@ pub(crate) struct Options {
     /// book list` shows the IDs
     #[arg(long, value_name = "ID")]
     pub(crate) block: Option<String>,
-    /// Run only the chapter that contains this block, and do not check the output of earlier blocks
+    /// Run only the page that contains this code block. Earlier blocks run too, but their output is
+    /// not checked
     #[arg(long, value_name = "ID")]
     pub(crate) from_block: Option<String>,
     /// Continue even if a block has unexpected output or a chapter cannot run

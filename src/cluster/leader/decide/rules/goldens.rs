@@ -151,7 +151,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         (outcome(seen(2), joins(learner(9))), "promote 9"),
         (
             outcome(seen(1), joins(learner(9))),
-            "h9 stays a learner: an even number of voters would not raise the failure tolerance",
+            "h9 stays a learner, because the cluster avoids an even number of voters",
         ),
         (
             outcome(seen(2), joins(Learner { ready: false, stable: false, ..learner(9) })),
@@ -159,7 +159,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         ),
         (
             outcome(seen(2), joins(Learner { stable: false, ..learner(9) })),
-            "h9 becomes a voter after a trial of 10 s; the trial is needed while a voter is \
+            "h9 must run stably for 10 s before it becomes a voter, because another voter is \
              unhealthy",
         ),
         (outcome(seen(3), joins(learner(9))), "remove 9: the cluster already has enough voters"),
@@ -216,7 +216,7 @@ fn leaving_voter_gets_a_reason_for_its_delay() {
         ),
         (
             outcome(DecisionInput { floor: 3, ..seen(3) }, |s| leaves(s, 2)),
-            "h3 cannot leave yet: the cluster keeps at least 3 voters",
+            "h3 cannot leave yet: the minimum cluster size is 3 voters",
         ),
         (
             outcome(seen(3), |s| {
@@ -254,8 +254,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
         (outcome(seen(3), |s| dies(s, 2)), "h3 is dead, and no other host can replace it"),
         (
             outcome(DecisionInput { floor: 3, ..seen(3) }, |s| dies(s, 2)),
-            "h3 is dead and has no replacement; it stays a voter because the cluster keeps at \
-             least 3 voters",
+            "h3 is dead, and cannot be replaced or removed yet: the minimum cluster size is 3 \
+             voters",
         ),
         (
             outcome(seen(3), |s| {
@@ -285,7 +285,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
                 s.voters[2].stranger = true;
                 s.floor = 3;
             }),
-            "h3 was added by hand, and cannot be removed yet: the cluster keeps at least 3 voters",
+            "h3 was not added by quorate and should leave, but cannot yet: the minimum cluster \
+             size is 3 voters",
         ),
         (
             outcome(seen(3), |s| {
@@ -296,8 +297,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
         ),
         (
             outcome(DecisionInput { desired: 1, floor: 3, ..seen(3) }, |_| {}),
-            "h3 stays a voter, although the desired cluster size is 1: the cluster keeps at least \
-             3 voters",
+            "h3 stays a voter, although the desired cluster size is 1: the minimum cluster size \
+             is 3 voters",
         ),
         (
             outcome(DecisionInput { desired: 1, ..seen(3) }, |_| {}),
@@ -316,8 +317,11 @@ fn hosts_with_the_same_reason_share_a_line() {
     };
     assert_eq!(summed_up(&[]), Vec::<String>::new());
     assert_eq!(summed_up(&held(1)), ["h0 is dead", "h1 waits"]);
-    assert_eq!(summed_up(&held(3)), ["h0 is dead", "h1 (like h2, h3) waits"]);
-    assert_eq!(summed_up(&held(199)), ["h0 is dead", "h1 (like h2, h3 and 196 more) waits"]);
+    assert_eq!(summed_up(&held(3)), ["h0 is dead", "h1 waits; the same applies to h2 and h3"]);
+    assert_eq!(
+        summed_up(&held(199)),
+        ["h0 is dead", "h1 waits; the same applies to h2, h3 and 196 more"]
+    );
     let blocked = [("h4".to_owned(), "waiting for a leader".to_owned())];
     assert_eq!(summed_up(&blocked), ["h4 is waiting for a leader"]);
 }
