@@ -27,7 +27,7 @@ fuzz_target!(|text: &str| {
     assert_eq!(ordered(graph), graph.vertices.len(), "a cycle: {:?}", graph.edges);
 });
 
-/// The number of vertices that a topological sort reaches.
+/// Sorts the graph topologically and counts the sorted vertices. A cycle leaves some unsorted.
 fn ordered(graph: &Graph) -> usize {
     let mut before: BTreeMap<&ResourceId, usize> =
         graph.vertices.keys().map(|id| (id, 0)).collect();

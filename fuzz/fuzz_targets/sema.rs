@@ -1,6 +1,6 @@
 //! Fuzzes the parser for the semaphores in the meta parameter `sema`. A semaphore is written as
-//! `NAME` or `NAME:COUNT`, with a count of at least 1. The parser must reject any other text. It
-//! must use the whole text, including `:COUNT`, as the semaphore's name.
+//! `NAME` or `NAME:COUNT`, with a count of at least 1. The parser must reject any other text. The
+//! parsed name must include the count: for `db:2`, the name is `db:2`, not `db`.
 
 #![no_main]
 

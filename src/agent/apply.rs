@@ -104,8 +104,8 @@ impl Agent {
         Ok(())
     }
 
-    /// Runs the graph of a plan, unless that graph is already running. `view` holds the exports
-    /// that the plan was made from.
+    /// Runs the compiled graph in `plan`, unless that graph is already running. `view` holds the
+    /// exports that the graph was compiled from.
     async fn run_plan(&mut self, view: &ExportsView, plan: Plan) {
         let Plan { graph, is_whole, is_amended, messages, notes, pending_removals } = plan;
         for note in &notes {
@@ -116,10 +116,10 @@ impl Agent {
         // convergence too early.
         self.report_completeness().await;
         if !is_amended {
-            // The agent delays some exports until their resource runs. Forget the delayed exports
-            // of the old graph. Otherwise, the agent would publish an outdated export when the
-            // resource runs in the new graph. Suppose that only the new graph encrypts a secret
-            // field. The outdated export would then leak that secret in plain text.
+            // Some exports are not published until a resource on this host starts to run. Forget
+            // the old graph's waiting exports. Otherwise, the new graph could run that resource and
+            // publish an outdated export. If only the new graph encrypts a secret field, the
+            // outdated export would leak the secret in plain text.
             self.exchange.forget_awaited();
         }
         let completed = self.completes(view, !is_whole);

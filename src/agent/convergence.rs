@@ -66,9 +66,8 @@ impl Agent {
         self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
     }
 
-    /// Tells the deploy task whether all resources have run. After a new deploy, this background
-    /// task waits until they have all run. The task then checks that the deploy has not broken the
-    /// connection to the store.
+    /// Reports to the background task for deploys whether all resources have run. When all
+    /// resources of a new deploy have run, that task checks that the store is still reachable.
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();

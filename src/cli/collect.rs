@@ -153,7 +153,8 @@ pub(super) fn run(args: &Args) -> ExitCode {
 }
 
 /// Runs `collect accept`. With `--store`, it asks the agent to trust the current store. With a rule
-/// name, it confirms that the missing exports are really gone. The rule then stops collecting them.
+/// name, it confirms that the rule's missing exports are really gone. Until then, a rule with
+/// `max_drop` may keep such exports for a while.
 fn accept(args: &AcceptArgs) -> ExitCode {
     let result = args.which.folder().and_then(|folder| {
         let what = args.rule.clone().map_or(Accept::Store, Accept::Rule);

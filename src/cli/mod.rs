@@ -190,8 +190,8 @@ mod tests {
                 assert!(json, "{name} has no --json");
                 *seen += 1;
             }
-            // The subcommands of `snapshot` share one help text, so they need no examples of their
-            // own.
+            // `save`, `list` and `restore` need no examples. Their parent command, `snapshot`, has
+            // the examples for all three.
             let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
             let shown = help.contains("Examples:") && help.contains("Exit codes:");
             let together = ["save", "list", "restore"].contains(&command.get_name());

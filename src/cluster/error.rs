@@ -97,8 +97,8 @@ pub enum StartError {
         /// The directory.
         folder: PathBuf,
     },
-    /// This member has lost its etcd data. Too few other members answer, so the data cannot be
-    /// copied again.
+    /// This member has lost its etcd data. It cannot copy the data from the other members, because
+    /// too few of them are reachable.
     #[error(
         "the etcd data in {} {found}. Start the rest of the cluster, so that this host can fetch \
          a fresh copy",

@@ -21,8 +21,7 @@ pub enum Recovery {
         peer: Vec<String>,
         /// Whether the addresses of all hosts have changed.
         ///
-        /// If true, the agent that receives the recovery request uses its current peer URLs as the
-        /// default for `peer`.
+        /// If this is true and `peer` is empty, the agent fills `peer` with its current peer URLs.
         addresses_changed: bool,
     },
     /// Create a new cluster with the data of a snapshot.

@@ -128,7 +128,7 @@ pub enum Start {
     FinishLeaving,
     /// Reject the start: the state directory has etcd data, but no record of a membership.
     RefuseData,
-    /// Reject the start: the data are missing and no host answers.
+    /// Reject the start: this member's etcd data is missing, and no host answers.
     RefuseLost,
     /// Reject the start: all hosts that answer belong to another cluster.
     RefuseForeign,

@@ -59,7 +59,7 @@ pub enum HostState {
     Rejected {
         /// The reason.
         why: String,
-        /// The deploy that the host keeps running in place of the rejected deploy, if any.
+        /// The deploy that the host still runs instead, if any.
         keeps: Option<u64>,
     },
     /// The host still runs the deploy with this number, although the store no longer has that
@@ -202,7 +202,8 @@ pub fn states(
     states
 }
 
-/// Returns the [`states`] of all hosts, and marks the hosts that went offline since `before`.
+/// Like [`states`], but also detects [`HostState::WentOffline`]. The parameter `before` is an
+/// earlier snapshot of `hosts`.
 pub fn states_since(
     before: &BTreeMap<HostName, KnownHost>,
     hosts: &BTreeMap<HostName, KnownHost>,

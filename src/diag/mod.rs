@@ -93,8 +93,7 @@ pub fn nearest<'a>(typed: &str, candidates: impl IntoIterator<Item = &'a str>) -
     let allowed = (length / 3).max(1);
     let mut best: Option<(usize, &str)> = None;
     for candidate in candidates {
-        // Every candidate uses up part of `MAX_COMPARISON_COST`, because even a skipped one must be
-        // read.
+        // Reading a candidate counts as work, even if the comparison below is skipped.
         match work.checked_sub(candidate.len()) {
             Some(rest) => work = rest,
             None => break,

@@ -126,8 +126,8 @@ impl Snippet<'_> {
         if self.secret
             && let Some(hidden) = secret::secret_start(text, (line_start, line_end))
         {
-            // The output shows `…` in place of the secret. If the error is inside the secret,
-            // underline the `…`.
+            // The rest of the line may be secret, so show `…` instead. If the error is in the
+            // hidden part, underline the `…`.
             let (from, to) = (start.min(hidden), end.min(hidden));
             let lead = columns(&displayed(&text[line_start..from])) + usize::from(start >= hidden);
             let shown = displayed(&text[line_start..hidden]) + " …";

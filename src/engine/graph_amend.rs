@@ -21,10 +21,9 @@ impl Engine {
                 return None;
             }
             if old.1 != new.1 {
-                // For some resources, such as timers, every event from the resource's watch is a
-                // change. All outgoing edges of such a resource act as `notify` edges. So if
-                // `event_is_change` differs in the new version, the edges must be rebuilt. Return
-                // `None` in that case.
+                // A timer counts as changed on every tick, so its `event_is_change` is true. All
+                // outgoing edges of such a resource act as `notify` edges. If `event_is_change`
+                // differs in the new version, the edges must be rebuilt, so return `None`.
                 (new.1.resource.event_is_change() == self.slots[at].events_are_changes)
                     .then_some(())?;
                 changed.push(at);

@@ -49,7 +49,7 @@ impl Locks {
         }
     }
 
-    /// Removes the vertex in slot `at` from the queues of these locks.
+    /// Removes the vertex with index `at` from the queues of these locks.
     pub(super) fn leave(&mut self, ticket: Ticket, at: usize, locks: &[Semaphore]) {
         for one in locks {
             self.change(one, |lock| {
@@ -65,8 +65,8 @@ impl Locks {
         }
     }
 
-    /// Takes all of these locks for the waiting vertex in slot `at`. Returns `false` if any of the
-    /// locks is not available to that vertex.
+    /// Takes all of these locks for the waiting vertex with index `at`. Returns `false` if any of
+    /// the locks is not available to that vertex.
     pub(super) fn take(&mut self, ticket: Ticket, at: usize, locks: &[Semaphore]) -> bool {
         let first = |one: &Semaphore| self.first_in_queue(one).any(|next| next == (ticket, at));
         if !locks.iter().all(first) {

@@ -6,9 +6,9 @@
 //! events, in any order. A late event does no harm: the engine ignores events about a vertex or run
 //! that no longer exists.
 //!
-//! The cost of a step depends on the size of the change. Each vertex keeps counts of its unfinished
-//! and its failed predecessors. When a vertex changes, only its successors need to update their
-//! counts.
+//! Most steps visit only the vertices that the event affects, not the whole graph. Each vertex
+//! keeps counts of its unfinished and its failed predecessors. When a vertex changes, only its
+//! successors need to update their counts.
 
 mod convergence;
 mod event;
@@ -138,8 +138,8 @@ impl Engine {
         self.inherited_refreshes.clear();
     }
 
-    /// Returns the refreshes that are still waiting for their resource to start a run. Each pair
-    /// holds the notifying resource and the resource to refresh.
+    /// Returns the pending refreshes. A pair `(a, b)` means that resource `a` has notified resource
+    /// `b`, and `b` has not started a run since then.
     pub fn unhandled_refreshes(&self) -> Vec<(ResourceId, ResourceId)> {
         let of = |slot: &VertexState| {
             let to = slot.id.resource.clone();
@@ -216,7 +216,7 @@ impl Engine {
         self.position(id).is_some_and(|at| self.slots[at].was_run())
     }
 
-    /// Returns the vertex, if this version of the resource is in the graph.
+    /// Returns the vertex with this ID, or `None` if a newer graph has removed or replaced it.
     pub fn vertex(&mut self, id: &VertexId) -> Option<&Arc<Vertex>> {
         let at = self.find(id)?;
         Some(&self.slots[at].vertex)

@@ -26,7 +26,7 @@ pub(super) enum Watch {
     Arming,
     /// The watch is active, and misses no event from now on.
     Armed,
-    /// The watch could not be set up or was lost, for this reason.
+    /// The watch could not be set up or was lost. The string holds the error message.
     Broken(String),
 }
 
@@ -61,10 +61,9 @@ pub(super) struct VertexState {
     /// its start. The count is updated when the run ends. The vertex needs a run if
     /// `covered_reasons` is less than `reasons`, the number of triggers received.
     pub(super) covered_reasons: u64,
-    /// The refreshes that this vertex has received and not yet carried out successfully. Each key
-    /// identifies the sending resource. Each value is a copy of the counter `reasons`, taken when
-    /// the refresh arrived. After a successful run, the engine removes only the refreshes that
-    /// arrived before the run started.
+    /// The refreshes that no successful run has handled yet, keyed by sender. A successful run
+    /// removes only the refreshes that arrived before the run started. To make this possible, each
+    /// entry stores the value that the counter `reasons` had when the refresh arrived.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,
@@ -95,12 +94,12 @@ pub(super) struct VertexState {
     /// Whether this vertex is included in the engine's counter `routine_checks`. That counter
     /// covers the vertices whose current or next run is only a routine check, such as a poll.
     pub(super) counted_as_check: bool,
-    /// Whether this vertex is included in the engine's counter `limited_retries`. That counter
-    /// covers the vertices that are waiting for a retry. It excludes those with unlimited retries.
+    /// Whether this vertex is included in the engine's counter `limited_retries`. A vertex is
+    /// counted while it waits for a retry, unless its retries are unlimited.
     pub(super) counted_as_retry: bool,
-    /// Set when this vertex fails or is blocked, and cleared when it succeeds. Also set before the
-    /// first success. If the flag is set, the next success counts as a recovery, and the engine
-    /// retries any successors that have failed.
+    /// Whether the next successful run counts as a recovery. After a recovery, the engine retries
+    /// the failed successors. The flag starts as true. A successful run clears it, and it is set
+    /// again when the vertex fails or is blocked.
     pub(super) was_troubled: bool,
     pub(super) last: Option<Result<Outcome, String>>,
     /// Number of consecutive failures with the same error.

@@ -38,8 +38,8 @@ pub struct DeployStatus {
     /// The number of the deploy that the host runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The highest ID among this host's rolled-back deploys. By reporting the ID, the host confirms
-    /// that it has processed the rollback.
+    /// The ID of the newest deploy that was meant for this host but was rolled back. The host
+    /// reports this ID to confirm that it has processed the rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<u64>,
     /// The deploy that the host should run but has rejected, or `None` if there is no such deploy.

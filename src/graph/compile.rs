@@ -44,7 +44,7 @@ pub fn compile_with(
     let stated = stated_edges(program);
     let mut mistakes = cycle::declared_cycles(&stated);
     let here = |spec: &&ResourceSpec| !spec.export.as_ref().is_some_and(|export| export.hidden);
-    // Build the map of vertices with a single `collect`. This uses less memory than inserting the
+    // Build the map of vertices with `Iterator::collect`. This uses less memory than inserting the
     // vertices one by one.
     let built = program.resources.iter().filter(here).filter_map(|spec| {
         let vertex = local_vertex(kinds, spec).map_err(|found| mistakes.extend(found)).ok()?;

@@ -25,8 +25,8 @@ impl ResourceSpec {
             let Some(value) = self.fields.get(field) else { continue };
             let path = match self.publishes(field) {
                 // A relative path in an export is normally an error, because other hosts may lack
-                // the file. For a resource marked `@@`, report a warning instead. This host does
-                // not apply such a resource, and a collect rule can still replace the path.
+                // the file. Report only a warning if the resource is export-only (`@@`). This host
+                // does not apply such a resource, and a collecting host can still replace the path.
                 true if self.export.as_ref().is_some_and(|export| export.hidden) => {
                     let message =
                         format!("{}: the exported field `{field}` is a relative path", self.id);

@@ -44,7 +44,7 @@ impl<'a> From<&'a PathBuf> for ConfinedPath<'a> {
 #[error("{what} outside the collect rule's directory {within}/ (XC04); {remedy}")]
 struct Outside {
     within: String,
-    /// The first words of the error message. They blame either the path or a symbolic link.
+    /// The start of the error message: "the path leads" or "the symbolic link PATH leads".
     what: String,
     remedy: &'static str,
 }

@@ -71,7 +71,7 @@ pub(super) fn reading() -> OFlag {
 pub(super) struct OpenDirectory<'a> {
     dir: Arc<OwnedFd>,
     name: &'a Path,
-    /// Whether the directory handle was cached by an earlier run.
+    /// Whether the directory handle came from the cache, [`OpenDirectories`].
     kept: bool,
 }
 
@@ -140,7 +140,7 @@ impl OpenDirectories {
         }
     }
 
-    /// Releases the open directory, so that the next run opens it again.
+    /// Empties the cache, so that the directory is opened again when it is next needed.
     pub(super) fn forget(&self) {
         if let Some(hand) = &self.0 {
             *hand.lock() = None;
@@ -164,9 +164,9 @@ impl<'a> OpenDirectory<'a> {
 
     /// Opens the parent directory of `at`, like [`OpenDirectory::to`], but uses the cache `ways`.
     ///
-    /// The path may be confined to a directory, `at.within`. The cached handle is reused if both
-    /// `at.within` and the parent directory are unchanged. Otherwise a new handle replaces the
-    /// cached one.
+    /// Reuses the cached handle if it was opened for the same parent directory and the same
+    /// `at.within` (the directory that the path must stay inside). Otherwise a new handle replaces
+    /// the cached one.
     pub(super) fn along(at: ConfinedPath<'a>, ways: &OpenDirectories) -> io::Result<Self> {
         let (parent, name) = split(at.path);
         let Some(hand) = &ways.0 else { return OpenDirectory::to(at) };
@@ -187,7 +187,7 @@ impl<'a> OpenDirectory<'a> {
         Ok(way)
     }
 
-    /// Whether the directory handle was cached by an earlier run.
+    /// Whether the directory handle came from the cache, [`OpenDirectories`].
     pub(super) fn is_kept(&self) -> bool {
         self.kept
     }

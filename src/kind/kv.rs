@@ -79,8 +79,8 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
 
 /// Describes what this `kv` does to its key, so that conflicts with other resources can be found.
 ///
-/// A `kv` with `skiplessthan` never counts as a conflict. Such a resource tolerates other writers,
-/// because it does not overwrite a greater value. A refresh still forces the write.
+/// A `kv` with `skiplessthan` never counts as a conflict, because it tolerates other writers. It
+/// does not overwrite a greater value, except during a refresh.
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     match str_field(fields, "value") {
         _ if flag(fields, "skiplessthan") => Vec::new(),
@@ -167,13 +167,12 @@ enum Tried {
     Done(Outcome),
     /// The store rejected the write, because the key changed after the read.
     ///
-    /// An earlier copy of the same request may have succeeded. Suppose the store applies the write,
-    /// but its response is lost. The client then repeats the request, and the store rejects this
-    /// duplicate.
+    /// The write may still have happened. Suppose the store applies the write, but the response is
+    /// lost. The client then repeats the request, and the store rejects this duplicate.
     ///
-    /// The `Option` is `Some` only if the client repeated the request. The string describes the
-    /// write, for example "value set". The next attempt may then find that the key is already
-    /// correct. In that case, the run reports a change with this description.
+    /// If the client repeated the request, the `Option` holds a description of the write, such as
+    /// "value set". The run reports that description as a change if the next attempt finds the key
+    /// already correct.
     Refused(Option<String>),
 }
 

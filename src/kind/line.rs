@@ -59,7 +59,7 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["file"],
     sealable: &["content"],
-    // A collected `line` resource is dangerous: it can edit any file, for instance `/etc/passwd`.
+    // A `line` resource from another host is dangerous: it can edit any file, even `/etc/passwd`.
     power: Power::Powerful,
     inverse,
     subject,

@@ -168,10 +168,11 @@ impl Kind {
         self.sends
     }
 
-    /// The fields that say where a resource acts, such as `path`. These fields cannot be set with
-    /// `recv`, because the agent needs all paths before any resource runs. The agent uses the paths
-    /// to add automatic edges. The agent also checks that each collected resource stays inside the
-    /// directory allowed by its collect rule.
+    /// The fields that say where a resource acts, such as `path`. These fields cannot receive their
+    /// values from another resource (`recv`), because the agent needs all paths before any resource
+    /// runs. The agent uses the paths to order resources, for example a directory before its files.
+    /// The agent also checks that each collected resource stays inside the directory allowed by its
+    /// collect rule.
     pub fn places(&self) -> &'static [&'static str] {
         self.places
     }

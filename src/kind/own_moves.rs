@@ -2,7 +2,7 @@
 //! then renames it to the target path. The resource must ignore the inotify event for that rename.
 //! Otherwise, the rename would look like a change by another program.
 //!
-//! Before a run renames a temporary file, it registers ("announces") the temporary name here. The
+//! Before the rename, the resource registers ("announces") the temporary file's name here. The
 //! resource then ignores only the event that this rename causes. Other resources that watch the
 //! same path still get the event.
 
@@ -11,9 +11,9 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The maximum number of entries in [`OwnMoves`], far above the number of concurrent runs. When the
-/// limit is reached, all entries are dropped. Without a limit, the list could grow forever: if a
-/// watch is removed before its event arrives, the entry stays on the list.
+/// The maximum number of entries in [`OwnMoves`]. It is far above the number of resources that run
+/// at the same time. When the limit is reached, all entries are dropped. Without a limit, the list
+/// could grow forever: if a watch is removed before its event arrives, the entry stays on the list.
 const ANNOUNCED_MAX: usize = 1024;
 
 /// A list of the temporary files that the agent itself has renamed. Each file stays on the list

@@ -60,7 +60,7 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
     inputs: |_| &["inputs"],
-    // A collected `tar` resource is dangerous: it can read every file that the agent can read.
+    // A `tar` resource from another host is dangerous: it can read any file the agent can read.
     power: Power::Powerful,
     keeps,
     aspects,

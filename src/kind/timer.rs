@@ -1,8 +1,8 @@
 //! The kind `timer`, which ticks at a fixed interval. Each tick counts as a change. The timer
 //! therefore notifies its dependent resources, and they run again.
 //!
-//! A refresh counts as an extra tick. The first tick comes one interval after the start. Ticks are
-//! not aligned to the time of day.
+//! The timer also ticks when another resource notifies it. The first regular tick comes one
+//! interval after the start. Ticks are not aligned to the time of day.
 
 use std::sync::Arc;
 use std::time::Duration;

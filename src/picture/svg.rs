@@ -14,8 +14,9 @@ const CHAR: f64 = 7.3;
 const LABEL_MAX: usize = 48;
 /// The space between the border of a box and its text.
 const PADDING: f64 = 8.0;
-/// The height of a box with one line, and the extra height for a second line.
+/// The height of a box with one line of text.
 const LINE: f64 = 24.0;
+/// The extra height for a second line of text.
 const SECOND_LINE: f64 = 14.0;
 /// The vertical and horizontal gaps between two boxes.
 const GAP: f64 = 12.0;

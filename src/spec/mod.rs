@@ -37,7 +37,8 @@ pub enum Value {
 /// How a resource is published to other hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {
-    /// Whether the resource is only exported and not applied on this host, as with `@@`.
+    /// Whether the resource is only exported and not applied on this host. In a graph file, the
+    /// prefix `@@` on the resource's name sets this flag.
     pub hidden: bool,
     /// The settings under the key `export`, such as `to` and `channel`. Most exports use the
     /// defaults.

@@ -269,8 +269,8 @@ impl Consent {
 /// Which host wins if several hosts export one resource with different values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Conflict {
-    /// No host wins. Suppose the collecting host has already applied one version of the resource.
-    /// That version stays in use as long as some host still exports it.
+    /// No host wins. If the collecting host has already applied one version of the resource, it
+    /// keeps that version as long as any host exports it.
     Hold,
     /// The most recently published export wins.
     Newest,

@@ -89,8 +89,8 @@ pub fn rules(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
 }
 
 /// Returns all errors and warnings for a file, as `quorate check` prints them. A file without
-/// errors always compiles into a graph. Resources that the host collects later cannot make the
-/// compilation fail.
+/// errors always compiles into a graph. This holds even if the host later collects an invalid
+/// resource from another host, because that resource is left out of the graph.
 pub fn check(text: &str) -> Vec<Diagnostic> {
     parse(text).1
 }

@@ -97,7 +97,8 @@ pub(super) fn integer(name: &str, node: &Node, sink: &mut Findings) -> Option<i6
     integer_or(name, node, None, sink)
 }
 
-/// Like [`integer`], with a help text for values that are not whole numbers.
+/// Like [`integer`], but takes a fallback hint (`otherwise`) for the error message. The hint is
+/// shown if the text is not a whole number and [`whole`] has no better hint.
 pub(super) fn integer_or(
     name: &str,
     node: &Node,

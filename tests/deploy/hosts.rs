@@ -59,8 +59,8 @@ fn deploy_to_one_host_leaves_the_others_unchanged() {
     cluster.until("h2 is offline", |states| states["h2"] == "offline");
     cluster.ask(&["status"]).exits(0).says("h1 h3     converged on deploy 1\nh2        offline\n");
     assert_eq!(others(&cluster), before);
-    // Deploy the same directory again, now without `--on`. This must add the other hosts to deploy
-    // 2, and must not create deploy 3.
+    // Deploy the same directory again, now without `--on`. The command must reuse deploy 2 for the
+    // other hosts, and must not create deploy 3.
     cluster.deploy(&[]).exits(0).says("deploy 2  stored");
     assert_eq!(cluster.stored()[0], [1, 2]);
     cluster.all_have("motd", "two");

@@ -145,8 +145,9 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
 
 /// Whether an impostor can get the CA key by pretending to run another host's etcd member.
 ///
-/// - The parameter `first` is the host that really runs the member. Its agent is passed as `one`.
-/// - The parameter `host` is the impostor. Its host name is passed as `name`.
+/// - `first`: the host that really runs the member.
+/// - `one`: the agent on that host.
+/// - `host`, `name`: the impostor and its host name.
 ///
 /// The store records which host runs each member. This function writes the impostor's name into the
 /// member's record. It then requests the CA key with the impostor's certificate.

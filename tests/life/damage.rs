@@ -161,7 +161,8 @@ fn host_rejoins_after_its_state_directory_was_deleted() {
     writer.end();
 }
 
-/// No other host has a copy of the data, so the agent must leave the damaged data in place.
+/// Damages the etcd log of the only member. The agent must leave the damaged data in place, because
+/// no other host has a copy.
 #[test]
 fn only_member_keeps_its_damaged_data() {
     let host = Host::new("h1");

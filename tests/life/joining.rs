@@ -118,7 +118,7 @@ fn joining_host_that_answers_slowly_blocks_no_other() {
     first.until(LONG, |s| s["cluster"]["members"].as_array().map_or(0, Vec::len) == 2);
     let began = Instant::now();
     let _good = [next.start(&[&seed]), last.start(&[&seed])];
-    // The slow host may become one of the three voters, because it does answer.
+    // Wait for any three voters. The slow host may be one of them, since its etcd still answers.
     first.until(80, |s| {
         let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();
         members.iter().filter(|m| m["role"] == "voter").count() >= 3

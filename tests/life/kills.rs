@@ -85,7 +85,8 @@ impl Site {
         insist(|| self.hosts[n].again(&self.hosts[0]))
     }
 
-    /// The index of the controller's host: 1 if h2 is the leader, otherwise 0.
+    /// The index of the host that runs the controller. The controller runs on the etcd leader.
+    /// Returns 1 if h2 is the leader, otherwise 0 (h1).
     fn decider(&self) -> usize {
         let status = self.agents[0].until(LONG, |s| s["cluster"]["leader"].is_string());
         usize::from(status["cluster"]["leader"] == "h2")

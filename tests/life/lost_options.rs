@@ -47,8 +47,8 @@ enum Wrong {
     Empty(String),
     Changed(String),
     Added(String, Option<&'static str>),
-    /// All options are missing, as if the service lost its environment file. The state directory is
-    /// unchanged.
+    /// All options except `--hostname` are missing, as if the service lost its environment file.
+    /// The agent still finds its state directory through the variable `STATE_DIRECTORY`.
     AllMissing,
 }
 

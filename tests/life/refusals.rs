@@ -218,7 +218,8 @@ fn state_without_valid_identity_is_rejected() {
     healthy(&[&agent], 1);
 }
 
-/// First swaps the etcd data of two hosts. Then gives one host the other's whole state directory.
+/// An agent must not start with another host's data. The test first swaps the etcd data of h1 and
+/// h2. Then it gives h1 the whole state directory of h2.
 #[test]
 fn data_of_another_member_is_rejected_without_a_quorum() {
     let hosts = ["h1", "h2"].map(Host::new);

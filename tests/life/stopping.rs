@@ -68,7 +68,7 @@ fn every_role_leaves_within_3_seconds() {
     writer.end();
 }
 
-/// The first host is the leader at the moment when it leaves.
+/// In this test, the first host is still the leader when it leaves the cluster.
 #[test]
 fn writes_continue_after_first_host_leaves() {
     let (hosts, [mut founder, mut second, mut third]) = three();
@@ -203,8 +203,8 @@ fn hundred_killed_agents_leave_no_etcd_and_lose_no_write() {
     assert!(slowest < Duration::from_secs(1), "{slowest:?}");
     let agent = host.start(&[]);
     healthy(&[&agent], 1);
-    // The only acceptable reason for archiving data here is `unfounded`. It means that a kill left
-    // etcd with an empty Raft log. With such a log, etcd can never elect a leader.
+    // A kill can leave etcd with an empty Raft log, and etcd can then never elect a leader. The
+    // agent archives such data with the label `unfounded`. No other data may have been archived.
     let archived = host.archived();
     assert!(archived.iter().all(|reason| reason == "unfounded"), "{archived:?}");
 }

@@ -40,8 +40,8 @@ pub(crate) struct Agent {
     refresh_at: u64,
     /// Why the agent's etcd exited. Cleared when the agent receives the exit event.
     pub(crate) child_ended: Option<Cause>,
-    /// A copy of the field `claim`, made when the agent offered to become a member. `claim` is the
-    /// agent's reservation of its host name. If the two fields differ, the offer is out of date.
+    /// The host name reservation that the agent had when it offered to become a member. If the
+    /// current reservation (`claim`) is different, the offer is out of date.
     held: Option<NameClaim>,
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,

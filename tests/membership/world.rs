@@ -54,7 +54,7 @@ pub(crate) struct Folder {
     pub(crate) phase: Phase,
     pub(crate) uuid: Option<String>,
     pub(crate) member: Option<u64>,
-    /// The member whose etcd data is in the directory.
+    /// The ID of the member whose etcd data is in this state directory.
     pub(crate) data: Option<u64>,
     /// The peer URLs of all members. The list was saved when this host joined the cluster.
     pub(crate) list: Vec<String>,

@@ -92,9 +92,8 @@ impl Site {
         Site { folder: tempfile::tempdir().expect("a temporary folder") }
     }
 
-    /// Creates an empty folder outside the system's temporary folder. The agent watches the parent
-    /// folders of its files. The system's temporary folder must not be such a parent. Other
-    /// programs often create files there, and each new file would wake the agent.
+    /// Creates an empty folder outside `/tmp`. The agent watches the parent folders of its files.
+    /// If it watched `/tmp`, it would wake up whenever another program creates a file there.
     pub(crate) fn apart() -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"));
         Site { folder: folder.expect("a temporary folder") }

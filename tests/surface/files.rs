@@ -126,9 +126,8 @@ fn missing_source_leaves_mirrored_tree_untouched() {
     std::fs::write(site.path("tree/sub/b"), "edited").expect("a file");
     holds(&site, 5, "tree/sub/b", "b");
     std::fs::rename(site.path("source"), site.path("away")).expect("a move");
-    // The agent copies files from the directory `source/`, and may not have noticed that this
-    // directory was just renamed. Delete one of the copies, so that the agent has to read `source/`
-    // again.
+    // The agent may not have noticed that `source/` is gone. Delete a copied file, so that the
+    // agent tries to restore it from `source/`.
     std::fs::remove_file(site.path("tree/a")).expect("it was there");
     let status = has_state(&site, &agent, "file[tree]", "failed");
     assert!(error_of(&status, "file[tree]").contains(&site.fill("DIR/source")), "{status}");

@@ -103,8 +103,8 @@ fn polled_file_heals_at_next_poll() {
     }
     let watched = healed_after(&site, "watched", 5);
     assert!(watched < Duration::from_secs(1), "{watched:?}");
-    // Damage the file twice, and time only the second repair. The first repair happens during a
-    // poll, so the second repair comes a whole poll interval later.
+    // Damage the file twice, and time only the second repair. The second damage happens right after
+    // a poll, so its repair has to wait a whole poll interval.
     healed_after(&site, "slow", 5);
     let slow = healed_after(&site, "slow", 5);
     assert!((1..4).contains(&slow.as_secs()), "{slow:?} for a poll of 2 s");

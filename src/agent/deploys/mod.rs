@@ -186,8 +186,8 @@ impl DeployFollower {
 
     /// Records which deploy the agent is about to apply, and returns its graph file.
     ///
-    /// The deploy that is saved in the state directory serves as a fallback at startup. Once the
-    /// agent has applied a deploy, this method ignores the fallback and returns `None` for it.
+    /// Returns `None` if `prepared` is only a fallback and the agent has already applied a deploy.
+    /// A fallback, such as the deploy saved in the state directory, is needed only at startup.
     pub(super) fn tries(
         &mut self,
         prepared: Prepared,

@@ -14,9 +14,9 @@ use crate::graph::Program;
 /// How long the agent waits for more exports to arrive from the store. The wait begins when the
 /// agent starts, loads a new graph file, or reconnects to the store.
 ///
-/// The wait gives the host time to read its own exports back from the store. The host also needs
-/// time to learn which other hosts are authenticated. That matters because a collect rule can
-/// reject the exports of unauthenticated hosts.
+/// A host may collect its own exports, so it needs time to publish them and read them back. The
+/// host also needs time to learn which other hosts are authenticated. That matters because a
+/// collect rule can reject the exports of unauthenticated hosts.
 const SETTLING: Duration = Duration::from_secs(5);
 
 /// Tracks whether the graph may be incomplete because this host is still reading exports from the
@@ -58,8 +58,8 @@ impl Completeness {
 
     /// Whether this host has read all exports that its current rules could match.
     ///
-    /// While another host updates its exports, some of them are briefly missing from `view`. This
-    /// method ignores such gaps after the first complete read for the current rules.
+    /// One complete read for the current rules is enough. Later, `view` may briefly lack some
+    /// exports while another host updates them. Such a gap does not change the result.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

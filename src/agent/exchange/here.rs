@@ -23,7 +23,7 @@ pub(in crate::agent) struct Exchange {
     pub(in crate::agent) tasks: ExchangeTasks,
     /// The latest site data: host labels, decommissioned hosts and the policy.
     sites: watch::Receiver<Arc<Site>>,
-    /// The site data that was used to build the running graph.
+    /// The value of `sites` that was used to build the running graph.
     pub(in crate::agent) site: Arc<Site>,
     /// This host, with its labels.
     pub(in crate::agent) me: ThisHost,
@@ -152,9 +152,9 @@ impl Exchange {
         });
     }
 
-    /// Returns the number of delayed exports. A resource with `export: true` also runs on this
-    /// host. The export is delayed until the resource's dependencies have succeeded and the
-    /// resource starts to run.
+    /// Returns the number of delayed exports. With `export: true`, this host both runs a resource
+    /// and exports it. The export is delayed until the resource's dependencies have succeeded and
+    /// the resource starts to run.
     pub(in crate::agent) fn awaited(&self) -> usize {
         self.awaited.len()
     }

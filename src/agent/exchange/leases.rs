@@ -54,8 +54,8 @@ impl Leases {
                     }
                     Err(error) => return Err(error),
                 },
-                // This agent has just granted the lease and stored a key for it. The key is not in
-                // `there` yet, because the watch event has not arrived.
+                // This agent has just created the lease and stored a key for it. The map `there`
+                // does not show the key yet, because the watch event has not arrived.
                 (None, Some((_, at))) if at > Instant::now() => {}
                 (None, _) => {
                     let lease = with_timeout(store.grant(ttl)).await?;

@@ -216,7 +216,8 @@ pub fn start(
             (store.clone(), host.clone(), cancel.clone(), state_dir.clone());
         let (wanted, seen, granted) = (wanted.clone(), exports.clone(), granted.clone());
         async move {
-            // A standalone agent does not use cached exports, because its store starts empty.
+            // `lasts` is false for a standalone agent. Its store is empty after every restart, so
+            // the agent does not cache exports.
             let lasts = store.leases_expire();
             let cached = if lasts { cache::read(&folder).await } else { None };
             let known = cached.as_ref().map(|cached| cached.known);

@@ -82,9 +82,9 @@ struct PublisherState {
     exports_written: i64,
     presence_written: i64,
     slots_written: BTreeMap<ExportTopic, i64>,
-    /// The fields of a large export are stored in chunks. The key of this map is the digest of
-    /// those fields. The value holds the indexes of the chunks that are in the store. `None` while
-    /// the indexes are unknown.
+    /// Which chunks are in the store, or `None` if that is not known yet. The fields of a large
+    /// export are split into numbered chunks. This map goes from the digest of the fields to the
+    /// chunk numbers.
     bodies: Option<BTreeMap<String, BTreeSet<usize>>>,
     lifetimes: Leases,
     /// True if the store is known to hold exactly the wanted exports. The flag is reset when the
@@ -235,8 +235,8 @@ impl Publisher {
             return Ok(next);
         }
         // The publisher compares the wanted exports with the stored exports in `own`. Another task
-        // loads the stored exports, one topic at a time. Wait until it has loaded the topic of
-        // every wanted export.
+        // loads the stored exports, one topic (channel and kind) at a time. Wait until that task
+        // has loaded the topic of every wanted export.
         let known = |export: &WantedExport| own.slots.contains_key(&export.slot());
         if wanted.is_some_and(|wanted| !wanted.iter().all(known)) {
             return Ok(next);
@@ -487,10 +487,10 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // Remember the latest known revision. Any write at or before this revision is attributed to
-        // an earlier agent. From now on, only this process should write this host's exports. A
-        // later write by another process means that a second agent is using a copy of this state
-        // directory. The function `standing` detects such a write.
+        // From now on, only this process should write this host's exports. If another process
+        // writes them, a second agent is using a copy of this state directory. Remember the latest
+        // known revision, so that `standing` can tell such a write from the writes of earlier
+        // agents.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the calls of `lease` and `commit`. The next step gets a new
@@ -621,8 +621,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Sends the publishing status to the agent's loop. The two numbers become
-    /// [`PublishView::exports`] and [`PublishView::stays`].
+    /// Sends the publishing status to the agent's loop. [`PublishView`] explains the counts
+    /// `exports` and `stays`.
     fn report(&self, (exports, stays): (usize, usize), messages: Vec<String>) {
         self.update_view(PublishView { exports, stays, messages, retrying: false });
     }
@@ -642,7 +642,7 @@ impl Publisher {
 
     fn failed(&self, error: &StoreError) {
         // The full message of `Unavailable` starts with "the store does not answer". Omit those
-        // words, because `commit` also returns `Unavailable` for a write conflict.
+        // words, because they can be wrong: `commit` also returns this error for a write conflict.
         let why = match error {
             StoreError::Unavailable(why) => why.clone(),
             other => other.to_string(),

@@ -19,8 +19,8 @@ use crate::store::follow::{FollowEvent, follow};
 /// its keys have been read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SealKeys {
-    /// The agent uses `own` to check that the store has this host's public key. At first, `own`
-    /// holds only that key. Once the agent has fetched the keys of all hosts, `own` equals `all`.
+    /// The agent uses this set of keys to check that its own public key is in the store. At first,
+    /// the set holds only that key, or is empty. Once `all` is known, both sets are equal.
     pub(super) own: Option<Arc<Keys>>,
     /// The public key of each host. The agent does not fetch these keys until this host has an
     /// export to encrypt.

@@ -57,7 +57,10 @@ impl Sealer {
     }
 
     /// Encrypts the exports that have sealed fields. Returns `None` if the encryption keys are
-    /// needed but not known yet. `since` is the revision at which etcd authentication was enabled.
+    /// needed but not known yet.
+    ///
+    /// The parameter `since` is the revision at which etcd authentication was enabled. Older public
+    /// keys are ignored, because any client could have written them.
     ///
     /// The flag `clean` means that this host's exports in the store are up to date. Newly encrypted
     /// exports are not in the store yet, so this method sets `clean` to false after encrypting.

@@ -29,8 +29,8 @@ use crate::store::{Change, Entry, PREFIX, Store};
 const FILE: &str = "site.json";
 /// How long to wait before asking etcd again whether authentication is enabled.
 const AUTH_RETRY: Duration = Duration::from_secs(2);
-/// How long the agent waits before it updates the etcd permissions. The wait starts with a change
-/// to the hosts, their labels or the policy. One update can then cover several changes.
+/// After a change to the hosts, their labels or the policy, the agent waits this long before it
+/// updates the etcd permissions. One update can then cover several changes.
 const CHANGE_DELAY: Duration = Duration::from_millis(500);
 
 /// Starts a task that watches the store for the host labels, the policy, and the list of
@@ -161,8 +161,8 @@ pub(crate) fn keep_permissions(requests: SiteRequests) {
     granted.mark_changed();
     tokio::spawn(async move {
         // Watch the list of hosts only if authentication is enabled. Without authentication, etcd
-        // permissions have no effect. Watching is costly, because every agent that watches receives
-        // an event for each new host.
+        // permissions have no effect. The watch is costly: for each new host, etcd sends an event
+        // to every watching agent.
         let (mut hosts, mut before) = (None, None);
         loop {
             tokio::select! {

@@ -472,7 +472,7 @@ async fn host_publishes_after_others_changed_during_an_outage() {
         let then = ops.into_iter().map(put).collect();
         site.store.inner.txn(Txn { when: vec![], then }).await.unwrap();
         site.store.gone.send_replace(false);
-        // Give h1 time to reconnect. During the outage, only the records of h2 were changed.
+        // Give h1 time to reconnect before its export changes.
         sleep(Duration::from_secs(10)).await;
         let content = format!("{round}");
         one.publish.send_replace(Some(vec![published("a", &content)]));

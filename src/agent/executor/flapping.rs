@@ -19,9 +19,8 @@ const SOON: Duration = Duration::from_millis(200);
 /// How many times a resource can run in quick succession before the agent starts to delay it. The
 /// limit is high, so the agent still restores a file immediately if a person deletes it many times.
 const FREE: u32 = 200;
-/// The base value for the delay between two runs of a resource. The first [`FREE`] runs in quick
-/// succession are not delayed. Each further run doubles the value. So the delays are 200 ms, then
-/// 400 ms, and so on.
+/// After [`FREE`] runs in quick succession, the agent delays each further run. The first delay is
+/// twice this constant. The delay then doubles with each run, up to [`DELAY_MAX`].
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay.
 const DELAY_MAX: Duration = Duration::from_secs(5);
@@ -70,8 +69,8 @@ pub(crate) enum Ended {
     InVain,
     /// The run undid a change that another program or host had made.
     Repaired,
-    /// The run failed, or its change does not suggest a conflict. For example, a change during a
-    /// refresh is normal.
+    /// The run failed, skipped a needed change, or made a change that is not a repair. For example,
+    /// a change during a refresh is not a repair.
     Busy,
 }
 

@@ -8,8 +8,8 @@ use crate::ident::ResourceId;
 use crate::kind::Outcome;
 
 /// The last result of each resource. A result is kept only if the run failed or skipped a needed
-/// change (as with `--noop`). Each result is stored with the vertex's generation, which changes
-/// when the resource is edited.
+/// change (as with `--noop`). The `u64` is the resource's generation, a number that changes when
+/// the resource is edited.
 #[derive(Debug, Default)]
 pub(crate) struct LoggedResults(HashMap<ResourceId, (u64, Result<Outcome, String>)>);
 

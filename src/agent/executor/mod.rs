@@ -491,9 +491,8 @@ impl Executor {
     /// these values are invalid, returns an event that reports the run as failed.
     ///
     /// A received value can change which path the resource must watch. This method then replaces
-    /// the resource's watch. If the new watch has an error, the method reports that error by
-    /// returning an `Event::Watching`. It also returns this event to clear an error of the old
-    /// watch.
+    /// the resource's watch. If the old or the new watch has an error, the method returns an
+    /// `Event::Watching`. That event clears the old error or reports the new one.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, refresh, received } = queued;
         let found = self.engine.vertex(&vertex)?;

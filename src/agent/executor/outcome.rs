@@ -29,8 +29,8 @@ const STEP_VERBS: [&str; 10] = [
 /// Builds the log text for a run that skipped its change, for example because of `--noop`.
 ///
 /// If `what` is a list of steps, each step is reworded: `content written` becomes
-/// `content would be written`. A text that reports a missing prerequisite stays as it is. Any other
-/// text only gets a prefix.
+/// `content would be written`. A text that starts with `cannot be applied yet` stays as it is. Any
+/// other text gets the prefix `would be changed:`.
 fn planned(what: &str) -> String {
     if what.starts_with(kind::NOT_YET) {
         return what.to_owned();

@@ -87,8 +87,7 @@ impl Executor {
         }
     }
 
-    /// Creates the `Finished` event for a queued run. The run was cancelled or timed out before it
-    /// could start.
+    /// Creates the `Finished` event for a run that was cancelled or timed out while in the queue.
     fn never_began(&mut self, waiting: QueuedRun) -> Event {
         let late = self.runs.late.remove(&waiting.run);
         let (result, failed) = result_of_unstarted(late);

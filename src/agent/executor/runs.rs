@@ -33,7 +33,8 @@ pub(crate) struct RunEnd {
     pub(crate) result: Result<Outcome, String>,
     /// The values that the run sends to other resources.
     pub(crate) sent: Fields,
-    /// The values that the run could not send, with the reasons.
+    /// Explains why some values cannot be sent to other resources. For example, a command's output
+    /// may be too long.
     pub(crate) withheld: Withheld,
     /// Whether another resource triggered the run.
     pub(crate) refreshed: bool,

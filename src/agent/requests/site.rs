@@ -486,11 +486,10 @@ impl SiteRequests {
             let Some(first) = of_host.first() else { continue };
             let host = name(&first.from)?;
             let presence = keys::presence(&host);
-            // Do not delete the exports of a running agent. An agent writes its presence key when
-            // it starts. So delete the exports only if that key has not changed since the exports
-            // were listed. Take the key's expected revision from the same snapshot as the list
-            // (`parts`). An agent may have started since that snapshot. With a revision from a
-            // later read, the guard would miss that start.
+            // The host's agent may have started since `parts` was read. Its exports must then stay.
+            // A starting agent writes its presence key, so the guard checks that this key is still
+            // the same as in `parts`. Do not read the key again here: the new value could already
+            // come from the started agent, and the guard would pass.
             let guard = match online.get(presence.as_str()).copied() {
                 // The host is online, but `Self::purge` did not skip it. That happens only if the
                 // host is decommissioned. Nobody collects the exports of a decommissioned host, so

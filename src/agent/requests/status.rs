@@ -144,8 +144,8 @@ impl Agent {
             && let Some(object) = status.as_object_mut()
         {
             object.extend(own);
-            // Use this host's current convergence record, since the stored one may be from before a
-            // restart.
+            // Each host reports in the store whether it has converged. This host's stored report
+            // may be from before a restart, so replace it with the current one.
             let mut heard = self.exchange.heard.borrow().clone();
             heard.extend(
                 self.exchange

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::paths::Wd;
 
-/// How long the list of mount points is cached. A short time is enough, because watches are added
-/// in quick batches. The list is then read only once per batch.
+/// How long the list of mount points is cached. The agent adds many watches in a burst, so even a
+/// short time avoids reading the list again for each watch.
 const FRESH: Duration = Duration::from_secs(1);
 
 /// The file in which the kernel lists the mount points of this process.

@@ -407,10 +407,9 @@ impl PathRegistry {
         Some(WatchCommand::List { dir, follow })
     }
 
-    /// Whether this directory was requested through [`PathRegistry::add`]. For example, adding the
-    /// path `/a/b` requests `/` and `/a`. With any scope other than `Scope::Entry`, the directory
-    /// `/a/b` is requested too. Returns false for a directory that was only found by listing a
-    /// watched tree.
+    /// Whether this directory is a path that was passed to [`PathRegistry::add`], or an ancestor of
+    /// such a path. With [`Scope::Entry`], only the ancestors count. Returns false for a directory
+    /// that was only found by listing a watched tree.
     fn is_requested(&self, path: &Path) -> bool {
         self.dirs.get(path).is_some_and(|dir| dir.requests > 0)
     }
@@ -483,9 +482,10 @@ impl PathRegistry {
         }
     }
 
-    /// Handles an inotify event, and returns the affected watch IDs. After the event, more
-    /// directories may need an inotify watch. So the caller must first run all commands from
-    /// [`PathRegistry::next_command`], and only then report the IDs.
+    /// Handles an inotify event, and returns the affected watch IDs.
+    ///
+    /// The caller must run all commands from [`PathRegistry::next_command`] before it reports the
+    /// IDs. Otherwise, a new directory may have no watch yet, and a change in it could be missed.
     pub(super) fn event(
         &mut self,
         wd: Wd,

@@ -23,8 +23,8 @@ const EVENT_MAX: usize = 16 + 256;
 const IRRELEVANT_READS: u32 = 8;
 
 /// The shortest pause between reads of the inotify queue. Pauses begin after a burst of events that
-/// concern no watched path. The agent itself can cause such a burst by renaming files. A pause is
-/// long enough for several renames, so the reader can handle them all in one read.
+/// concern no watched path. The agent itself can cause such a burst by renaming files. During one
+/// pause, the events of several renames pile up. A single read then fetches them all.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The upper limit for the pause between reads of the inotify queue. The pause grows while
@@ -44,8 +44,9 @@ pub(super) struct InotifyQueue {
     queue: Option<Queue>,
     buffer: Vec<u8>,
     /// How many reads in a row were irrelevant. A read is irrelevant if none of its events concerns
-    /// a watched path. The field `last` is the time of the latest read.
+    /// a watched path.
     irrelevant: u32,
+    /// The time of the latest read.
     last: Option<Instant>,
 }
 

@@ -406,8 +406,8 @@ fn differing_files(inputs: &BTreeMap<String, Vec<u8>>, old: &str, new: &str) -> 
     let mut all = removed.chain(written).map(|(path, what)| format!("{} {what}", shown(path)));
     let named = all.by_ref().take(NAMED_FILES).collect::<Vec<_>>().join(", ");
     Some(match all.count() {
-        // The same files exist in both directories, with the same contents. So the difference is
-        // either in the executable bits or in the names of the two directories.
+        // No file was added, changed or removed. So either the directory was renamed, or a file's
+        // executable bit changed.
         _ if named.is_empty() => "differs".to_owned(),
         0 => named,
         more => format!("{named}, and {more} more"),

@@ -80,10 +80,9 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     records.replace(&policy::key(), rules);
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
-    // The field `proved` holds the revision at which etcd began to authenticate writers. An export
-    // counts as authenticated only if it was written after that revision. Each host therefore
-    // rewrites its older exports once authentication is enabled. The deploy check assumes that all
-    // hosts have finished rewriting. So set `proved` to 0, which makes all exports count as
+    // Normally, `proved` is the revision at which etcd began to authenticate writers. Older exports
+    // count as unauthenticated, so each host writes its exports again. When checking a deploy,
+    // assume that all hosts have already done so. A `proved` of 0 makes all exports count as
     // authenticated.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })

@@ -83,7 +83,7 @@ impl Writer {
     }
 
     /// Takes the lock if it is free. Otherwise, returns `Ok(Err(snapshot))` with a snapshot of the
-    /// lock key. The snapshot is empty if the other command has just released the lock.
+    /// lock key. The snapshot is empty if the lock was released right after this attempt.
     async fn try_lock(
         store: &Arc<dyn Store>,
         by: &str,
@@ -196,7 +196,7 @@ impl Upload<'_> {
             return Ok(committed.applied);
         }
         // The transaction was retried, and the retry failed. But an earlier attempt may have
-        // succeeded without a response. So check whether the deploy is in the store.
+        // succeeded, and only its response was lost. So check whether the deploy is in the store.
         let deploys = read_deploys(store).await.map_err(|error| self.uncertain(error))?;
         Ok(deploys.get(self.id) == Some(&self.record))
     }

@@ -1,6 +1,6 @@
-//! Command-line flags of the etcd process, and the etcd versions that support them. Some flags have
-//! different defaults in different etcd versions. The defaults of other flags could make etcd
-//! create a new cluster by accident. The agent therefore sets all of these flags explicitly.
+//! Command-line flags of the etcd process, and the etcd versions that support them. The agent sets
+//! flags explicitly instead of relying on etcd's defaults. Some defaults differ between etcd
+//! versions, and others could make etcd create a new cluster by accident.
 
 use std::path::Path;
 

@@ -74,8 +74,8 @@ impl Explanation {
         Explanation { v: keys::VERSION, by: by.into(), term, at, seen, held: held(decision) }
     }
 
-    /// Recomputes the list of waiting hosts (`held`) from `self.seen`. Uses the rules of this
-    /// quorate version.
+    /// Recomputes the list of waiting hosts (`held`) from `self.seen`. The list may change if
+    /// another version of quorate wrote the explanation.
     pub fn again(self) -> Explanation {
         let held = held(&decide(&self.seen));
         Explanation { held, ..self }
@@ -83,10 +83,9 @@ impl Explanation {
 
     /// Returns `true` if no host is in the middle of joining.
     ///
-    /// A learner counts as joined once it has caught up and is ready, even though it has no vote.
-    /// Waiting for its promotion could take a long time. The controller writes an [`Explanation`]
-    /// only when it has no change to make. So a learner that appears here is not about to be
-    /// promoted.
+    /// A learner counts as joined once it has caught up and is ready, because it may stay a learner
+    /// for a long time. The controller is not about to promote it: the controller writes an
+    /// [`Explanation`] only when it has no change to make.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

@@ -139,7 +139,8 @@ pub fn even(n: u16, to: usize) -> Option<String> {
 }
 
 /// Returns a note if the cluster has too few hosts to reach its desired size. The function counts
-/// the hosts that are voters or could become voters. An even desired size always gives `None`.
+/// the hosts that are voters or could become voters. Returns `None` if the desired size is even,
+/// because [`even`] covers that case.
 pub fn short(seen: &DecisionInput) -> Option<String> {
     let wanted = usize::from(seen.desired);
     let more = wanted.checked_sub(seen.candidates()).filter(|more| *more > 0 && wanted % 2 == 1)?;

@@ -243,7 +243,7 @@ pub fn endpoints(list: &EndpointsRecord, seen: Option<i64>, fence: LeaderClaim) 
 }
 
 /// Stores the controller's [`Explanation`], so that other hosts can show it. The explanation says
-/// why hosts keep their roles.
+/// why the controller is not changing a host's role, such as why a learner has no vote yet.
 pub fn explanation(explanation: &Explanation, fence: LeaderClaim) -> Txn {
     Txn {
         when: vec![fence.holds()],

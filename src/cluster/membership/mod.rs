@@ -104,8 +104,8 @@ pub enum Wording {
     Text(&'static str),
     /// The message of the most recently handled [`Event`].
     Heard,
-    /// The reason why this host has no usable etcd program. There is no text if the host is
-    /// configured as a client.
+    /// The reason why no usable etcd binary was found on this host. A host that is configured as a
+    /// client needs no etcd, so it shows no text.
     NoEtcd,
     /// The same message as [`Wording::Heard`], plus a note that asks an operator to solve the
     /// problem.

@@ -211,9 +211,9 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         assert_eq!(tell(&mut one, 1, &[Done, Unlisted]), []);
         assert_eq!(tell(&mut one, 2, &[Done, Unlisted]), [removed, Kill]);
     }
-    // `Unlisted` is ignored while a host creates or joins a cluster. A joining host does not need
-    // this event. The host notices its removal anyway, because the controller deletes the request
-    // to start etcd.
+    // `Unlisted` is ignored while a host creates or joins a cluster. A joining host notices its
+    // removal in another way. The store holds a request for this host to start etcd, and the
+    // controller deletes that request.
     for phase in [Phase::Bootstrapping, Phase::Joining] {
         assert_eq!(starting(phase).step(seconds(5), Unlisted), [], "{phase:?}");
     }
@@ -255,8 +255,8 @@ fn member_without_a_leader_waits_for_quorum() {
     for (phase, event, said) in [
         (Phase::Member, look(true, false, false), waits(few)),
         (Phase::Joining, look(true, false, true), waits(few)),
-        // Here the local etcd does not answer at all. In `Phase::Member`, this host reports that it
-        // is waiting if the other members have no quorum. With a quorum, this host reports nothing.
+        // Here the local etcd does not answer at all. If the other members have no quorum, a host
+        // in `Phase::Member` reports "waiting for quorum". Otherwise, it reports nothing.
         (Phase::Member, mute(false), waits(few)),
         (Phase::Member, mute(true), vec![]),
         (Phase::Joining, mute(false), vec![]),
@@ -351,10 +351,9 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // Above, the join timed out. The store did not answer, so the host could not cancel the join.
-    // The host restarted etcd and continued the same join, so no failure was counted. Now let the
-    // join time out again, and let the cancellation succeed. This counts as the first failure, so
-    // the host has to wait only 5 s.
+    // The timeout above does not count as a failed join. The store did not answer, so the host
+    // continued the join instead of cancelling it. Now the join times out again, and the host
+    // cancels it. The host then waits only 5 s, which is the pause after a first failure.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());

@@ -271,9 +271,9 @@ pub struct VolunteerRecord {
 pub struct ControllerRecord {
     /// The format version ([`VERSION`]).
     pub v: u32,
-    /// The host that runs the controller and the etcd leader.
+    /// The host that runs the controller. This host is also the etcd leader.
     pub host: String,
-    /// The instance ID of the state directory on the controller's host.
+    /// The random ID that identifies the state directory on the controller's host.
     pub instance: String,
     /// The etcd member ID of the leader.
     #[serde(with = "hex")]
@@ -316,7 +316,7 @@ pub struct ChangeRecord {
     pub seq: i64,
     /// The kind of change.
     pub kind: ChangeKind,
-    /// The host whose member is added, promoted or removed.
+    /// The host that is being added, promoted or removed.
     pub host: String,
     /// The ID of the affected member; 0 when adding a member, which has no ID yet.
     #[serde(with = "hex")]
@@ -327,9 +327,8 @@ pub struct ChangeRecord {
     pub by: String,
     /// When the change began, in seconds since 1970; for display only.
     pub started: u64,
-    /// The reason for the change, as text. The controller compares this text with the texts of
-    /// `RemovalReason::FAILURES`. A match means that the member is being removed because its join
-    /// failed.
+    /// The reason for the change, as text. The controller relies on the exact wording to recognise
+    /// a removal after a failed join (see `RemovalReason::FAILURES`).
     pub why: String,
     /// After this number of seconds, a controller cancels the change.
     #[serde(default = "change_deadline")]
@@ -357,9 +356,8 @@ pub struct NominateRecord {
     pub token: String,
     /// `name=url` of every member, from etcd's response to the `MemberAdd` request.
     pub initial_cluster: Vec<String>,
-    /// Whether the new member's etcd accepts only peers that present a member certificate. A member
-    /// certificate marks its owner as a cluster member. The field is true only if every member has
-    /// a member certificate.
+    /// Whether the new etcd server accepts only peers whose certificate marks them as cluster
+    /// members. True only if every member has such a certificate.
     #[serde(default, skip_serializing_if = "is_false")]
     pub members_only: bool,
 }
@@ -414,7 +412,7 @@ pub struct SiteRecord {
 /// The value of [`LeaveRecord::reason`] for a host whose etcd data is lost or unusable.
 pub const DISK_LOST: &str = "disk-lost";
 
-/// The record under the key `leave/H`: a request to remove the member of host H.
+/// The record under the key `leave/H`: a request to remove host H from etcd's member list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaveRecord {
     /// The format version ([`VERSION`]).

@@ -71,8 +71,7 @@ pub struct Cluster {
     /// Whether reading the store succeeded. After a failure, the report lists only the etcd
     /// members.
     pub readable: bool,
-    /// Describes which hosts have restricted write access to the store. `None` while authentication
-    /// is disabled.
+    /// A summary of what the hosts may write to the store. `None` while authentication is disabled.
     #[serde(default)]
     pub protected: Option<String>,
 }
@@ -212,9 +211,9 @@ fn cluster(facts: &Facts<'_>, view: &ClusterView) -> Cluster {
     }
 }
 
-/// Describes which hosts have restricted write access. Returns `None` if authentication is
-/// disabled. Members are never restricted: they have etcd's data and the CA's key, and could bypass
-/// any limit.
+/// Describes what the hosts may write to the store. Returns `None` if authentication is disabled.
+/// Members may write everything: they have etcd's data and the CA's key, so they could bypass any
+/// limit.
 fn protected(view: &ClusterView, records: &Records) -> Option<String> {
     records.auth.as_ref().filter(|auth| auth.on)?;
     let members: Vec<&str> = view.members.iter().map(|one| one.host.as_str()).collect();

@@ -12,9 +12,8 @@ use crate::cluster::leader::explanation::Explanation;
 use crate::cluster::records::keys;
 use crate::store::{Change, Entry, Store, StoreError};
 
-/// The longest time that a new host waits for the cluster to form. After this time, tasks outside
-/// the cluster module start to use the store. This is enough time for seven hosts to form a
-/// cluster.
+/// The longest time that a new host waits for the cluster to form. Seven hosts can form a
+/// cluster in this time. After the wait, tasks outside the cluster module start to use the store.
 pub(super) const FORMS: Duration = Duration::from_secs(3);
 
 /// Decides when tasks outside the cluster module may start to use the store. These tasks always

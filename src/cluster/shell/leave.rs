@@ -265,9 +265,9 @@ async fn note_absence(agent: &Context) -> bool {
         seconds: AWAY.as_secs(),
         why: "the agent was stopped".into(),
     };
-    // An operator may have announced a longer absence with `quorate cluster away`. If so, keep that
-    // record. The agent deletes any old record at startup, so this record is not from an earlier
-    // absence.
+    // An operator may have announced a longer absence with `quorate cluster away`. If so, keep the
+    // operator's record. It cannot be left over from an earlier absence, because the agent deletes
+    // old records at startup.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

@@ -125,8 +125,8 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Keeps refreshing the lease. Returns when the lease is lost, or when the key `host/NAME` must be
-/// written again.
+/// Keeps refreshing the lease. Returns when the lease is lost. Also returns when this host's
+/// details have changed, so that the caller can write them to the key `host/NAME`.
 async fn keep(agent: &Context, claim: NameClaim) {
     let mut last = Instant::now();
     loop {

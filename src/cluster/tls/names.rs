@@ -39,7 +39,7 @@ pub fn deployer(name: &str) -> String {
     format!("{DEPLOYER}{}", name.strip_prefix(DEPLOYER).unwrap_or(name))
 }
 
-/// Returns a deployer's name without its prefix, or `None` for the name of a host.
+/// Turns `deployer:ann` into `ann`. Returns `None` for a host name such as `h1`.
 pub fn of_deployer(host: &str) -> Option<&str> {
     host.strip_prefix(DEPLOYER)
 }

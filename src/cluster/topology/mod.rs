@@ -157,9 +157,9 @@ impl Topology {
         .collect()
     }
 
-    /// Whether the store has the public key of every member. If so, all members run a quorate
-    /// version that uses member certificates. etcd can then require such a certificate from its
-    /// peers without locking any member out.
+    /// Whether the store has the public key of every member. Only agents that use member
+    /// certificates provide a key. So if no key is missing, etcd can require a member certificate
+    /// from its peers without locking any member out.
     pub fn are_all_noted(&self) -> bool {
         self.members.iter().all(|member| self.records.noted.contains(&member.id))
     }
@@ -187,8 +187,8 @@ impl Topology {
         self.records.leaves.values().any(|wish| wish.record.member == member)
     }
 
-    /// Whether this member's etcd data is known to be lost or unusable. After such a loss, the
-    /// member's host asks the cluster to remove the member, and gives the loss as the reason.
+    /// Whether the member's host has reported that the member's etcd data is lost or unusable. A
+    /// host reports this by writing a leave request with the reason [`keys::DISK_LOST`].
     pub fn has_discarded(&self, member: u64) -> bool {
         let mut requests = self.records.leaves.values().map(|wish| &wish.record);
         requests.any(|request| request.member == member && request.reason == keys::DISK_LOST)

@@ -261,9 +261,8 @@ impl Model {
     /// Checks that every event was followed by a run.
     pub(super) fn check_events(&self) -> CheckResult {
         for life in self.vertices.values() {
-            // A poll counts as an event too. The rate limit can delay a poll, but the poll is not
-            // lost. During that delay, `is_routine_check` returns true, so the check below
-            // succeeds.
+            // A poll counts as an event too. If the rate limit delays a poll, the poll has had no
+            // run yet, but it is not lost. In that case, `is_routine_check` returns true.
             let known = life.touched <= life.started || life.is_routine_check();
             ensure!(known, "an event of {} was lost", life.vertex);
         }

@@ -152,9 +152,9 @@ impl ModelVertex {
         }
     }
 
-    /// Makes this vertex due for a run after a watch event or a poll. This normally resets the
-    /// retry count. A vertex with the meta parameter `poll` keeps its count, since a poll does not
-    /// mean that anything has changed.
+    /// Handles a watch event or a poll: the vertex must run again. The retry count is normally
+    /// reset. A vertex with the meta parameter `poll` keeps its count, since a poll does not mean
+    /// that anything has changed.
     fn add_event(&mut self, clock: u64) {
         let used = self.used;
         self.add_reason(clock);

@@ -127,7 +127,8 @@ pub(super) struct Candidate {
     pub(super) target: Option<PathBuf>,
     /// The directory that the resource's paths must stay inside.
     pub(super) within: Option<Arc<Path>>,
-    /// The rule that selected the export. `None` for a legacy rule (in mgmt's format).
+    /// The rule that selected the export. `None` if the rule has the short legacy format, which
+    /// comes from the configuration tool mgmt.
     pub(super) rule: Option<Arc<CompiledRule>>,
     pub(super) revision: i64,
 }

@@ -179,8 +179,8 @@ fn cause<'a>(
     exports.get(good).copied().filter(|_| is_same)
 }
 
-/// Returns the template variables for these exports. If some fields were decrypted, the result
-/// holds two sets of variables: one with those fields, and one without them.
+/// Returns the template variables for these exports. Decrypted fields appear only in a second set
+/// of variables, so that they cannot leak into logs; see [`TemplateValues`].
 fn seen<'a>(
     context: &'a Context<'_>,
     exports: &[&'a Export],

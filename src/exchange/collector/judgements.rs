@@ -96,9 +96,10 @@ pub(super) struct Sorted<'a> {
 
 impl<'a> Sorted<'a> {
     /// Groups the exports by what the rules decided. Some exports become resources of their own.
-    /// Others are combined into one resource (`gather`), and the rest are not applied. A rule can
-    /// delay a change because of its `wait` setting. The `waiting` map holds the older decisions of
-    /// each such rule. These older decisions replace the rule's current ones in the `judged` list.
+    /// Others are combined into one resource (`gather`), and the rest are not applied.
+    ///
+    /// A rule with a `wait` setting can delay a change. During the delay, this function uses the
+    /// rule's earlier decisions from `waiting`, and ignores its current decisions in `judged`.
     pub(super) fn of(
         rules: usize,
         me: &ThisHost,

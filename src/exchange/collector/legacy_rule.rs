@@ -89,8 +89,9 @@ pub(super) fn take(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candida
     make(rule, one).map_err(|(code, text)| held(address.id(), &address.from, code, &text, None))
 }
 
-/// Builds the error for an export that needs an entry in the rule's `allow` list. Legacy rules (in
-/// mgmt's format) have no such list, so they always reject the export.
+/// Builds the error for an export that can be collected only with explicit permission. A rule gives
+/// permission in its `allow` list. Legacy rules (in mgmt's format) have no such list, so they
+/// always reject the export.
 fn cannot_allow(what: &str, consent: Consent) -> (ReasonCode, String) {
     let word = consent.as_str();
     (

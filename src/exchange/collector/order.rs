@@ -140,9 +140,8 @@ fn way(after: &Followers, from: &ResourceId, to: &ResourceId) -> Option<Vec<Reso
                 last = before;
             }
             way.reverse();
-            // The caller reports this path as a cycle. For example, the path is `[a, b, c]`, and
-            // the caller wants to add the edge `c -> a`. Return `[c, a, b]`, so that the reported
-            // cycle begins with the new edge.
+            // If the path is `[a, b, c]`, the caller's new edge `c -> a` would create a cycle.
+            // Return `[c, a, b]`, so that the cycle in the error message begins with that edge.
             way.rotate_right(1);
             return Some(way);
         }

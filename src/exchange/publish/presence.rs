@@ -46,7 +46,8 @@ pub enum Rival {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PresenceState {
     /// This agent wrote the presence record, either in this process or before a restart. The agent
-    /// keeps the session ID from the record, because a new ID could make the host's exports expire.
+    /// keeps the session ID from the record. A new ID would end the old session, and all exports
+    /// with the lifetime `session` would expire.
     Ours {
         /// The lease to keep alive.
         lease: LeaseId,

@@ -47,8 +47,8 @@ pub struct Publisher {
     /// The session ID of the agent that wrote this record. The host's exports are live as long as
     /// the host's presence record contains the same session ID.
     pub session: String,
-    /// The version number ("generation") of the host's exports after the last completed update. A
-    /// record with a higher number belongs to an update that is not finished yet.
+    /// The version number ("generation") of the host's exports after the last completed update. If
+    /// an export record has a higher number, it belongs to an unfinished update.
     #[serde(rename = "gen")]
     pub generation: u64,
     /// How many exports the host has published in this generation.
@@ -92,8 +92,8 @@ impl Publisher {
         }
     }
 
-    /// Adds the total number of records, and one checksum for the records of each topic
-    /// (`CHANNEL/KIND`).
+    /// Fills in the summary of the host's exports. `count` is the number of exports. `sets` maps
+    /// each topic (`CHANNEL/KIND`) to the checksum of its exports.
     pub fn with_sets(mut self, count: usize, sets: BTreeMap<String, String>) -> Self {
         self.count = count;
         let lines: String = sets.iter().map(|(slot, sum)| format!("{slot} {sum}\n")).collect();

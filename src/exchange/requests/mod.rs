@@ -66,8 +66,8 @@ pub enum Request {
     Auth(AuthVerb),
     /// Removes the export records of offline or decommissioned hosts from the store.
     Purge {
-        /// Restricts the purge to the host with this name. With `None`, the purge removes only the
-        /// records in the state `gone` or `decommissioned`.
+        /// The host whose export records are removed. With `None`, the purge removes only expired
+        /// exports and the exports of decommissioned hosts.
         from: Option<String>,
         /// If true, the agent lists the matching records but does not remove them.
         dry: bool,

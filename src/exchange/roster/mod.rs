@@ -161,8 +161,8 @@ impl Roster {
         self.settle()
     }
 
-    /// The separately stored fields (bodies) that must still be fetched. The key of the map is the
-    /// body's digest. Each entry also names a host that has published the body.
+    /// The bodies that must still be fetched. A body holds the fields of a large export. The map
+    /// key is the body's digest. Each entry also names a host that has published the body.
     pub fn missing(&self) -> BTreeMap<String, (HostName, Body)> {
         let waiting = self.apart().filter(|(_, known)| known.waits);
         let named = waiting.filter_map(|(address, known)| {
@@ -238,9 +238,9 @@ impl Roster {
         self.hosts.get(host)?.present.as_ref()
     }
 
-    /// Returns the etcd leases for the exports of `host`. An export can have a lifetime, such as
-    /// 600 seconds. The host has one lease per lifetime, and the map key is that number of seconds.
-    /// After the host has stopped, such an export stays live until its lease expires.
+    /// Returns the etcd leases for the exports of `host`. Exports with the same lifetime, such as
+    /// 600 seconds, share one lease. The map key is the lifetime in seconds. After the host has
+    /// stopped, these exports stay live until their lease expires.
     pub fn lifetimes(&self, host: &HostName) -> BTreeMap<u64, Option<LeaseId>> {
         self.hosts.get(host).map(|host| host.lifetimes.clone()).unwrap_or_default()
     }

@@ -151,10 +151,9 @@ type History = (String, Vec<Option<Vec<u8>>>);
 fn any_history() -> impl Strategy<Value = Vec<History>> {
     let from = || prop_oneof![Just("h1"), Just("h2"), Just("h10")];
     let name = prop_oneof![Just("a"), Just("b"), Just("/c")];
-    // Give each export record a version number (generation) from 1 to 4. Each host also announces
-    // its latest complete version, in its publisher record. The roster does not use exports with a
-    // higher version. Hosts h1 and h2 eventually announce version 5 (see below). So in the end,
-    // none of their exports has a version that is too high.
+    // Give each export record a version (generation) from 1 to 4. A host announces its latest
+    // complete version in its publisher record, and the roster ignores newer exports. Hosts h1 and
+    // h2 eventually announce version 5 (see below), which covers all their exports.
     let value = (1..5u64, any::<bool>(), 0..8u8).prop_map(|(generation, permanent, odd)| {
         let life = if permanent { Life::Permanent } else { Life::Session };
         match odd {

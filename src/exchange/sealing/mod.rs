@@ -120,8 +120,8 @@ pub struct Sealer<'a> {
 }
 
 impl Sealer<'_> {
-    /// Encrypts the fields named in the export's `seal` list. If this fails, the result contains
-    /// the reason.
+    /// Encrypts the fields named in the export's `seal` list. If this fails, the returned export
+    /// omits those fields and has the reason in [`Sealing::Waits`].
     pub fn seal(&self, export: &WantedExport) -> WantedExport {
         match &export.sealing {
             Sealing::Wanted(names) => self.sealed(export, names).unwrap_or_else(|why| {

@@ -122,8 +122,8 @@ fn sealed_export_is_collected_only_by_named_hosts() {
     assert_eq!(text(&legacy, "content").as_deref(), Some(SECRET));
 }
 
-/// First, lb1 collects an encrypted file from web1. Next, web1 replaces that export with a new list
-/// of exports (the parameter `then`). Returns whether lb1 removes the collected file as a result.
+/// Lets lb1 collect an encrypted file from web1, and then replaces web1's exports with the list
+/// `then`. Returns whether lb1 removes the collected file as a result.
 fn is_removed(then: &[WantedExport], key_then: u8, rest_of_rule: &str) -> bool {
     let rule =
         format!("rule: r, kind: file, within: /, gone: remove, allow: [remove]{rest_of_rule}");

@@ -101,9 +101,8 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         // - The source of a copy did not have the expected size (`unsteady`).
         // - This attempt used a cached directory handle (`kept`), which may be out of date.
         //
-        // Check the path again to see whether it has changed. This check bypasses the cache
-        // `job.ways`, which was just cleared. The cache must stay empty, because the next attempt
-        // needs a fresh directory handle.
+        // Check whether the path has changed. Do not use the directory cache `job.ways` for this
+        // check. The cache must stay empty, so that the next attempt opens the directory again.
         let way = find_way(job.at(path), &OpenDirectories::default()).map_err(cannot_look)?;
         let now = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
         return Err(if now == observed && !unsteady && !kept {

@@ -74,7 +74,7 @@ impl Declared {
 pub(super) struct Fragment {
     /// The normalized absolute path.
     pub(super) path: PathBuf,
-    /// Whether the path is a directory. A directory stands for all its files, sorted by name.
+    /// Whether the path is a directory. If so, its files are joined in the order of their names.
     pub(super) directory: bool,
 }
 
@@ -288,8 +288,8 @@ pub(super) fn plan(
             Ok(vec![Action::Write { rights: kept(attributes, rights), new: false }])
         }
         // An existing link is replaced, not followed. So an attacker cannot use a link to redirect
-        // the write. These replacements do not need `force`, because they are no more destructive
-        // than overwriting a file.
+        // the write. Replacing a link, or replacing a file with a link, is no more destructive than
+        // overwriting a file. So neither needs `force`.
         (Observed::Link { .. }, Form::File | Form::Link) | (Observed::File { .. }, Form::Link) => {
             Ok(make(None))
         }

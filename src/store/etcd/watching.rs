@@ -109,7 +109,7 @@ async fn forward(
             Ok(Ok(None)) => return Failure::Switch("the watch ended".into()),
             Ok(Err(error)) => return classify(&error),
             // A progress request got no answer, but the watch may still be healthy. A watch often
-            // starts at a revision that does not exist yet. Until that revision exists, etcd
+            // starts at the store's next revision. Until a write creates that revision, etcd
             // ignores the watch's progress requests (since 3.4.38, 3.5.22 and 3.6.2). Silence
             // therefore does not prove that the member is down. Send a read request to find out. If
             // the member answers, continue watching.

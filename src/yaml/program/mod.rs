@@ -64,8 +64,8 @@ pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Par
             }
             "comment" => {}
             "resources" => resources(kinds, value, &mut program, &mut shelf, sink),
-            // Read the edges after the resources. If a resource and an edge name the same unknown
-            // kind, this order ensures that only the resource gets the error.
+            // Read the edges after the resources. This way, an unknown kind that appears in both a
+            // resource and an edge is reported only for the resource.
             "edges" => edges.push(value),
             "collect" => rules::read(kinds, &value, &mut program.collect, sink),
             "remote" => {

@@ -1,6 +1,6 @@
-//! Reads the `collect` rules of a file. This module reads legacy rules. A legacy rule has only the
-//! keys `kind` and `pattern`, as in mgmt. The module `rule` reads all other rules, called full
-//! rules.
+//! Reads the `collect` rules of a file. A rule has one of two forms. The short (legacy) form comes
+//! from mgmt, and has only the keys `kind` and `pattern`. The full form has more keys, and is read
+//! by the submodule `rule`.
 
 pub(crate) mod policy;
 pub(crate) mod rule;

@@ -83,8 +83,8 @@ pub(crate) fn parsed_document(text: &str, sink: &mut Findings) -> Option<Documen
     Some(Document { root: root?, is_plain })
 }
 
-/// Rewrites the text to a form that the parser accepts, and parses it. Returns `None` if the
-/// rewrite changes a value.
+/// The parser rejects some valid YAML, such as a tab after a colon. This function rewrites those
+/// parts and parses the text again. Returns `None` if that does not help or changes a value.
 fn mended(text: &str, places: &Places, sink: &mut Findings) -> Option<Rc<Node>> {
     let mended = mend::mend(text)?;
     let mut scratch = Findings::default();

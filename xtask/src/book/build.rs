@@ -58,8 +58,8 @@ pub(crate) fn run(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     }
     let out = args.folder(library)?;
     // The build deletes the contents of `out`, so reject a folder that may hold the user's files.
-    // Skip this check for the default folder, because only the toolkit writes there. An interrupted
-    // build can leave files in that folder, and the check could mistake them for the user's files.
+    // Skip this check for the default folder, because only xtask writes there. An interrupted build
+    // can leave files in that folder, and the check could mistake them for the user's files.
     if out != library.work().join("html") && !replaceable(&out) {
         let text = format!(
             "{} contains files other than built pages, and the build would delete them. Choose a \
@@ -101,7 +101,7 @@ fn replaceable(out: &Path) -> bool {
 /// Compiles xtask again with the feature `book`, which includes mdBook. Then runs `book build` with
 /// the new binary.
 fn again(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
-    // Pass `--workspace`, like the toolkit's other builds. The dependencies then get the same
+    // Pass `--workspace`, as xtask does in its other builds. The dependencies then get the same
     // features, so cargo does not have to compile them again.
     let mut cargo = paths::cargo();
     cargo.args(["build", "--quiet", "--workspace", "--bin", "xtask", "--features", "xtask/book"]);
@@ -155,8 +155,8 @@ fn check(out: &Path) -> anyhow::Result<Vec<String>> {
     let files = files(out)?;
     let mut pages = BTreeMap::new();
     for name in &files {
-        // Skip `404.html`, because its links are absolute. Relative links would break, since a
-        // server shows this page at any unknown URL.
+        // Skip `404.html`, because its links are absolute. They have to be absolute, since a server
+        // shows this page at any unknown URL.
         let kinds = [".html", ".css"];
         if kinds.iter().any(|kind| name.ends_with(kind)) && name != "404.html" {
             pages.insert(name.clone(), fs::read_to_string(out.join(name))?);

@@ -24,7 +24,7 @@ pub(crate) struct Library {
     root: PathBuf,
     /// The name of the book's folder.
     folder: String,
-    /// The folder for generated files: built pages, provenance, cache and logs.
+    /// The folder for generated files: built pages, `provenance.json`, cache and logs.
     work: PathBuf,
 }
 
@@ -119,7 +119,7 @@ impl Library {
         self.root.join(&self.folder)
     }
 
-    /// The folder for generated files: built pages, provenance, cache and logs.
+    /// The folder for generated files: built pages, `provenance.json`, cache and logs.
     pub(crate) fn work(&self) -> &Path {
         &self.work
     }

@@ -44,7 +44,7 @@ pub(crate) struct Stamp {
     /// The digest of the inputs that the nodes' image was built from.
     #[serde(default)]
     pub(crate) image: String,
-    /// The faults that the machine was able to inject, each with its injection method.
+    /// The faults that the verifying machine can inject, and how. Example: `partition by routes`.
     #[serde(default)]
     pub(crate) faults: Vec<String>,
     /// How long each chapter took to run, in seconds.

@@ -3,7 +3,7 @@
 
 /// Where a node's agent reads its graph.
 pub(super) const GRAPH: &str = "/etc/quorate/site.yaml";
-/// A shell command that prints all of a node's collected notes.
+/// A shell command that prints all the files that a node has collected.
 pub(super) const READ: &str = "cat /tmp/notes/* 2>/dev/null || true";
 
 /// Returns the graph file that each node runs. The graph exports a small file (a note) with the

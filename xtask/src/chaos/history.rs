@@ -66,9 +66,9 @@ impl Op {
 pub(super) struct Verdict {
     /// Acknowledged writes that are missing in the store, as `writer/number`.
     pub(super) lost: Vec<String>,
-    /// Counter values that reveal a lost or repeated increment. A value is listed if it was
-    /// acknowledged for two increments. An acknowledged value is also listed if it is higher than
-    /// the counter at the end of the test.
+    /// Counter values that reveal a lost or repeated increment. For example, 7 is listed if two
+    /// successful increments both set the counter to 7. It is also listed if an increment to 7
+    /// succeeded, but the counter is only 6 at the end of the test.
     pub(super) twice: Vec<u64>,
     /// Stale responses, which returned older data than an earlier response.
     pub(super) stale: Vec<String>,
@@ -212,7 +212,7 @@ mod tests {
         format!("{{\"level\":\"info\",\"msg\":\"{text}\"}}\n")
     }
 
-    /// Adds one election to a history, and checks the history.
+    /// Calls [`judge`] with one made-up election, because the check fails if there is none.
     fn judged(ops: &[Op], kept: &BTreeSet<(u8, u64)>, counter: u64) -> Verdict {
         judge(ops, kept, counter, &elections(&elected("a1", 2)))
     }

@@ -248,9 +248,8 @@ impl World {
     }
 
     /// Lists the actions that can come next. Too many faults at once would stop the cluster, and
-    /// leave no responses to check. So new faults become less likely once two faults are active. In
-    /// that state, 75% of the calls to this function omit all single-node faults and all network
-    /// faults.
+    /// the test would have no responses to check. So while two or more faults are active, there is
+    /// a 75% chance that the list has no single-node faults and no network faults.
     ///
     /// A power failure of all nodes is meant to stop the cluster. It is chosen separately, so the
     /// 75% rule does not apply to it.

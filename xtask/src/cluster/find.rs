@@ -1,9 +1,10 @@
-//! Finds clusters and nodes among the containers, networks and volumes that the engine lists.
+//! Finds clusters and nodes by asking the [`Engine`] for its containers, networks and volumes. The
+//! engine is either a container engine or the local engine, which runs plain processes.
 
 use super::plan::{Listed, names};
 use crate::engine::{Answer, Container, Engine};
 
-/// All containers, networks and volumes that the engine lists.
+/// All containers, networks and volumes that `engine` lists.
 pub(crate) async fn all(engine: &Engine) -> Answer<Listed> {
     let (containers, networks, volumes) =
         tokio::try_join!(engine.containers(), engine.networks(), engine.volumes())?;

@@ -143,9 +143,8 @@ fn whole(properties: &[(&str, Value)]) -> Value {
     schema
 }
 
-/// Returns the schema of a JSON object with a list under the key `name`. Most of these objects also
-/// have a `cluster` key. The output of `cluster ls` has no `cluster` key, because it covers all
-/// clusters.
+/// Returns the schema of a JSON object with a list under the key `name`. The object also has a
+/// `cluster` key, except in the output of `cluster ls`, which covers all clusters.
 fn list(name: &str, items: &Value) -> Value {
     let mut properties = vec![(name, array(items))];
     if name != "clusters" {

@@ -32,9 +32,8 @@ pub(crate) struct Terminal {
 }
 
 impl Engine {
-    /// Runs a command in a node. The node must be a plain process. The command uses the toolkit's
-    /// own terminal. If the node is a container, this function returns `None`. Use
-    /// [`Engine::terminal`] for containers.
+    /// Runs a command on the user's terminal, for a node that is a local process. Returns `None` if
+    /// the node is a container. Use [`Engine::terminal`] for containers.
     pub(crate) async fn interact(&self, id: &str, request: &ExecRequest) -> Option<Answer<i64>> {
         match &self.backend {
             Backend::Docker(_) => None,

@@ -1,7 +1,7 @@
 //! Builds the programs of this workspace that go into images: the agent and `netshim`.
 //!
 //! By default, nodes run the debug version of the agent. This saves minutes of build time, because
-//! cargo has already compiled the dependencies in debug mode for the toolkit. If an up-to-date
+//! cargo has already compiled the dependencies in debug mode for `xtask`. If an up-to-date
 //! optimised agent exists, nodes run that one instead. The commands `test`, `package` and `bench`
 //! build the optimised agent.
 //!
@@ -19,7 +19,7 @@ use super::stamp::{self, Seen};
 use crate::paths::{self, Exit};
 
 /// The command that builds the debug agent. With `--workspace`, the dependencies get the same Cargo
-/// features as in the toolkit's build, so cargo need not compile them again.
+/// features as in the build of `xtask`, so cargo need not compile them again.
 pub(crate) const COMMAND: &str = "cargo build --workspace --bin quorate";
 const AGENT: Program =
     Program { name: "the agent", command: COMMAND, place: "debug/quorate", memory: "agent.json" };

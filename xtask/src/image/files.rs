@@ -108,8 +108,8 @@ pub(crate) fn programs(chosen: &[(&PathBuf, &str)], arch: &str) -> anyhow::Resul
     Ok(with_parents(entries))
 }
 
-/// Returns an image layer that contains only `/run`. Helper containers need no agent. Their image
-/// has this layer in place of the agent's layer.
+/// Returns an image layer that contains only `/run`. The image with the network tools (`nft` and
+/// `tc`) needs no agent, so it has this layer instead of the agent's layer.
 pub(crate) fn nothing() -> Entries {
     with_parents(Entries::from([("run".to_owned(), Entry::Folder(0o755))]))
 }
@@ -125,8 +125,8 @@ struct Libraries {
     arch: String,
     dynamic: bool,
     seen: BTreeSet<PathBuf>,
-    /// Maps the path of each copied file on this machine to its path in the image. This avoids a
-    /// second copy of a file that has two names, such as the dynamic loader.
+    /// Maps each copied file's canonical path to its path in the image. Some files, such as the
+    /// dynamic loader, have two names. In the image, the second name becomes a link to the first.
     places: BTreeMap<PathBuf, PathBuf>,
     pending: Entries,
     inputs: Vec<PathBuf>,

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::Process;
 
-/// How long an agent may take to reach a state.
+/// How long to wait for an agent, for example until it reports the expected status.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 /// Time between two requests for an agent's status.
 const ASK_EVERY: Duration = Duration::from_millis(5);

@@ -18,9 +18,9 @@ use super::{Process, free_port, is_free, until};
 const FORMED: Duration = Duration::from_secs(60);
 /// How long a member may take to answer a probe.
 const SOON: Duration = Duration::from_millis(500);
-/// How often to check whether the agents have formed their cluster. Each check can query every
-/// host, which adds load to etcd. Benchmarks compare the agents with [`script`], which polls only
-/// one member at a time. So a shorter interval would be unfair to the agents.
+/// How often to check whether the agents have formed their cluster. A check may query every host,
+/// so more frequent checks would slow the cluster down. That would distort the benchmarks, because
+/// their baseline ([`script`]) polls only one member at a time.
 const PROBE_EVERY: Duration = Duration::from_millis(17);
 /// The exit code of `quorate deploy` if hosts are not ready in time.
 const NOT_READY: i32 = 6;

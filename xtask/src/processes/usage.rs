@@ -66,7 +66,7 @@ fn field(text: &str, name: &str) -> Option<u64> {
 }
 
 /// Returns the sum of user time and system time. The kernel reports both in hundredths of a second
-/// on all architectures that the toolkit supports.
+/// on all architectures that `xtask` supports.
 fn cpu(stat: &str) -> Option<Duration> {
     // Split at the last `)`, because the process name may itself contain parentheses.
     let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();

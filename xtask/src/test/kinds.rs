@@ -19,7 +19,7 @@ pub(super) struct Kind {
     /// Whether the tests spend most of their time waiting for a cluster. If so, they may run on
     /// more threads than the machine has processors.
     pub(super) waits: bool,
-    /// The group in which these tests run. Tests in different groups can run at the same time.
+    /// The queue in which these tests run. Different queues run in parallel.
     pub(super) lane: Lane,
     /// Whether the property tests get their own row in the table of results.
     pub(super) properties: bool,

@@ -1,4 +1,4 @@
-//! `cargo xtask`: builds the toolkit and runs it.
+//! `cargo xtask`: builds and runs the developer toolkit (the crate in `xtask/`).
 //!
 //! This program has no dependencies, so that cargo builds it within a second. Before the toolkit's
 //! first build, this program prints what it will build and how long that takes. The toolkit and the

@@ -28,7 +28,7 @@ const fn event(id: u64) -> WatchEvent {
     WatchEvent { id, happened: true, error: None, unclosed: false }
 }
 
-/// An event that means only "the command is running".
+/// An event that reports that the command is running. It does not report a change.
 const fn runs(id: u64) -> WatchEvent {
     WatchEvent { id, happened: false, error: None, unclosed: false }
 }

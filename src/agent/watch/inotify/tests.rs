@@ -224,9 +224,8 @@ async fn announced_move_is_reported_to_other_ids_only() {
     assert_eq!(scene.drain(3, "marker").await, BTreeSet::from([2]));
     put().unwrap();
     assert_eq!(scene.drain(3, "marker").await, BTreeSet::from([1, 2]), "the same name again");
-    // The agent has announced that it will rename the temporary file, but another process moves
-    // that file away. The other process then writes its own file under the same temporary name, and
-    // renames it into place.
+    // The watcher expects the agent to rename `.quorate-1` to `f`. But another process moves the
+    // agent's file away, writes its own `.quorate-1`, and renames that file to `f`.
     let stolen = || {
         fs::write(&temporary, "ours").unwrap();
         fs::rename(&temporary, &elsewhere).unwrap();

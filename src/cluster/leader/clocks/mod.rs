@@ -29,8 +29,8 @@ const PROGRESS: Duration = Duration::from_secs(60);
 /// first stay ready for this long.
 ///
 /// A controller that started less than 10 s ago does not wait. Such a controller cannot know how
-/// long the learner has already been ready. A new controller often replaces a failed leader, and
-/// the wait would delay that failover.
+/// long the learner has already been ready. Also, a controller often starts because the previous
+/// leader has failed. Waiting would then delay the recovery.
 const STABLE: Duration = Duration::from_secs(10);
 /// How long the controller waits before it removes a voter that an operator has added manually. The
 /// wait gives the operator time to start that voter. After the wait, the voter is removed even if

@@ -285,9 +285,8 @@ fn learner_without_order_or_agent_is_removed_at_once() {
 fn learner_may_vote_at_once_only_while_all_voters_are_up() {
     let stable = |seen: &Topology, from: u64, until: u64| {
         let mut clocks = clocks();
-        // Start the controller at second 0, long before the learner appears. This skips the
-        // controller's first 10 s, in which every ready learner counts as stable (fit to become a
-        // voter).
+        // In its first 10 s, a controller treats every ready learner as stable (fit to become a
+        // voter). To avoid that case, start the controller long before the learner appears.
         clocks.observe(&look(), seconds(0));
         (from..until).find(|n| clocks.observe(seen, seconds(*n)).learners[0].stable)
     };

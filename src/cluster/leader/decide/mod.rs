@@ -29,10 +29,10 @@ pub struct Voter {
     /// Whether the voter is healthy. A healthy voter reports the expected cluster ID and member ID.
     /// It agrees with this host on the leader and the term. Its log is not far behind.
     pub up: bool,
-    /// Whether the voter has been unreachable for too long. The option `--dead-after` sets the time
-    /// limit. If the voter's agent is still running, the limit is ten times as long. If the agent
-    /// is stopped, planned downtime extends the limit, for example after
-    /// `quorate cluster maintenance`. A dead voter is never `up`.
+    /// Whether the voter has been unreachable for longer than `--dead-after`. If the voter's agent
+    /// is still running, the limit is ten times as long. If the agent is stopped for a planned
+    /// downtime (such as `quorate cluster maintenance`), the timer starts when that downtime ends.
+    /// A dead voter is never `up`.
     pub dead: bool,
     /// The voter has asked to leave, or must leave. It must leave if its host has lost its etcd
     /// data, was decommissioned, or has the label `quorate/vote=no`.
@@ -64,9 +64,9 @@ pub struct Learner {
     /// The learner reports the expected cluster ID and member ID, and its log is close to the
     /// leader's.
     pub ready: bool,
-    /// The learner has been ready for long enough to become a voter. Normally that takes 10 s. If
-    /// all voters are healthy, or if the controller has just started, a ready learner counts as
-    /// stable at once.
+    /// The learner has been `ready` for 10 s, so it may become a voter. This wait is skipped if all
+    /// voters are healthy and none is leaving. It is also skipped if the controller has just
+    /// started.
     pub stable: bool,
     /// Why the learner cannot become a voter; `None` if it can.
     pub lost: Option<RemovalReason>,
@@ -214,7 +214,7 @@ pub enum Action {
 pub struct Decision {
     /// The next change, if any.
     pub action: Option<Action>,
-    /// The hosts that keep their present roles for now, with a reason for each host.
+    /// Why hosts are not added, promoted or removed now. Each entry is `(host, reason)`.
     pub held: Vec<(String, String)>,
 }
 

@@ -55,7 +55,7 @@ pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
         let named = hosts.iter().take(NAMED).skip(1).map(|host| (*host).to_owned());
         let more = (hosts.len() > NAMED).then(|| format!("{} more", hosts.len() - NAMED));
         let others = listed(named.chain(more));
-        // A reason starts with a verb, such as "stays" or "waiting".
+        // Make a full sentence: "HOST stays …", but "HOST is waiting …".
         let is = if reason.starts_with("waiting ") { "is " } else { "" };
         match others.is_empty() {
             true => format!("{first} {is}{reason}"),

@@ -34,9 +34,10 @@ pub(super) const REFUSED: Duration = Duration::from_secs(10);
 /// restarts etcd. The two values are the initial delay, and how many times the delay can double.
 ///
 /// The agent keeps trying because the problem may go away: disk space may be freed, or the other
-/// members may regain a quorum. The controller replaces a failing member only after that member has
-/// stayed down for a long time. With frequent restarts, the member might never stay down long
-/// enough. So the delay between restarts grows.
+/// members may regain a quorum.
+///
+/// The delay grows so that the controller can replace this member. The controller replaces only
+/// members that stay down for a long time, and frequent restarts could prevent that.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
 /// The initial and the maximum delay between attempts to join, in seconds. The delay doubles with
 /// each failure.

@@ -24,8 +24,8 @@ use crate::store::etcd::{Access, Endpoints};
 const READY: Duration = Duration::from_secs(30);
 /// How often to poll etcd's status, since etcd does not report when it is ready.
 const POLL: Duration = Duration::from_millis(30);
-/// How many polls in a row must return the same member list. After that, the caller assumes that
-/// etcd has read its whole write-ahead log.
+/// etcd is assumed to have read its whole write-ahead log once the member list has stayed the same
+/// for this many polls in a row.
 const SAME: u32 = 5;
 /// How long to let etcd replay its log at startup, if etcd does not report its progress.
 ///

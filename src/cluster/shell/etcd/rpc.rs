@@ -79,9 +79,10 @@ impl Rpc {
         }))
     }
 
-    /// A fallback for members that accept status requests only from `root`. This function reads a
-    /// key that every host may read. It derives the member's status from the results of several
-    /// such reads.
+    /// A fallback for members that accept status requests only from `root`. The function instead
+    /// sends three reads of a key that every host may read. The first response gives the IDs and
+    /// the Raft term. The second read succeeds only if there is a leader. The third read fails with
+    /// a specific error if the member is a learner.
     async fn probe_as_host(
         &self,
         url: &str,
@@ -118,9 +119,9 @@ impl Rpc {
     /// etcd has found a leader. etcd 3.6 and later serve only the member list on this port. For
     /// these versions, the function fills in only the cluster ID and the member ID.
     ///
-    /// Versions before 3.6 also serve the status on this port. But etcd 3.4 panics if a status
-    /// request arrives before the local member's entry has been loaded from the log. So the
-    /// function requests the status only after the member list contains `id`.
+    /// Versions before 3.6 also serve the status on this port. But etcd 3.4 panics on a status
+    /// request if it has not yet added itself to its member list. So the function requests the
+    /// status only after the member list contains `id`.
     pub(crate) async fn probe_early(&self, url: &str, id: u64) -> Option<MemberStatus> {
         let (cluster, members) = self.members_early(url).await?;
         if members.iter().all(|one| one.id != id) {

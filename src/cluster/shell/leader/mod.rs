@@ -85,8 +85,8 @@ struct LeaderMemory {
     decides: bool,
     clocks: Clocks,
     keeper: SpaceHistory,
-    /// The lines that `report` has logged and must not repeat. Each line says why a host keeps its
-    /// present role for now.
+    /// The lines that `report` has logged and must not repeat. Each line says why the controller is
+    /// not adding, promoting or removing a host.
     said: Vec<String>,
     /// Whether the history of membership changes may have grown since it was last trimmed to
     /// [`HISTORY`] entries.
@@ -105,7 +105,8 @@ impl LeaderMemory {
         }
     }
 
-    /// Logs why hosts keep their present roles for now. An unchanged reason is not logged again.
+    /// Logs why the controller is not adding, promoting or removing certain hosts. An unchanged
+    /// reason is not logged again.
     fn report(&mut self, decision: &Decision) {
         if decision.action.is_some() {
             return;
@@ -489,8 +490,9 @@ async fn order_one(
         return Ok(None);
     }
     let (rpc, url, id) = (&look.agent.rpc, &look.agent.own_url, ticket.member);
-    // The log line already names the host, so "the new member" would sound like a second host.
-    // Reword the reason only for the log, because controllers compare the stored text.
+    // The log line already names the host, so write "h3: it does not catch up" instead of "h3: the
+    // new member does not catch up". Leave `ticket.why` unchanged, because controllers recognise a
+    // failed join by that exact text.
     let why = ticket.why.replacen("the new member", "it", 1);
     tracing::info!("{} {}: {why}", ticket.kind.doing(), ticket.host);
     let outcome = match ticket.kind {

@@ -1,8 +1,8 @@
 //! Frees space in etcd, as planned by [`crate::cluster::leader::space`].
 //!
-//! A full store would reject the agent's registration as the controller. The agent therefore frees
-//! space before it registers. So two agents may free space at the same time. This is harmless,
-//! since every step can be repeated.
+//! An agent frees space before it registers as the controller, because a full store would reject
+//! the registration. Without a registration, nothing stops two agents from freeing space at the
+//! same time. This is harmless, since every step can be repeated.
 
 use std::time::{Duration, Instant};
 

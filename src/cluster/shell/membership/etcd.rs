@@ -99,8 +99,8 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks the local etcd for its status. If the caller passes a [`ProbeTiming`], the function first
-/// sleeps for one poll interval. Each variant has its own interval.
+/// Asks the local etcd for its status. If `after` is set, the function first sleeps for the poll
+/// interval of that [`ProbeTiming`].
 pub(crate) fn look(
     agent: &Context,
     after: Option<ProbeTiming>,

@@ -174,8 +174,8 @@ impl<'a> MembershipRunner<'a> {
                 let tell = self.tell.clone();
                 Box::pin(async move {
                     let words = etcd::forgotten(agent, &tell).await;
-                    // Check etcd's data again. The call above may have waited for a quorum, and an
-                    // operator may have restored the data in the meantime.
+                    // Check whether etcd's data is still lost. An operator may have restored the
+                    // data while the call above was waiting for a quorum.
                     let gone = etcd::is_forgetful(agent);
                     let cause = if gone { Cause::Logged(Class::Amnesia) } else { Cause::Unknown };
                     EventWithWords::with(Event::ChildEnded { cause, others: true }, words)

@@ -9,8 +9,9 @@ use crate::cluster::shell::etcd::rpc::Member;
 
 /// If this member's peer URLs have changed, asks another voter to correct them in the member list.
 ///
-/// To detect a change, the function reads the old URLs from the state directory. Asking the other
-/// voters instead could delay every start, because they may have no quorum without this member.
+/// To detect a change, the function reads the old URLs from the state directory. It does not ask
+/// the other voters for the old URLs. Asking could delay every start, because those voters may have
+/// no quorum without this member.
 pub(crate) async fn through_others(agent: &Context) {
     let identity = agent.folder.identity();
     if same(&identity.peer, &agent.addresses.peer) {

@@ -248,9 +248,9 @@ pub(crate) fn resign(agent: &Context) {
 /// Asks the controller to remove this host's etcd member, if there is one. Retries until the
 /// request is in the store.
 ///
-/// The caller must leave the etcd data in place until this function returns. While the request is
-/// not yet in the store, an operator can still repair the data. After such a repair, this host can
-/// stay a member.
+/// The caller must leave the etcd data in place until this function returns, even if the data is
+/// damaged. If an operator repairs the data before the request is stored, this host can stay a
+/// member.
 pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
     let identity = agent.folder.identity();
     let Some(member) = identity.member else { return };

@@ -1,6 +1,6 @@
 //! Creates a new cluster from a snapshot or from a learner's data. The cluster gets a new UUID and
-//! token, so members of the old cluster can never connect. A restore is rejected if the old cluster
-//! is reachable and still has a leader.
+//! a new `--initial-cluster-token`, so members of the old cluster can never connect. A restore is
+//! rejected if the old cluster is reachable and still has a leader.
 
 use std::path::{Path, PathBuf};
 

@@ -59,8 +59,8 @@ impl Operator {
         Ok(Revoked { by_authority: true, certificates: keys.len(), had_key })
     }
 
-    /// Invalidates all tokens that the given host or deployer has used, so that the tokens cannot
-    /// be used again.
+    /// Invalidates all tokens that `host` has used. `host` can also name a deployer: a machine that
+    /// runs `quorate deploy` without an agent.
     ///
     /// # Errors
     /// Fails if the store does not answer.

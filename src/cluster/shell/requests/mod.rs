@@ -135,9 +135,9 @@ async fn context(agent: &Context) -> Result<RequestContext, Answer> {
         {
             return Ok(RequestContext { seen: explanation.seen, records });
         }
-        // A host that creates a cluster writes the keys `cluster` and `size` together. A client of
-        // an external etcd writes only `cluster`. So if `cluster` exists without `size`, the etcd
-        // is external.
+        // An agent that creates its own etcd cluster writes the keys `cluster` and `size` together.
+        // An agent that uses an external etcd writes only `cluster`. So if `cluster` exists without
+        // `size`, the etcd is external.
         if records.cluster.is_some() && records.size.is_none() {
             return Err(Answer::Refused(FOREIGN.into()));
         }

@@ -24,10 +24,9 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             // state directory. A host that uses `--cert-file` keeps no certificate there, so the
             // recovery would fail on that host.
             //
-            // The option `--from HOST` avoids this failure. With that option, the recovery uses the
-            // data of HOST and needs no answers from the voters. So `--from` defaults to this host
-            // if the agent uses `--cert-file`. The default applies only if `lost()` has confirmed
-            // that the quorum is lost.
+            // With `--from HOST`, the recovery uses the data of HOST and needs no answers from the
+            // voters. So if the agent uses `--cert-file`, `--from` defaults to this host. The
+            // default applies only if `lost()` has confirmed that the quorum is lost.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);

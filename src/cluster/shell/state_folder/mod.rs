@@ -111,7 +111,9 @@ impl Taken {
     }
 }
 
-/// Opens and locks the directory. Changes become permanent only with [`StateFolder::keep`].
+/// Creates the state directory if needed, and locks it until the result is dropped. Changes to the
+/// directory become permanent only with [`StateFolder::keep`]. Without that call, dropping the
+/// result undoes them.
 ///
 /// # Errors
 /// The directory is in use, belongs to another host, is damaged, or cannot be written.

@@ -61,7 +61,8 @@ impl Authority {
         self.issue_as(false, host, known_by, public_key, validity)
     }
 
-    /// Issues a certificate for a host, and marks the host as a member if `member` is set.
+    /// Issues a certificate for a host. If `member` is true, the certificate also contains the name
+    /// [`names::MEMBER`], which marks the host as an etcd member.
     pub(super) fn issue_as(
         &self,
         member: bool,

@@ -130,7 +130,8 @@ pub(super) fn validity(certificate: &CertificateDer<'static>) -> Option<Validity
 }
 
 /// Returns the SHA-256 of a certificate's public key. The certificate must come from the cluster's
-/// CA. The key is a point on P-256, at the end of the `SubjectPublicKeyInfo`.
+/// CA, because this function assumes a P-256 key. Such a key has a fixed length and is at the end
+/// of the `SubjectPublicKeyInfo`.
 pub(super) fn key_digest(certificate: &CertificateDer<'_>) -> Option<String> {
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
     let described = parsed.subject_public_key_info();

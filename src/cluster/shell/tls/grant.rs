@@ -187,8 +187,8 @@ pub(super) async fn is_member(agent: &Context, host: &str, key: &str) -> Result<
     if claim.is_some_and(|claim| !claim.key.is_empty()) {
         return Err(unable("the cluster has not recorded the key of the requesting member yet"));
     }
-    // The host has reported no key, as is normal for earlier quorate versions. Accept the host only
-    // if its etcd member is running.
+    // The store has no public key for this host. That is normal if the host runs an older quorate
+    // version. Accept the host only if its etcd member is running.
     let url = open.client.first().ok_or_else(refused)?;
     match agent.rpc.probe(url).await {
         Some(probe) if probe.member == open.id => Ok(()),

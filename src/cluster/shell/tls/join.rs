@@ -12,9 +12,8 @@ use crate::cluster::shell::{Context, now_seconds};
 use crate::cluster::tls::join::{self, Grant, Request};
 use crate::cluster::tls::{TlsError, names};
 
-/// A joining host trusts only the CA that its join token specifies. If a seed uses another CA, the
-/// host reports an error. This constant is part of the message: "URL uses a different CA than the
-/// join token".
+/// Completes the error message "`{url}` uses a different CA than ...". A joining host trusts only
+/// the CA that its join token specifies.
 const TRUSTED: &str = "the join token";
 /// The pause before this host asks all seeds again.
 const AGAIN: Duration = Duration::from_millis(250);

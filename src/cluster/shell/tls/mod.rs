@@ -118,8 +118,8 @@ impl Credentials {
     /// Uses this certificate and these CAs from now on.
     fn take(&self, material: Material) {
         let own = material.own.as_ref().map(|(cert, key)| (cert.as_str(), key.expose()));
-        // A host with the CA's key connects as `root`. Such a host may become the controller, and
-        // etcd allows only `root` to change the membership.
+        // A host with the CA's key connects as the etcd user `root`. Such a host may later have to
+        // add or remove members, and etcd allows only `root` to do that.
         let acting = self.key().and_then(|key| mint::operator(&material, &key));
         let own = own.map(|(cert, key)| (acting.as_deref().unwrap_or(cert), key));
         self.access.set_tls(&material.authority, own);

@@ -206,7 +206,8 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     let expected = identity.cluster_id?;
     let uuid = identity.cluster_uuid.clone()?;
     let earlier = agent.status.borrow().cluster.clone().unwrap_or_default();
-    // If etcd starts while the cluster has no quorum, only its peer port answers.
+    // An etcd that starts without a quorum answers only on its peer port. So if the previous probe
+    // found no quorum, try the peer ports too.
     let lonely = !earlier.quorum;
     let Some(mut members) = list(agent, lonely).await else {
         let known = match earlier.members.is_empty() {

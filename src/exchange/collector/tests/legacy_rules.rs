@@ -1,5 +1,5 @@
-//! Tests which exports are selected by legacy rules. Also tests that the resulting paths are the
-//! same as in mgmt.
+//! Tests legacy rules, which are `collect` rules in the format of the mgmt tool. The tests check
+//! which exports a rule selects, and that collected files get the same paths as in mgmt.
 
 use proptest::prelude::*;
 

@@ -26,7 +26,7 @@ thread_local! {
     pub(super) static COMPILED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-/// Runs the first step of a collector with these rules and this program.
+/// Runs one step of a new collector. `rules` replaces the collect rules of `program`.
 pub(in crate::exchange) fn run(
     exports: &[Arc<Export>],
     rules: &[CollectRule],

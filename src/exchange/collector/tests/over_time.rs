@@ -503,8 +503,7 @@ fn edited_file_ends_every_wait_at_once() {
     let found = agent.at(2);
     assert_eq!(ids(&found), ["file[a]", "file[b]"]);
     assert_eq!((found.is_waiting, found.next_look), (false, None));
-    // The rule also stops waiting if the cluster-wide settings change. Adding the host web9 below
-    // is such a change.
+    // A change to the cluster-wide settings also ends the wait. Here, the test adds the host web9.
     agent.hears(&[("a", "/a")]);
     assert_eq!(ids(&agent.at(3)), ["file[a]", "file[b]"], "the rule waits");
     agent.site.hosts.insert(host("web9"), HostInfo::default());

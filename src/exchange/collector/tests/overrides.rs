@@ -83,8 +83,8 @@ fn setuid_mode_needs_consent() {
         setgid bit, so the rule needs `allow: [setid]`";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&files(vec![setid()], &["allow: [setid]"]).run()), ["file[a]"]);
-    // A rule may set a fixed setuid mode without an `allow` entry. A rule that copies this mode
-    // from a label of the export needs an `allow` entry.
+    // If the rule itself contains the mode 4755, `allow: [setid]` is not needed. It is needed if
+    // the mode comes from one of the export's labels.
     assert_eq!(ids(&files(vec![setid()], &["set: {mode: \"4755\"}"]).run()), ["file[a]"]);
     let labelled = export("web1", "file[a]", &[("m", "4755")], &[("path", "/etc/a")]);
     let found = files(vec![labelled], &["rule: r, set: {mode: \"{{ labels.m }}\"}"]).run();

@@ -54,7 +54,7 @@ pub struct OwnRecord {
 /// Everything that the store holds about this host's exports, regardless of which agent wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct StoredExports {
-    /// The revision of the publisher record, if there is one.
+    /// The revision of the publisher record (the host's summary of its exports), if there is one.
     pub revision: Option<i64>,
     /// The publisher record, if it can be read.
     pub publisher: Option<Publisher>,
@@ -64,9 +64,9 @@ pub struct StoredExports {
     /// split into pieces. The key of this map is the digest of a body. The value lists the numbers
     /// of the pieces that the store already has.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
-    /// An export can stay valid for some time after its host goes offline. This time is the
-    /// export's lifetime. The store has one expiring key for each lifetime that this host uses. For
-    /// each key that still exists, this set holds the lifetime in seconds.
+    /// The lifetimes, in seconds, that have not run out yet. An export's lifetime says how long the
+    /// export stays valid after its host goes offline. The store tracks each lifetime with a key
+    /// that expires.
     pub lifetimes: BTreeSet<u64>,
 }
 
@@ -205,8 +205,8 @@ fn make_room(total: &mut usize, address: &Address, export: &WantedExport) -> Res
     Ok(())
 }
 
-/// Returns a map from each address to the export that should be published there. If two different
-/// exports have the same address, only the first is kept.
+/// Indexes the exports by their [`Address`] in the store. If two different exports have the same
+/// address, only the first is kept.
 fn sorted<'a>(
     me: &HostName,
     wanted: &'a [WantedExport],

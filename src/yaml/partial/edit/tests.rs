@@ -23,7 +23,8 @@ impl Known {
     }
 
     /// Parses only the changed part of `new`, and checks the result against a full parse. Returns
-    /// [`Edit::in_place`], or `None` if the changed part cannot be parsed separately.
+    /// whether the relations between resources are unchanged ([`Edit::in_place`]). Returns `None`
+    /// if the changed part cannot be parsed separately.
     fn edit(&mut self, new: &str) -> Result<Option<bool>, String> {
         let Some(edit) = edit(&self.text, &self.program, &self.seams, new) else {
             return Ok(None);

@@ -29,7 +29,7 @@ pub(super) fn crowd(bench: &Bench) -> anyhow::Result<()> {
 }
 
 /// Measures how long `count` hosts need to form a cluster with `size` voters, once with agents and
-/// once with the baseline script.
+/// once with plain etcd processes as a baseline.
 pub(super) fn compare(
     bench: &Bench,
     row: &str,

@@ -93,8 +93,8 @@ fn both(plan: &Plan, tool: &Tool, shape: Shape, n: usize) -> anyhow::Result<[Fig
     Ok(figures)
 }
 
-/// The benchmark results of all tools and of the baseline (`limit`). Each pair holds the results of
-/// the first run and of a run without changes. Each result is the median of several rounds.
+/// The benchmark results of all tools and of the baseline (`limit`). Each result is the median of
+/// several rounds. Each two-element array is `[first run, run without changes]`.
 struct Rounds {
     /// The results of two runs for each tool. The first run applies the resources. The second run
     /// finds nothing to change. Quorate is the first tool in the list.

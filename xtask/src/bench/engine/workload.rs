@@ -40,8 +40,7 @@ impl Shape {
 }
 
 /// Returns four pseudo-random numbers below `bound`. The same `bound` always gives the same
-/// numbers. Each number starts as a value from a Weyl sequence, and is then scrambled by a rotation
-/// and a multiplication.
+/// numbers.
 fn draw(bound: usize) -> [usize; 4] {
     std::array::from_fn(|k| {
         let seed = (bound * 4 + k + 1) as u64;

@@ -1,8 +1,8 @@
 //! Opens the built pages in a real browser: in phone and desktop size, with light and dark colours.
 //!
 //! A page fails if it is wider than the screen, prints a message to the console, or requests
-//! anything outside the book's folder. Both colour schemes must have the same layout, and each
-//! recorded block must show its recorded output.
+//! anything outside the book's folder. Both colour schemes must have the same layout. The command
+//! output on a page must match the output that was recorded when the commands ran.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;

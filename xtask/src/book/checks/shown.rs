@@ -156,8 +156,8 @@ fn part(shown: &Shown, file: &FileRecord) -> (String, String) {
     (place, lines.collect::<Vec<_>>().join("\n"))
 }
 
-/// Whether the page shows all recorded output of a picture or a table. Always true for other kinds
-/// of block.
+/// Whether the picture or table for `block` on the page matches the block's recorded output. Always
+/// true if the block is neither a picture nor a table.
 fn drawn(block: &Block, steps: &[StepRecord], html: &str) -> bool {
     let lines = steps.first().map(|step| step.lines.as_slice()).unwrap_or_default();
     let inside = |end: &str| {

@@ -1,7 +1,6 @@
 //! Draws a timeline that shows when each resource reached its current state. Each node has its own
-//! row, called a lane. Some code blocks in a chapter run on the reader's machine, not on a node.
-//! These are called `host` blocks. The timeline shows the start of each visible `host` block as an
-//! event.
+//! row, called a lane. The timeline also shows events. An event is the start of a code block that
+//! runs outside the nodes (a `host` block). Hidden code blocks are left out.
 //!
 //! The picture shows the times of the recorded run. When a new run is compared with the recording,
 //! the times may differ. Only the nodes, resources, states and events must match.

@@ -24,8 +24,8 @@ pub(crate) struct Seen {
     pub(crate) trouble: Option<String>,
 }
 
-/// A mismatch between a chapter and the output of its commands. That output is either from this run
-/// or recorded earlier.
+/// A mismatch between a chapter and the output of its commands. The output comes from this run or
+/// from a recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Drift {
     /// The file name and line number at which the mismatch is reported.

@@ -296,8 +296,8 @@ mod afterwards {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }
 
-    /// Returns the first line of each long command output. The parameter `least` is the minimum
-    /// number of lines. Outputs with duplicate lines are skipped.
+    /// Finds the command outputs that have `least` or more lines, all different. Returns the first
+    /// line of each such output.
     fn long<'a>(literal: &'a [Spot<'a>], least: usize) -> Vec<&'a Spot<'a>> {
         let many = |spot: &&Spot<'_>| {
             let distinct: std::collections::BTreeSet<&String> = spot.got().iter().collect();

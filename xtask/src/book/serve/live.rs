@@ -304,9 +304,9 @@ impl Author<'_> {
 /// Returns the index of the first block that has changed since the recording. A block also counts
 /// as changed if it shows a changed file. If nothing has changed, returns the number of blocks.
 ///
-/// The index refers to `chapter.blocks`. That list omits deleted blocks and blocks without
-/// attributes. If the first change is in an omitted block, the function returns the index of the
-/// next block in the list.
+/// The index refers to `chapter.blocks`. That list contains only the blocks that have attributes,
+/// such as `{node=h1}`. If the first changed block has no attributes or was deleted, the function
+/// returns the index of the next block in the list.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
     let same = chapter.fences.iter().zip(&record.fences);
     let same = same.take_while(|(now, then)| now.digest == **then).count();

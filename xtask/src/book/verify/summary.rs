@@ -12,9 +12,8 @@ use crate::book::records::compare::Drift;
 struct Counts {
     /// All blocks except `provenance` blocks.
     total: usize,
-    /// Blocks that failed a check. A block fails if its output is unexpected. A block also fails if
-    /// somebody edited the block after the recording. Editing a file shown in the block has the
-    /// same effect.
+    /// Blocks that failed a check. A block fails if its output is unexpected. It also fails if the
+    /// block, or a file that it shows, has changed since the last `book bless`.
     drifted: usize,
     /// Blocks that ran and passed all checks.
     matched: usize,

@@ -182,9 +182,8 @@ pub(crate) async fn put(
     if name.is_empty() {
         return Err(Exit::error(2, format!("{path} is a directory; add the name of the file")));
     }
-    // Write directly to the final path if the node is not running, or if the engine is local (plain
-    // processes). A stopped node cannot run `mv` to rename a temporary file. The local engine
-    // already replaces files atomically, so its agents never see a half-written file.
+    // Skip the temporary file in two cases. A stopped node cannot run `mv` to rename the file. And
+    // if the nodes are local processes instead of containers, `upload` is already atomic.
     if node.state != State::Running || engine.is_local() {
         let entries = entries(path, bytes, mode);
         return Ok(engine.upload(&node.id, "/", &entries).await?);

@@ -174,9 +174,9 @@ impl<'a> Scene<'a> {
         let script = cuts::script(node, wanted, &self.place);
         let (code, lines) = (self.engine.help(&helper(script, "")).await)
             .map_err(|failure| impossible(&failure.to_string()))?;
-        // On a busy machine, a partition can expire before the script has added the blocking route.
-        // In that case, the first timer fires too early and finds no route to remove. Start a
-        // second timer, or the route would stay for ever.
+        // The script above adds the blocking routes. On a busy machine, a cut can expire before its
+        // route is added. The first timer then finds no route to remove. Start a second timer, or
+        // the route would stay for ever.
         let now = self.now + start.elapsed().as_secs();
         if wanted.iter().any(|cut| cut.node == node && !cut.holds(now)) {
             start_timer(now).await?;

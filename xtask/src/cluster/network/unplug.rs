@@ -76,7 +76,8 @@ impl Scene<'_> {
         };
         let nodes = cuts::alone(pairs, sides, &self.numbers())?;
         let (held, _) = self.cuts();
-        // Record a new cut only for the nodes that are not unplugged yet.
+        // An unplugged node is recorded as a `Cut` from the node to itself. Skip the nodes that
+        // already have such a record.
         let there = |node: &u8| held.iter().any(|cut| (cut.node, cut.peer) == (*node, *node));
         let new: BTreeSet<Cut> =
             nodes.iter().filter(|node| !there(node)).map(|node| cut((*node, *node))).collect();

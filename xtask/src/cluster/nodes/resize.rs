@@ -1,8 +1,8 @@
 //! `cluster node add` and `node rm`: adds and removes nodes while the cluster runs.
 //!
-//! A new node joins as a spare and becomes a voter when the cluster lacks a voter. Before a node is
-//! removed, its agent leaves the cluster. Otherwise, the node would remain a member until it is
-//! declared dead.
+//! A new node joins as a spare. It becomes a voter when the cluster has fewer voters than desired.
+//! Before a node is removed, its agent leaves the cluster. Otherwise, the node would remain a
+//! member until it is declared dead.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

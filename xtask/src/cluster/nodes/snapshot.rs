@@ -120,8 +120,8 @@ pub(crate) async fn restore(
         logs: None,
     };
     up::up(engine, &first, &manner, stop, ui).await?;
-    // The first node now exists, and `up::up` is no longer responsible for removing it. So this
-    // function removes the cluster after any further error or interrupt.
+    // `up::up` has created the first node, and cleans up only after its own errors. From here on,
+    // this function must remove the cluster after an error or interrupt.
     stop.hold();
     let done = begin(engine, wanted, &manner, (file, stop, ui)).await;
     if done.is_err() {

@@ -6,8 +6,8 @@ use crate::paths::Exit;
 pub(crate) const USUAL: &str = "demo";
 /// Maximum length of a cluster name.
 const LONGEST: usize = 20;
-/// Maximum number of nodes in a cluster. Each node publishes one port, and a cluster has a range of
-/// 32 ports.
+/// Maximum number of nodes in a cluster. Each cluster gets 32 ports: one for each node, and two
+/// that stay unused.
 pub(crate) const MOST_NODES: u8 = 30;
 
 /// Checks a cluster's name. Used as a parser by clap.

@@ -254,7 +254,7 @@ pub(crate) fn late(node: u8, all: &[Wear]) -> Option<&Wear> {
 }
 
 /// The script that delays a node's packets with `netshim`. A helper container runs the script until
-/// the fault ends. The script delays only incoming packets. Delaying outgoing packets would also
+/// the fault ends. The script delays only incoming packets, because delaying outgoing packets would
 /// reduce the node's sending rate. After an error, the helper stays alive for 5 seconds, so that
 /// its output can be read.
 pub(crate) fn hold(wear: &Wear, place: &Place, now: u64) -> Option<String> {

@@ -172,9 +172,8 @@ fn promote_if_possible(seen: &DecisionInput) -> Option<Action> {
     seen.can_promote().then_some(Action::Promote { id: learner.id })
 }
 
-/// Adds a spare from the zone with the fewest members. In a tie, this function picks the spare that
-/// has failed to join least often. If there is still a tie, it picks the spare that has waited
-/// longest.
+/// Adds a spare host as a learner. Picks a spare from the zone with the fewest members. In a tie,
+/// picks the spare with the fewest failed joins, and then the one that has waited longest.
 fn add(seen: &DecisionInput) -> Option<Action> {
     if seen.strict && seen.up() < seen.voters.len() {
         // With `--etcd-strict`, etcd would reject the new member.

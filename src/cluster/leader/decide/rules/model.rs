@@ -528,8 +528,8 @@ fn voters_are_spread_over_zones_when_they_come_and_go() {
     growing.zones = vec![1, 1, 2];
     assert_eq!(next(&growing.observe()), Some(Action::AddLearner { host: "2".into() }));
     let mut shrinking = model(&[up(), up(), up(), up()], Policy { desired: 3, ..PLAIN });
-    // Voters 1 and 2 share a zone, so one of them is removed instead of the newest voter. Voter 1
-    // is the leader, so voter 2 is chosen.
+    // Normally, the newest voter is removed. But voters 1 and 2 share a zone, so one of these two
+    // must go. Voter 1 is the leader, so voter 2 is removed.
     shrinking.zones = vec![1, 1, 2, 3];
     assert!(matches!(next(&shrinking.observe()), Some(Action::Remove { id: 2, .. })));
 }

@@ -157,8 +157,8 @@ fn turn(model: &mut Model, dice: &mut Dice) {
             let mut after = model.observe();
             after.leader = before.leader;
             check_step(&before, &after, &action);
-            // If `luck` is 1, simulate a lost response from etcd: `model.ticket` still shows the
-            // change as in progress. The controller then learns only in a later round that the
+            // If `luck` is above 1, etcd's response arrives and the change is finished. Otherwise
+            // the response gets lost. The controller then learns only in a later round that the
             // change was made.
             if luck > 1 {
                 model.ticket = None;
