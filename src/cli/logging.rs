@@ -132,7 +132,9 @@ impl Visit for QuotingVisitor<'_> {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let text = format!("{value:?}");
         if field.name() == "message" {
-            self.message = Some((field.clone(), text));
+            // A message can contain a file name. A line break in that name must not start a line
+            // that looks like another log message.
+            self.message = Some((field.clone(), text.replace('\n', "\\n").replace('\r', "\\r")));
         } else if text.contains(char::is_whitespace) {
             self.record_str(field, &text);
         } else {
@@ -156,8 +158,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn message_and_field_values_have_visible_ends() {
+    /// Returns the text log that `events` writes.
+    fn logged(events: impl FnOnce()) -> String {
         let file = tempfile::NamedTempFile::new().unwrap();
         let subscriber = tracing_subscriber::fmt()
             .with_writer(file.reopen().unwrap())
@@ -166,13 +168,26 @@ mod tests {
             .with_target(false)
             .fmt_fields(QuotedFields)
             .finish();
-        tracing::subscriber::with_default(subscriber, || {
+        tracing::subscriber::with_default(subscriber, events);
+        std::fs::read_to_string(file.path()).unwrap()
+    }
+
+    #[test]
+    fn line_break_in_a_message_starts_no_log_line() {
+        let name = "a\nINFO forged\rERROR forged";
+        let log = logged(|| tracing::warn!("{name} removed"));
+        assert_eq!(log, " WARN a\\nINFO forged\\rERROR forged removed\n");
+    }
+
+    #[test]
+    fn message_and_field_values_have_visible_ends() {
+        let log = logged(|| {
             let (error, role) = ("disk is full\nINFO forged", "voter");
             tracing::warn!(%error, why = "no answer", %role, id = 7, "cannot save a file");
             tracing::warn!("no fields");
         });
         assert_eq!(
-            std::fs::read_to_string(file.path()).unwrap(),
+            log,
             " WARN cannot save a file | error=\"disk is full\\nINFO forged\" why=\"no answer\" \
              role=voter id=7\n WARN no fields\n"
         );
