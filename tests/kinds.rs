@@ -188,3 +188,24 @@ fn each_of_many_lines_in_one_file_is_written_once() {
     assert_eq!(site.read("out").unwrap().lines().count(), 100);
     assert_eq!(agent.log().matches("line added").count(), 100, "{}", agent.log());
 }
+
+#[test]
+fn debug_log_names_each_entry_that_a_purge_removes() {
+    let site = Site::new();
+    let graph = "graph: g\nresources:\n  file:\n  - {name: DIR/d/, recurse: true, purge: true}\n";
+    site.write("site.yaml", graph);
+    std::fs::create_dir_all(site.path("d/tree/inner")).unwrap();
+    let files = ["d/a", "d/b", "d/c", "d/d", "d/e"];
+    files.iter().for_each(|name| std::fs::write(site.path(name), "x").unwrap());
+    let once = ["--converged-timeout", "0", "yaml", "DIR/site.yaml"];
+    for (flags, verb) in [(&["--noop"][..], "would remove"), (&[], "removed")] {
+        let debug = Some(("QUORATE_LOG", "quorate=debug"));
+        let mut agent = site.agent_with(debug, &[flags, &once].concat());
+        assert_eq!(agent.exit_code(10), 0);
+        let log = agent.log();
+        for name in files.into_iter().chain(["d/tree/ with all its content"]) {
+            assert!(log.contains(&site.fill(&format!("{verb} DIR/{name}"))), "{name}: {log}");
+        }
+        assert_eq!(site.path("d/a").exists(), !flags.is_empty());
+    }
+}

@@ -109,7 +109,10 @@ impl Mirror<'_> {
                 job.go_on()?;
                 perform(root, self.source.as_mut(), step, job)
                     .map_err(|error| explain(self.path, step, &error))?;
+                log_removal(self.path, step, "removed");
             }
+        } else {
+            steps.iter().for_each(|step| log_removal(self.path, step, "would remove"));
         }
         Ok(tree::describe(&steps))
     }
@@ -312,6 +315,17 @@ fn perform(
         Step::SetOwner(path, ids) => root.at(path)?.chown(*ids),
         Step::SetMode(path, mode) => root.at(path)?.set_mode(*mode),
     }
+}
+
+/// Logs the path if the step is a removal. The result of a run with many steps has only counts, so
+/// the operator needs this log to see which files a purge removes.
+fn log_removal(base: &Path, step: &Step, verb: &str) {
+    let (path, extent) = match step {
+        Step::Remove(path) => (path, ""),
+        Step::RemoveTree(path) => (path, "/ with all its content"),
+        _ => return,
+    };
+    tracing::debug!("{verb} {}{extent}", base.join(path).display());
 }
 
 fn explain(base: &Path, step: &Step, error: &io::Error) -> Trouble {
