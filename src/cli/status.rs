@@ -35,12 +35,15 @@ Main keys of the JSON output:
   resources    one entry for each resource
 
 Main keys of a resource:
-  id          KIND[NAME]
-  state       `pending`, `running`, `ok`, `would-change`, `failed` or `blocked`
-  error       why the resource failed
-  blocked_by  the resources that block this one
-  outcome     what the last run changed, or would have changed
-  from        the hosts that export the resource
+  id             KIND[NAME]
+  state          `pending`, `running`, `ok`, `would-change`, `failed` or
+                 `blocked`
+  error          why the resource failed
+  blocked_by     the resources that block this one
+  outcome        what the last run changed, or would have changed
+  from           the hosts that export the resource
+  next_retry_ms  the time of the next retry, in Unix milliseconds
+  retries_left   how many retries remain, or null if they are unlimited
 
 Exit codes:
   0  the host is healthy

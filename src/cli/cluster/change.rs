@@ -19,7 +19,7 @@ use crate::ident::counted;
 const SIZE: &str = "\
 Examples:
   quorate cluster size              show the desired size and the pending steps
-  quorate cluster size 5            print the plan, then wait for 5 voters
+  quorate cluster size 5            change the number of voters to 5, and wait
   quorate cluster size 3 --dry-run  only print the plan
   quorate cluster size 5 --no-wait  start the change, but do not wait for it
 
@@ -33,8 +33,7 @@ Examples:
   quorate cluster leave h3 --dry-run  only print the plan
 
 The host moves its copy of the cluster's data to archive/ in its state directory. The host \
-rejoins the cluster at the \
-next start of its agent.";
+rejoins the cluster when its agent starts again.";
 
 const REMOVE: &str = "\
 Examples:
@@ -123,7 +122,7 @@ pub(super) struct MoveLeader {
 #[command(after_help = format!(
     "Examples:\n  quorate cluster away h2 2h             h2 will be down for up to two hours\n  \
      quorate cluster away h2 0              cancel the announcement\n\nDuring the announced \
-     downtime, the host does not count as dead. The announcement ends early when the host's \
+     downtime, the host does not count as dead. The planned downtime ends early if the host's \
      agent starts again.\n\n{EXIT_CODES}"
 ))]
 pub(super) struct Away {

@@ -29,7 +29,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The timing and safety options of a rolling restart.
 #[derive(clap::Args)]
 pub(super) struct Pace {
-    /// How long all hosts must be healthy before the next restart, in seconds
+    /// Before each restart, wait until all hosts have been healthy for this many seconds
     #[arg(long, value_name = "SECONDS", default_value = "5",
         value_parser = clap::value_parser!(u64).range(0..=3600))]
     pause: u64,

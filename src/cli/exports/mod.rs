@@ -89,9 +89,9 @@ enum Verb {
     /// Remove the exports of offline hosts from the store
     #[command(after_help = format!(
         "Examples:\n  quorate exports purge --gone --dry-run\n  quorate exports purge --from \
-         web9\n\nOther hosts normally keep the files that they collected from these exports. A \
-         host deletes them only if its collect rule has `gone: remove`, or if it manages their \
-         directory with `purge: true`.\n\n{EXIT_CODES}"
+         web9\n\nOther hosts normally keep the files that they collected from these exports. Such \
+         a file is deleted only if the collect rule has `gone: remove`, or if the file's \
+         directory has `purge: true`.\n\n{EXIT_CODES}"
     ))]
     Purge {
         /// Remove the exports that `quorate exports list` shows as `gone` or `decommissioned`

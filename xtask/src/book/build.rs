@@ -16,8 +16,8 @@ use crate::paths::{self, Exit};
 /// The options of `cargo xtask book build`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Build {
-    /// Require that the whole book has passed `book verify` on this commit, and that there are no
-    /// uncommitted changes
+    /// Fail if there are uncommitted changes, or if the book has not passed `book verify` on this
+    /// commit
     #[arg(long)]
     require_provenance: bool,
     /// Write the pages to this directory [default: target/book/html; with --book, a directory under

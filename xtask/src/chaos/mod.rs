@@ -91,7 +91,7 @@ pub(crate) struct Args {
     /// Kinds of faults to inject; separate several with commas [default: all]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "KIND")]
     kinds: Vec<Kind>,
-    /// Print the schedules without running them
+    /// Print the planned faults without injecting them
     #[arg(long)]
     plan: bool,
     /// Skip the random seeds that were already tested with the same build and settings (see

@@ -10,7 +10,7 @@ use crate::engine::Engine;
 /// The values of `--engine`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Choice {
-    /// Use containers if possible, otherwise plain processes. An existing cluster is not changed
+    /// Use containers if possible, otherwise plain processes. An existing cluster keeps its engine
     Auto,
     /// Containers in Docker, or in Podman (through Podman's socket)
     Docker,

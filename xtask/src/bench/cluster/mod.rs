@@ -30,9 +30,9 @@ use crate::processes::hosts::{Host, Programs, form, script};
 pub(super) struct Options {
     /// With `bench cluster` or `bench collect`: run only these measurements, for example `A1,A7`
     ///
-    /// Each row measures one situation. Optional rows run only if you name them.
+    /// Optional measurements run only if you name them.
     ///
-    /// Rows of `cluster`:
+    /// Measurements of `bench cluster`:
     ///   A1          a cluster forms
     ///   A1-crowd    twenty agents form a cluster
     ///   A1-random   hosts start in random order (optional)
@@ -52,7 +52,7 @@ pub(super) struct Options {
     ///   G16         time to form a cluster, add voters and replace
     ///               the leader, with short etcd timeouts
     ///
-    /// Rows of `collect`:
+    /// Measurements of `bench collect`:
     ///   S11          an export reaches other hosts
     ///   S12          one host has many exports
     ///   G14          a single change among ten thousand exports
