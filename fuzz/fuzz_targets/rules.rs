@@ -46,5 +46,5 @@ const EXPORTS: &str = r#"{"v":1,"exports":[
     {"from":"db1","kind":"kv","name":"up","fields":{"key":"up","value":"1"}},
     {"from":"db1","kind":"file","name":"s","to":["lb1"],"fields":{"path":"/etc/s"},
         "sealed":{"fields":["content"],"to":["lb1"]}},
-    {"from":"db2","kind":"file","name":"b","unreadable":"the record is not a JSON object"}],
+    {"from":"db2","kind":"file","name":"b","unreadable":"it is not a JSON object"}],
     "hosts":{"web1":{"labels":{"site":"a"},"authenticated":true}}}"#;

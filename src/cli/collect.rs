@@ -32,23 +32,22 @@ Examples:
   quorate collect explain --exports exports.json --graph site.yaml --on lb1
                            test the rules on saved exports, without an agent
   quorate collect explain --graph site.yaml --on lb2
-                           test the rules on current exports, with the name and
-                           labels of lb2
+                           test the rules as if this host were lb2
 
 The file for --exports contains one JSON object with these keys:
-  v        version of the format: 1
-  exports  a list with one object for each export
-  hosts    optional: a map from each host name to an object, such as
+  v:       version of the format (currently 1)
+  exports: a list with one object for each export
+  hosts:   (optional) an object for each host name, such as
            {\"labels\": {\"role\": \"web\"}, \"authenticated\": true}
 
 Keys of an export:
-  from     name of the exporting host
-  kind     kind of the resource
-  name     name of the resource
-  fields   fields of the resource, as an object
-  channel  optional: channel of the export
-  labels   optional: labels of the export, as an object
-  to       optional: list of the hosts that may collect the export
+  from:    name of the exporting host
+  kind:    kind of the resource
+  name:    name of the resource
+  fields:  fields of the resource, as an object
+  channel: (optional) channel of the export
+  labels:  (optional) labels of the export, as an object
+  to:      (optional) list of the hosts that may collect the export
 
 Exit codes:
   0  done

@@ -18,7 +18,7 @@ Examples:
   quorate graph site.yaml      list the resources in the order in which they run
   quorate graph site.yaml --format svg > site.svg
   quorate graph site.yaml --format dot | dot -Tpng -o site.png
-                               write an SVG or PNG image
+                               write an image
   quorate graph site.yaml --format mermaid
                                print a diagram for a Markdown page or a wiki
   quorate graph --format json  print the graph of the running agent
@@ -30,26 +30,26 @@ host does not apply.
 JSON output: {\"v\": 1, \"graph\": NAME, \"resources\": [...], \"edges\": [...]}
 
 Keys of a resource:
-  id          KIND[NAME]
-  kind, name  kind and name of the resource
-  standing    whether this host applies the resource (see below)
-  exported    true if this host exports the resource
-  from        the hosts from which this resource was collected
-  state       current state, such as `ok`; null if you pass a graph file
+  id:         KIND[NAME]
+  kind, name: kind and name of the resource
+  standing:   origin and use of the resource (see below)
+  exported:   true if this host exports the resource
+  from:       the hosts from which this resource was collected
+  state:      current state, such as `ok`; null if you pass a graph file
 
 Values of `standing`:
-  local      the resource comes from the graph file, and this host applies it
-  collected  the resource comes from an export, and this host applies it
-  hidden     this host exports the resource, but does not apply it
-  awaited    an edge refers to the resource, but this host does not have it. The
-             resource is meant for other hosts, or has not been collected yet
+  local:     the resource comes from the graph file, and this host applies it
+  collected: the resource comes from an export, and this host applies it
+  hidden:    this host exports the resource, but does not apply it
+  awaited:   the resource is named in an edge, but does not exist on this host.
+             It is meant for other hosts, or has not been collected yet
 
 Keys of an edge:
-  from       id of the resource that runs first
-  to         id of the resource that runs afterwards
-  automatic  true if quorate added the edge
-  notify     true if the edge sends a refresh
-  name       name of the edge in the graph file, or null
+  from:      id of the resource that runs first
+  to:        id of the resource that runs afterwards
+  automatic: true if quorate added the edge
+  notify:    true if the edge sends a refresh
+  name:      name of the edge in the graph file, or null
 
 Later versions of quorate may add keys, but will not remove any.
 

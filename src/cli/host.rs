@@ -87,8 +87,8 @@ enum Verb {
          its agent is running. The host loses its vote, and its certificate is not renewed. Its \
          agent publishes no exports and does not write `kv` resources to the store. If \
          authentication is enabled (`quorate cluster auth enable`), etcd rejects all writes from \
-         the host. If a collect rule has `gone: remove`, other hosts delete the resources that \
-         they collected from that host. To lock out a stolen host, run `quorate cluster \
+         the host. Other hosts delete the resources that came from the decommissioned host if \
+         their collect rule has `gone: remove`. To lock out a stolen host, run `quorate cluster \
          expel`.\n\n{EXIT_CODES}"
     ))]
     Decommission {

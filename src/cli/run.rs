@@ -227,7 +227,7 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     no_server: bool,
-    /// Allow http:// URLs even if other machines can reach them
+    /// Allow unencrypted http:// URLs on addresses other than localhost
     ///
     /// Anyone on the network can then read and change all data in etcd.
     #[arg(long, global = true, env = "QUORATE_INSECURE_NETWORK", help_heading = "Cluster")]

@@ -25,25 +25,25 @@ Examples:
   quorate status --json --watch  print one line of JSON after each change
 
 Main keys of the JSON output:
-  host, role   name of this host, and its role in the cluster
-  converged    true if nothing is running or pending
-  health       `ok`, or `degraded` if the exchange of exports has a problem
-  messages     errors and warnings about exports
-  graph.name   name of the running graph
-  graph.file   path of the graph file
-  graph.error  why the graph file was rejected
-  resources    one entry for each resource
+  host, role:  name of this host, and its role in the cluster
+  converged:   true if nothing is running or pending
+  health:      `ok`, or `degraded` if the exchange of exports has a problem
+  messages:    errors and warnings about exports
+  graph.name:  name of the running graph
+  graph.file:  path of the graph file
+  graph.error: why the graph file was rejected
+  resources:   one entry for each resource
 
 Main keys of a resource:
-  id             KIND[NAME]
-  state          `pending`, `running`, `ok`, `would-change`, `failed` or
+  id:            KIND[NAME]
+  state:         `pending`, `running`, `ok`, `would-change`, `failed` or
                  `blocked`
-  error          why the resource failed
-  blocked_by     the resources that block this one
-  outcome        what the last run changed, or would have changed
-  from           the hosts that export the resource
-  next_retry_ms  the time of the next retry, in Unix milliseconds
-  retries_left   how many retries remain, or null if they are unlimited
+  error:         why the resource failed
+  blocked_by:    the resources that block this one
+  outcome:       what the last run changed, or would have changed
+  from:          the hosts that export the resource
+  next_retry_ms: the time of the next retry, in Unix milliseconds
+  retries_left:  how many retries remain, or null if they are unlimited
 
 Exit codes:
   0  the host is healthy

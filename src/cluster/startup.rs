@@ -143,20 +143,20 @@ impl Start {
     /// Describes the action for the log.
     pub fn describe(self) -> &'static str {
         match self {
-            Start::Found => "creating a cluster",
-            Start::FoundAgain => "creating the cluster again: the last attempt was interrupted",
-            Start::Seek => "looking for the cluster",
-            Start::Spawn => "starting etcd with its existing data",
-            Start::Archive => "archiving outdated etcd data",
-            Start::DiskLost => "the etcd data is missing; asking to join as a new member",
-            Start::FinishLeaving => "finishing an interrupted attempt to leave the cluster",
-            Start::RefuseData => {
-                "cannot start: the host has etcd data, but no record of its membership"
+            Start::Found => "create a cluster",
+            Start::FoundAgain => {
+                "create the cluster again, because the last attempt was interrupted"
             }
-            Start::RefuseLost => "cannot start: the etcd data is missing, and no host answers",
-            Start::RefuseForeign => "cannot start: the seeds belong to another cluster",
-            Start::RefuseNoSeeds => "cannot start: --no-server needs --seeds",
-            Start::RefuseNoEtcd => "cannot create a cluster: etcd is not installed",
+            Start::Seek => "look for the cluster",
+            Start::Spawn => "start etcd with its existing data",
+            Start::Archive => "archive the outdated etcd data",
+            Start::DiskLost => "ask to join as a new member, because the etcd data is missing",
+            Start::FinishLeaving => "finish leaving the cluster",
+            Start::RefuseData => "exit, because quorate does not know the origin of the etcd data",
+            Start::RefuseLost => "exit, because the etcd data is missing and no host answers",
+            Start::RefuseForeign => "exit, because the seeds belong to another cluster",
+            Start::RefuseNoSeeds => "exit, because --no-server needs --seeds",
+            Start::RefuseNoEtcd => "exit, because creating a cluster needs etcd",
         }
     }
 }

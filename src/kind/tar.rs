@@ -217,7 +217,7 @@ impl Tar {
 
 /// Adds the path of the input to an error.
 fn in_words(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::other(format!("adding {} failed ({})", path.display(), reason(error)))
+    io::Error::other(format!("the archive cannot include {} ({})", path.display(), reason(error)))
 }
 
 /// Reads an input file up to the size in its tar header. Fails if the file has become shorter.
@@ -339,7 +339,7 @@ mod tests {
         let tar = build_values("tar", archive.to_str().unwrap(), &[list(&[&input])]).unwrap();
         let cx = context();
         let error = tar.run(&cx).await.unwrap_err();
-        let wanted = format!("adding {} failed (no such file", input.display());
+        let wanted = format!("the archive cannot include {} (no such file", input.display());
         assert!(error.contains(&wanted), "{error}");
         would_change(tar.run(&Context { apply: false, ..cx.clone() }).await);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "nothing is left over");

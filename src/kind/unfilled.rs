@@ -18,8 +18,8 @@ use crate::ident::ResourceId;
 /// - `key` is the sender's name for the value, such as `stdout`.
 pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> {
     let why = format!(
-        "`{field}` comes from {from}, which has not sent `{key}` yet; check that resource, or set \
-         `{field}` to an initial value"
+        "`{field}` is waiting for `{key}` from {from}; check that resource, or give `{field}` a \
+         value to use until then"
     );
     let planned = format!("`{field}` set to a value from {from} (field `{key}`)");
     Arc::new(Unfilled { why, planned })
@@ -65,7 +65,7 @@ mod tests {
     async fn error_names_the_sender_and_noop_only_waits() {
         let waiting = unfilled("value", &ResourceId::new("exec", "x"), "stdout");
         let error = waiting.run(&context()).await.unwrap_err();
-        assert!(error.starts_with("`value` comes from exec[x], which has not sent `stdout`"));
+        assert!(error.starts_with("`value` is waiting for `stdout` from exec[x]"));
         would_change(waiting.run(&Context { apply: false, ..context() }).await);
     }
 }

@@ -88,7 +88,7 @@ fn glob(text: &str, slashes: bool) -> Result<bytes::Regex, String> {
         .dot_matches_new_line(true)
         .size_limit(REGEX_SIZE_MAX)
         .build()
-        .map_err(|_| format!("the glob `{text}` is too large or has too many braces"))
+        .map_err(|_| format!("a glob is too large or has too many braces: `{text}`"))
 }
 
 fn regex(text: &str) -> Result<Regex, String> {

@@ -37,9 +37,9 @@ impl Scope {
 /// Why a template has no result.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum TemplateError {
-    /// The template would insert this value into a path, but the value is not a single file or
+    /// The template would insert this value into a path, but the value is not a plain file or
     /// directory name.
-    #[error("\"{0}\" is not a single file or directory name")]
+    #[error("\"{0}\" is not a plain file or directory name")]
     Segment(String),
     /// A variable in the template is undefined.
     #[error("{0} is undefined")]

@@ -137,7 +137,7 @@ fn value_in_a_path_is_a_single_part_of_it() {
     assert_eq!(path("/srv/{{ host }}/x"), Ok("/srv/web1/x".into()));
     assert_eq!(
         path("/srv/{{ name }}"),
-        Err("\"a/b\" is not a single file or directory name".into())
+        Err("\"a/b\" is not a plain file or directory name".into())
     );
     assert_eq!(path("/srv/{{ name|slug }}"), Ok("/srv/a-b".into()));
     assert_eq!(path("/srv/{{ name|subpath }}"), Ok("/srv/a/b".into()));
@@ -197,7 +197,7 @@ fn operators_take_texts_and_numbers_and_no_lists() {
         ("'web' in host and host in ['web1', 'web2'] and 'role' in labels", Ok(true)),
         ("1 == '1' or 'b' not in fields.list", Ok(false)),
         ("{'web': true}[labels.role] and labels['role'] == 'web'", Ok(true)),
-        ("host < 1", Err("cannot use this operator with a string and a number")),
+        ("host < 1", Err("an operator cannot combine a string and a number")),
         ("fields.list == fields.list", Err("expected text or a number, found a list")),
         ("labels ~ '' == ''", Err("expected text or a number, found a map")),
         ("1 // 0 == 1", Err("integer overflow or division by zero")),

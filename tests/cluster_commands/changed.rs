@@ -177,7 +177,10 @@ fn move_leader_accepts_each_voter_and_no_spare() {
     for host in voters.iter().chain(&voters) {
         let said = hosts[3].cluster(&["move-leader", &host.name]);
         assert_eq!(said.code, 0, "{}", said.all());
-        hosts[3].until("it leads", |report| report["cluster"]["leader"] == host.name.as_str());
+        // A voter counts as down until it knows the new leader, and cannot take over until then.
+        hosts[3].until("it leads, and all voters are up", |report| {
+            report["cluster"]["leader"] == host.name.as_str() && report["cluster"]["up"] == 3
+        });
     }
     let said = hosts[3].cluster(&["move-leader", &voters[0].name, "--json"]);
     assert!(said.json()["done"].as_str().unwrap().contains(&voters[0].name), "{}", said.all());

@@ -76,7 +76,7 @@ fn deployer_may_deploy_until_it_is_revoked() {
     cluster.deploy("none", &[]).exits(1).says("quorate cluster token --deployer");
     let joining = cluster.token(&[]);
     let refused = cluster.deploy("none", &["--token-file", text(&joining)]);
-    refused.exits(1).says("this token is for a host");
+    refused.exits(1).says("this token is for joining the cluster");
     let token = cluster.token(&["--deployer"]);
     cluster.deploy("one", &["--token-file", text(&token)]).exits(0).says("h1        converged");
     // This deploy needs no token, because the previous deploy saved a certificate.

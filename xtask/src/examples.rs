@@ -22,7 +22,7 @@ pub(crate) struct Args {
 enum Verb {
     /// Run the steps in each example's README, and check their output
     ///
-    /// In the options below, "chapter" means the README of an example.
+    /// In the options below, "page" means the README of an example.
     Run {
         /// Names of the examples [default: all examples]
         names: Vec<String>,

@@ -25,8 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// How long to wait before trying again, if fetching or writing a deploy has failed.
 const RETRY: Duration = Duration::from_secs(1);
 /// A host reports this reason if a deploy has cut the host off from its cluster.
-const CUT_OFF: &str = "the host lost contact with the cluster, so it undid the deploy; to undo it \
-    on all hosts, run `quorate deploy rollback`; to retry, deploy with --again";
+const CUT_OFF: &str = "the host lost contact with the cluster, so it returned to the previous \
+    deploy. To return all hosts, run `quorate deploy rollback`. To retry, use --again";
 
 pub(super) struct Follower {
     pub(super) reader: Reader,

@@ -739,7 +739,7 @@ pub(super) async fn with_timeout<T>(
 fn name_in_use(host: &HostName, by: &Rival) -> String {
     let by = match by {
         Rival::Instance(instance) => format!("instance {}", shown(instance)),
-        Rival::Copy => "another agent with a copy of this state directory".to_owned(),
+        Rival::Copy => "a clone of this agent (its state directory was copied)".to_owned(),
         Rival::Unknown => "another agent".to_owned(),
     };
     format!(

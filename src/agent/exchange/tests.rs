@@ -433,7 +433,7 @@ async fn copied_state_directory_does_not_replace_exports() {
     let first = site.start("h1", &[published("a", "first")]);
     shows(&first, &["h1 a first"]).await;
     let second = site.start("h1", &[published("a", "second")]);
-    says(&first, "XE05 host name h1 is already used by another agent with a copy").await;
+    says(&first, "XE05 host name h1 is already used by a clone of this agent").await;
     let revision = site.revision().await;
     sleep(Duration::from_secs(300)).await;
     assert_eq!(site.revision().await, revision);

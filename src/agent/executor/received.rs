@@ -106,13 +106,19 @@ impl ReceivedValues {
     }
 }
 
+/// The text that replaces a received value in an error.
+const REDACTED: &str = "[redacted]";
+
 fn build(vertex: &Vertex, fields: &Fields, received: &Fields) -> Result<Arc<dyn Resource>, String> {
     let Some(kind) = kind::find(vertex.id.kind()) else {
         return Err(format!("there is no kind `{}`", vertex.id.kind()));
     };
     kind.build(&vertex.id, fields).map_err(|mistakes| {
         let causes = mistakes.into_iter().map(|one| refusal(kind, one, received));
-        format!("cannot use the value from `recv`: {}", causes.collect::<Vec<_>>().join("; "))
+        format!(
+            "the value from `recv` makes this resource invalid: {}",
+            causes.collect::<Vec<_>>().join("; ")
+        )
     })
 }
 
@@ -120,8 +126,8 @@ fn build(vertex: &Vertex, fields: &Fields, received: &Fields) -> Result<Arc<dyn 
 /// which may be secrets.
 fn refusal(kind: &Kind, mistake: FieldError, received: &Fields) -> String {
     let cause = masked(kind, mistake.message, received).unwrap_or_else(|| match mistake.field {
-        Some(field) => format!("it makes `{field}` invalid"),
-        None => "it makes the resource invalid".to_owned(),
+        Some(field) => format!("`{field}` is not valid"),
+        None => "the cause is hidden, because the value may be secret".to_owned(),
     });
     match mistake.help.filter(|help| !texts(received).any(|text| help.contains(text))) {
         Some(help) => format!("{cause}; {help}"),
@@ -129,23 +135,23 @@ fn refusal(kind: &Kind, mistake: FieldError, received: &Fields) -> String {
     }
 }
 
-/// Replaces each received value in `message` with `***`. Returns `None` if the message might still
-/// reveal a value.
+/// Replaces each received value in `message` with [`REDACTED`]. Returns `None` if the message might
+/// still reveal a value.
 fn masked(kind: &Kind, mut message: String, received: &Fields) -> Option<String> {
     for value in received.values() {
         message = match value {
             Value::Str(text) if text.contains('`') => return None,
-            Value::Str(text) => message.replace(&format!("`{text}`"), "`***`"),
-            Value::Int(number) => message.replace(&format!(" is {number};"), " is ***;"),
+            Value::Str(text) => message.replace(&format!("`{text}`"), REDACTED),
+            Value::Int(number) => {
+                message.replace(&format!(" is {number};"), &format!(" is {REDACTED};"))
+            }
             Value::Bool(_) | Value::List(_) | Value::Map(_) => message,
         };
     }
     // A message can also quote a changed form of a value, such as a path that contains the value.
     // So accept only quotes that cannot come from a value.
-    let is_harmless = |quote: &str| {
-        matches!(quote, "***" | "state: absent")
-            || kind.fields().iter().any(|one| one.name == quote)
-    };
+    let is_harmless =
+        |quote: &str| quote == "state: absent" || kind.fields().iter().any(|one| one.name == quote);
     let is_safe = message.split('`').skip(1).step_by(2).all(is_harmless)
         && !texts(received).any(|text| message.contains(text));
     is_safe.then_some(message)
@@ -209,7 +215,7 @@ mod tests {
             let waiting = receivers.resource(&id, &vertex, Fields::new());
             format!("{:?}", waiting.result.unwrap())
         };
-        assert!(why(&mut receivers).contains("has not sent `stdout`"));
+        assert!(why(&mut receivers).contains("is waiting for `stdout` from exec[x]"));
         let from = ResourceId::new("exec", "x");
         let withheld = || Withheld::from([("stdout", "is too long; cut it")]);
         assert!(receivers.record_sent(&from, &Fields::new(), withheld()), "a new reason");
@@ -231,7 +237,7 @@ mod tests {
         let received = Fields::from([("cwd".to_owned(), Value::Str(secret.to_owned()))]);
         vertex.fields.clear();
         let why = receivers.resource(&id, &vertex, received).result.unwrap_err();
-        assert!(why.contains("`cwd` is `***`, which is not absolute; give a path"), "{why}");
+        assert!(why.contains("`cwd` is [redacted], which is not absolute; give a path"), "{why}");
         assert!(!why.contains(secret), "{why}");
     }
 
@@ -251,21 +257,23 @@ mod tests {
         let both = error_of("file", &[("path", "/a"), ("content", "b")], ("source", "/hunter2"));
         assert_eq!(
             both,
-            "cannot use the value from `recv`: `content` and `source` cannot be used together; \
-             keep only one of them"
+            "the value from `recv` makes this resource invalid: `content` and `source` cannot be \
+             used \
+             together; keep only one of them"
         );
         let lines = error_of("line", &[("file", "/a")], ("content", "hunter2\nhunter3"));
         assert_eq!(
             lines,
-            "cannot use the value from `recv`: `content` has more than one line; write only one \
-             line"
+            "the value from `recv` makes this resource invalid: `content` has more than one line; \
+             write \
+             only one line"
         );
     }
 
     #[test]
     fn error_about_another_field_hides_the_value() {
         let why = error_of("file", &[("dirname", "etc/")], ("basename", "hunter2"));
-        assert!(why.contains("`recv`") && !why.contains("hunter2"), "{why}");
+        assert!(why.contains("`dirname`") && !why.contains("hunter2"), "{why}");
     }
 
     #[test]
@@ -282,8 +290,9 @@ mod tests {
         let mut receivers = ReceivedValues::default();
         let refused = receivers.resource(&id, &vertex, interval(0));
         let why = refused.result.unwrap_err();
-        let begin =
-            "cannot use the value from `recv`: `interval` is ***; it has to be between 1 and";
+        let begin = "the value from `recv` makes this resource invalid: `interval` is [redacted]; \
+            it \
+            has to be between 1 and";
         assert!(why.starts_with(begin), "{why}");
         assert!(!refused.rearm);
         let mended = receivers.resource(&id, &vertex, interval(30));

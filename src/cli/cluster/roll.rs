@@ -17,8 +17,8 @@ Examples:
   quorate cluster roll --dry-run  only print the order of the restarts
 
 The command first restarts the agents on hosts where etcd is not working. The other agents \
-follow one at a time, and the leader's agent comes last. Before it restarts a healthy host, the \
-command waits until all members have been up and in sync for --pause seconds. The cluster must \
+follow one at a time, and the leader's agent comes last. The command restarts a healthy agent \
+only after all members have stayed up and in sync for a while (--pause). The cluster must \
 also be able to keep its quorum while one voter is down. A restarted agent keeps its process ID \
 and its arguments.";
 

@@ -17,50 +17,50 @@ To see why hosts have their current roles, for example why a host is not a voter
 If the cluster has no quorum, the command shows the last state that the agent knows.
 
 Main keys of the JSON output:
-  v          version of the format: 1
-  at         time of the report, in seconds since 1970
-  host       name of the reporting host
-  role       role of the reporting host
-  reason     why this host is waiting or blocked
-  cluster    state of the cluster
+  v:         version of the format (currently 1)
+  at:        time of the report, in seconds since 1970
+  host:      name of the reporting host
+  role:      role of the reporting host
+  reason:    why this host is waiting or blocked
+  cluster:   state of the cluster
 
 Keys of `cluster`:
-  uuid       unique ID of the cluster
-  desired    desired number of voters
-  voters     current number of voters
-  up         number of voters that answer
-  quorum     true if the cluster has a quorum
-  tolerance  how many voters can fail; null if there is no quorum
-  leader     the host whose etcd is the leader
-  decides    the host whose agent adds and removes members
-  pending    the membership change that is in progress
-  readable   true if the store answers
-  note       a remark about the state of the cluster
-  hosts      one entry for each host
+  uuid:      unique ID of the cluster
+  desired:   desired number of voters
+  voters:    current number of voters
+  up:        number of voters that answer
+  quorum:    true if the cluster has a quorum
+  tolerance: how many voters can fail; null if there is no quorum
+  leader:    the host whose etcd is the leader
+  decides:   name of the host whose agent adds and removes members
+  pending:   the membership change that is in progress
+  readable:  true if the store answers
+  note:      a remark about the state of the cluster
+  hosts:     one entry for each host
 
 Keys of a host:
-  host, role     name of the host, and its role in the cluster
-  why            explains the role, for example why the host gets no vote
-  agent.version  version of quorate
-  agent.etcd     version of etcd
-  agent.started  when the agent started
-  agent.pid      process ID of the agent
-  member.id      ID of the etcd member
-  member.up      true if the member answers and knows a leader
-  member.since   when the member last went up or down
-  member.leader  true if the member is the leader
-  member.client  client URLs of the member
-  member.peer    peer URLs of the member
-  member.health  the status that etcd reports (see below)
+  host, role:    name of the host, and its role in the cluster
+  why:           explains the role, for example why the host gets no vote
+  agent.version: version of quorate
+  agent.etcd:    version of etcd
+  agent.started: when the agent started
+  agent.pid:     process ID of the agent
+  member.id:     ID of the etcd member
+  member.up:     true if the member answers and knows a leader
+  member.since:  when the member last went up or down
+  member.leader: true if the member is the leader
+  member.client: client URLs of the member
+  member.peer:   peer URLs of the member
+  member.health: the status that etcd reports (see below)
 
 Keys of `member.health`:
-  version        version of etcd
-  term           current Raft term
-  index          index of the last entry in the Raft log
-  applied        index of the last entry that the member has applied
-  lag            how many entries the member is behind
-  db_bytes       size of the database
-  db_used_bytes  how much of the database is in use
+  version:       version of etcd
+  term:          current Raft term
+  index:         index of the last entry in the Raft log
+  applied:       index of the last entry that the member has applied
+  lag:           how many entries the member is behind
+  db_bytes:      size of the database
+  db_used_bytes: how much of the database is in use
 
 Later versions of quorate may add keys, but will not remove any.
 

@@ -23,7 +23,7 @@ pub(super) struct Connection {
     // user never typed.
     #[command(flatten)]
     which: Which,
-    /// Client URLs of the cluster, for a machine without an agent
+    /// Client URLs of the cluster; needed if no agent runs on this machine
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     seeds: Vec<String>,
     /// File with a token from `quorate cluster token --deployer`; needed only once, to get a

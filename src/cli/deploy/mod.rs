@@ -53,8 +53,9 @@ Examples:
 
 A host receives deploys only if its agent was started with `quorate run empty`. Such a host looks \
 for a graph file in the deployed directory. It uses HOST.yaml, where HOST is its own name. If that \
-file is missing, it uses site.yaml. To refer to another deployed file, write its relative path in \
-the field `source`, `template`, `fragments`, `input` or `inputs`. Anyone who can deploy has root \
+file is missing, it uses site.yaml. A resource can use other files of the directory. Write their \
+relative paths in the field `source`, `template`, `fragments`, `input` or `inputs`. Anyone who \
+can deploy has root \
 access to every host that receives deploys.";
 
 const EXIT_CODES: &str = "\
@@ -80,20 +81,20 @@ Examples:
   quorate deploy status --check  exit with an error if a host has not converged
 
 JSON output:
-  v       version of the format: 1
-  newest  the newest deploy: its number (`id`) and details (`record`)
-  hosts   one entry for each host, with the keys `host`, `state` and `text`
+  v:      version of the format (currently 1)
+  newest: the number (`id`) and details (`record`) of the newest deploy
+  hosts:  one entry for each host, with the keys `host`, `state` and `text`
 
 Values of `state`:
-  converged  the host has applied its deploy without failures
-  busy       the host is still fetching or applying its deploy
-  failed     the host has applied its deploy, but some resources have failed
-  rejected   the host did not accept the deploy; `text` gives the reason
-  offline    the host's agent is not connected to the store
-  kept       the host runs a deploy that is no longer in the store
-  silent     the host has not reported its state yet
-  own-file   the host runs its own graph file
-  too-old    the host needs a newer version of quorate
+  converged: the host has applied its deploy without failures
+  busy:      the host is still fetching or applying its deploy
+  failed:    the host has applied its deploy, but some resources have failed
+  rejected:  the host did not accept the deploy; `text` gives the reason
+  offline:   the host's agent is not connected to the store
+  kept:      the host runs a deploy that is no longer in the store
+  silent:    the host has not reported its state yet
+  own-file:  the host runs its own graph file
+  too-old:   the host needs a newer version of quorate
 
 Exit codes:
   0    the command succeeded
@@ -132,9 +133,9 @@ struct Submit {
     /// Deploy in steps instead of to all hosts at once, and roll back if a host fails. Example:
     /// `--steps 1,10%,all`
     ///
-    /// Each value is a number or a percentage of the online hosts. After each step, that many hosts
-    /// in total run the new deploy. The command selects hosts in the order of their names. Ctrl-C
-    /// pauses the deploy. To continue, run the same command again.
+    /// Each value is a number or a percentage of the online hosts. It includes the hosts of the
+    /// earlier steps. The command selects hosts in the order of their names. Ctrl-C pauses the
+    /// deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
     /// After applying the deploy, each host must contact the store within this time. Otherwise, the

@@ -96,8 +96,8 @@ fn tell(what: LeaveReport) {
         }
         LeaveReport::HandsOn => {
             tracing::info!(
-                "this host is the only voter, so it waits for another host to take over; to stop \
-                 waiting, press Ctrl-C again or send SIGTERM"
+                "this host is the only voter, so it waits for another host to take over before it \
+                 stops; to stop now, press Ctrl-C again or send SIGTERM"
             );
         }
         LeaveReport::Unfinished => {

@@ -183,9 +183,9 @@ pub enum JoinRefusal {
     #[error(
         "this token is {}; create another with `quorate cluster token{}`",
         if *deployer {
-            "for `quorate deploy`, not for a host"
+            "for `quorate deploy`, not for joining the cluster"
         } else {
-            "for a host, but was used with `quorate deploy`"
+            "for joining the cluster, not for `quorate deploy`"
         },
         if *deployer { "" } else { " --deployer" }
     )]

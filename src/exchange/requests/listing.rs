@@ -412,7 +412,7 @@ mod tests {
             .collect();
         let wanted = [
             "web1 a session live",
-            "web1 odd session unreadable: the record is not a JSON object",
+            "web1 odd session unreadable: it is not a JSON object",
             "web1 secret session denied: policy rule 1 proved",
             "web2 b session gone",
             "web2 kept permanent live",

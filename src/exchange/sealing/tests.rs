@@ -364,8 +364,8 @@ fn sealed_record_is_read_as_written() {
             drop(one.fields.insert("content", Value::Bool(true)))
         }),
         ("fields of the record are missing", &|one| drop(one.fields.remove(SEALED))),
-        ("hosts that its `to` list does not name", &|one| one.to = HostSelector::everybody()),
-        ("hosts that its `to` list does not name", &|one| {
+        ("a host that is missing from its `to` list", &|one| one.to = HostSelector::everybody()),
+        ("a host that is missing from its `to` list", &|one| {
             one.to = HostSelector::Names(vec!["lb1".into()])
         }),
         ("is not valid", &|one| one.seal.as_mut().unwrap().fields.clear()),

@@ -209,10 +209,8 @@ fn equals(reader: &mut Reader) -> Equals {
     reader.need(&["ifequals", "ifequals_stdout"], "ifcmd");
     for name in ["ifequals", "ifequals_stdout"] {
         if reader.raw(name).is_some_and(|text| text.len() >= OUTPUT_MAX) {
-            let message = format!(
-                "`{name}` is too long to compare; it must be shorter than {OUTPUT_MAX} bytes"
-            );
-            reader.refuse(name, message, "compare the output in `ifcmd` itself");
+            let message = format!("`{name}` must be shorter than {OUTPUT_MAX} bytes");
+            reader.refuse(name, message, "for longer text, let `ifcmd` do the comparison");
         }
     }
     Equals { output: reader.raw("ifequals"), stdout: reader.raw("ifequals_stdout") }

@@ -133,9 +133,8 @@ fn copy(path: &Path) -> Result<Material<'static>, Trouble> {
     read.map_err(|error| lacking("source", path, &error))?;
     if content.len() > CONTENT_MAX {
         return Err(Trouble::Failed(format!(
-            "the source {} does not report its size, and the limit for such files is \
-             {CONTENT_MAX} bytes; copy it with an \
-             `exec`",
+            "the source {} is larger than {CONTENT_MAX} bytes, which is the limit for files of \
+             unknown size; copy it with an `exec`",
             path.display()
         )));
     }

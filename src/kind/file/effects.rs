@@ -143,7 +143,8 @@ fn refuse_managed(
     match managed_below(path, job.managed.paths()).first() {
         None => Ok(()),
         Some(other) => Err(Trouble::Failed(format!(
-            "cannot replace {name}, because another resource manages {} in it; remove one of \
+            "cannot replace the directory {name}, because another resource manages {} in it; \
+             remove one of \
              the two resources from the graph",
             other.display()
         ))),

@@ -83,8 +83,8 @@ pub(in crate::kind) enum Filling<'a> {
 /// for example, if the file changes while it is copied.
 #[derive(Debug, Error)]
 #[error(
-    "the source reported a wrong size; try again if it is still being written, or use `exec` if \
-     it is in /proc or /sys"
+    "the source does not have the expected size. It may still be changing, so try again. To copy \
+     from /proc or /sys, use `exec`"
 )]
 pub(in crate::kind) struct Unsteady;
 

@@ -209,8 +209,7 @@ fn check_fragments(
         let fragment = Fragment { path: clean_path(path), directory: path.ends_with('/') };
         let inside = fragment.directory && spot.path.parent() == Some(&fragment.path);
         if inside || fragment.path == spot.path {
-            let message =
-                format!("the fragment `{path}` is the managed file, or that file's directory");
+            let message = format!("the fragment `{path}` would include the file in itself");
             refuse(message, "use another fragment, or change the path of the file");
         }
         fragments.push(fragment);
@@ -251,10 +250,7 @@ fn check_source(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>) 
             refuse("copying a directory needs `recurse`".to_owned(), "add `recurse: true`")
         }
         (true, true) if clean.starts_with(spot.path) || spot.path.starts_with(&clean) => refuse(
-            format!(
-                "the source `{source}` overlaps the managed directory; neither may be inside the \
-                 other"
-            ),
+            format!("the source `{source}` and the resource's directory overlap"),
             "change `source` or the path",
         ),
         (false, false) if clean == spot.path => refuse(
@@ -283,7 +279,7 @@ fn check_template(
         let message = format!("`template` is `{path}`, which is not absolute");
         refuse(message, "give a path that starts with a slash");
     } else if path.ends_with('/') {
-        refuse(format!("`template` is the directory `{path}`"), "name a file");
+        refuse(format!("`template` must be a file, but `{path}` is a directory"), "name a file");
     } else if clean == spot.path {
         refuse("`template` is the same path as the managed file".to_owned(), "name another file");
     }

@@ -155,7 +155,7 @@ impl Ended {
         let how = match (self.code, self.signal) {
             (Some(code), _) => format!("exited with code {code}"),
             (None, Some(signal)) => format!("was killed by signal {signal}"),
-            (None, None) => "ended in an unknown way".to_owned(),
+            (None, None) => "ended with an unknown status".to_owned(),
         };
         format!("`{line}` {how}; {}", said(&self.tail))
     }

@@ -236,7 +236,8 @@ fn select<'v>(run: &mut Run<'v>, of: &Val<'v>, by: Given<'_, 'v>, wanted: bool) 
         || op.is_none() && !matches!(test.as_deref(), None | Some("defined"))
     {
         return Err(wrong(
-            "the template uses an unknown test, or wrong arguments; the supported tests are \
+            "`selectattr` or `rejectattr` has wrong arguments; these filters support only the \
+             tests \
              `defined`, \
             `startingwith`, `endingwith` and `in`",
         ));

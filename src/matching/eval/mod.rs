@@ -274,9 +274,7 @@ impl<'v> Run<'v> {
             (Op::Times, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_mul(b)),
             (Op::Over, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_div_euclid(b)),
             (Op::Rest, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_rem_euclid(b)),
-            _ => {
-                Err(wrong(format!("cannot use this operator with {} and {}", a.named(), b.named())))
-            }
+            _ => Err(wrong(format!("an operator cannot combine {} and {}", a.named(), b.named()))),
         }
     }
 

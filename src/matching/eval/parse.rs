@@ -171,7 +171,7 @@ fn wrong(error: &Error) -> String {
     }
 }
 
-const NO_STATEMENT: &str = "the only statements are `if`, `for` and `set`";
+const NO_STATEMENT: &str = "only the statements `if`, `for` and `set` are supported";
 
 /// Reads expressions, and checks that each name exists.
 struct Reader<'s> {

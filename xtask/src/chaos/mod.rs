@@ -73,7 +73,7 @@ pub(crate) struct Args {
     /// faults
     #[arg(long, alias = "seed", default_value = "1..10", value_parser = seeds)]
     seeds: RangeInclusive<u64>,
-    /// How long to inject faults for each seed
+    /// How long to inject faults in each test
     #[arg(long = "for", value_name = "DURATION", default_value = "30s")]
     #[arg(value_parser = humantime::parse_duration)]
     over: Duration,

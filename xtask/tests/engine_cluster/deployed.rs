@@ -71,6 +71,6 @@ fn engine_host_that_a_deploy_cuts_off_returns_by_itself() {
     shows(
         "h2",
         "quorate deploy status",
-        "h1  *rejected, keeps deploy 1: this host lost contact with the cluster",
+        "h1  *rejected, keeps deploy 1: the host lost contact with the cluster",
     );
 }

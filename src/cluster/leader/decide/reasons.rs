@@ -93,7 +93,7 @@ fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
             format!("stays a spare, because the cluster already has {}", counted(n, "voter"))
         }
         Some(learner) if n < seen.target() || replaces => {
-            format!("waits until {} has joined", learner.host)
+            format!("can join only after {} has joined", learner.host)
         }
         _ if seen.strict && seen.up() < n => {
             "cannot join until all voters answer (--etcd-strict)".into()
@@ -127,7 +127,7 @@ fn of_barred(barred: &UnusableReason) -> String {
             format!("has etcd {has}, which cannot join a cluster that runs etcd {oldest}")
         }
         UnusableReason::Address { host } => {
-            format!("has the same peer URL as the member on {host}")
+            format!("cannot join: {host} already uses the same peer URL")
         }
     }
 }
@@ -188,7 +188,7 @@ fn of_dead(seen: &DecisionInput, voter: &Voter) -> String {
     match (seen.usable().next(), cannot_go(seen, voter)) {
         (Some(_), _) => "is dead, and will be replaced".into(),
         (None, Some(reason)) => {
-            format!("is dead, and cannot be replaced or removed yet: {reason}")
+            format!("is dead, and no host can replace it. It cannot be removed yet: {reason}")
         }
         (None, None) => "is dead, and no other host can replace it".into(),
     }
@@ -212,7 +212,7 @@ fn cannot_go(seen: &DecisionInput, voter: &Voter) -> Option<String> {
     }
     let least = seen.least();
     Some(match n <= least {
-        true => format!("the minimum cluster size is {}", counted(least, "voter")),
+        true => format!("the cluster must keep at least {}", counted(least, "voter")),
         false => "too few other voters answer".into(),
     })
 }

@@ -515,7 +515,7 @@ async fn order_one(
             close(look, ticket, revision, change::DONE, closing).await
         }
         Err(why) => {
-            tracing::debug!(why, "etcd did not confirm a membership change");
+            tracing::debug!(why, "a request to change the members returned an error");
             let pause = if why.contains("not found") { SAME_SECOND } else { FORMING };
             tokio::time::sleep(pause).await;
             Ok(None)

@@ -271,7 +271,7 @@ pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
         };
         let why = match answer {
             Ok(true) => return,
-            Ok(false) => "this host's name is not registered in the cluster".to_owned(),
+            Ok(false) => "it must first register its name in the cluster".to_owned(),
             Err(error) => error.to_string(),
         };
         let what = match identity.phase {

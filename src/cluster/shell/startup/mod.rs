@@ -98,7 +98,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         (server, listen) = (Server::TooNew(why), Listen::default());
         first = startup::decide(StartFacts { server: startup::Server::Nowhere, ..facts });
     }
-    tracing::debug!(first = first.describe(), %facts, "chose the first step of the startup");
+    tracing::debug!(first = first.describe(), %facts, "agent startup: decided what to do first");
     judge_seeds(first, &config, mistaken.first())?;
     refuse(first, (&server, facts.data), &folder, &contact)?;
     match first {
@@ -188,8 +188,8 @@ impl Server {
         let newer = (program.version.major, program.version.minor) > (last.major, last.minor);
         let first = program.version.step_before(last).filter(|_| newer)?;
         Some(format!(
-            "{} (version {}) cannot open this host's data from etcd {last}. First upgrade the \
-             data with etcd {first}",
+            "{} (version {}) is too new for this host's data, which etcd {last} wrote. First run \
+             this host with etcd {first}",
             program.path.display(),
             program.version
         ))

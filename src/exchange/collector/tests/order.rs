@@ -177,8 +177,8 @@ fn bad_path_holds_only_the_gathered_resource() {
     let found = site(exports.clone(), &rule).run();
     assert_eq!(
         found.messages,
-        ["XC04 file[up] is not applied by rule `r`: \"../etc\" is not a single file or directory \
-          name"]
+        ["XC04 file[up] is not applied by rule `r`: \"../etc\" is not a plain file or \
+             directory name"]
     );
     assert_eq!(ids(&found), ["noop[n]"]);
     exports[0].labels.clear();

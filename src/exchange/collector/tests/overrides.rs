@@ -30,7 +30,7 @@ fn templates_make_name_and_path() {
 fn template_with_slash_in_path_segment_is_refused() {
     let found = with(VHOSTS, vec![vhost("../x"), vhost("good")]).run();
     let wanted = "XC04 file[web1-../x] from web1 is not applied by rule `r`: \"../x\" is not a \
-        single file or directory name";
+        plain file or directory name";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&found), ["file[web1-good]"]);
 }

@@ -241,7 +241,7 @@ fn unreadable(content: Content) -> Decoded {
 
 fn read(kind: &str, bytes: &[u8]) -> Result<Decoded, Content> {
     let mut map: serde_json::Map<String, Json> =
-        serde_json::from_slice(bytes).map_err(|_| broken("the record is not a JSON object"))?;
+        serde_json::from_slice(bytes).map_err(|_| broken("it is not a JSON object"))?;
     let version = map.remove("v");
     let form = match &version {
         Some(Json::Number(version)) => match version.as_u64() {
@@ -553,7 +553,7 @@ impl Seal {
         let hosts = self.keys.keys().all(|host| HostName::parse(host).is_ok() && named(host));
         hosts
             .then_some(())
-            .ok_or_else(|| broken("it is encrypted for hosts that its `to` list does not name"))
+            .ok_or_else(|| broken("it is encrypted for a host that is missing from its `to` list"))
     }
 
     /// Splits stored fields into the readable fields and the ciphertext.
@@ -715,14 +715,14 @@ pub(crate) fn terms(map: &mut serde_json::Map<String, Json>) -> Result<Terms, Co
         |key: &str| map.remove(key).ok_or_else(|| broken(format!("the record has no `{key}`")));
     let labels =
         serde_json::from_value(part("labels")?).map_err(|_| broken("its labels are not text"))?;
-    let to: To = serde_json::from_value(part("to")?)
-        .map_err(|_| broken("`to` in the record is not valid"))?;
+    let to: To =
+        serde_json::from_value(part("to")?).map_err(|_| broken("its `to` list is not valid"))?;
     let many = match &to {
         To::Names(names) => names.len(),
         To::Labels(labels) => labels.values().map(patterns).sum(),
     };
     if many > PATTERNS_MAX {
-        let text = format!("`to` in the record has {many} patterns");
+        let text = format!("its `to` list has {many} patterns");
         return Err(broken(format!("{text}; the limit is {PATTERNS_MAX}")));
     }
     Ok((labels, of_wire(to)?))

@@ -176,9 +176,8 @@ async fn directory_stays_until_its_replacement_is_written() {
     let source = "/sys/kernel/mm/transparent_hugepage/enabled";
     let forced = [("source", source), ("force", "true"), ("recurse", "true")];
     if Path::new(source).exists() {
-        assert!(
-            scene.go("d", &forced).await.unwrap_err().contains("the size of the source changed")
-        );
+        let error = scene.go("d", &forced).await.unwrap_err();
+        assert!(error.contains("the source does not have the expected size"), "{error}");
         assert_eq!(scene.read("d/in/it"), "kept");
     }
     scene.manage(&["d", "d/in/it"]);
@@ -292,7 +291,7 @@ async fn source_with_a_wrong_size_is_copied_once_or_rejected() {
     let page = Path::new("/sys/kernel/mm/transparent_hugepage/enabled");
     if page.exists() {
         let error = scene.go("s", &[("source", page.to_str().unwrap())]).await.unwrap_err();
-        assert!(error.contains("the size of the source changed"), "{error}");
+        assert!(error.contains("the source does not have the expected size"), "{error}");
         assert!(!scene.path("s").exists());
     }
 }

@@ -53,10 +53,10 @@ pub(super) struct Options {
     ///               the leader, with short etcd timeouts
     ///
     /// Measurements of `bench collect`:
-    ///   S11          an export reaches other hosts
+    ///   S11          time for an export to reach other hosts
     ///   S12          one host has many exports
     ///   G14          a single change among ten thousand exports
-    ///   containers   an export reaches a host in another container (optional)
+    ///   containers   like S11, but between containers (optional)
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "ROWS")]
     pub(super) rows: Vec<String>,
     /// With `cluster`: measure without TLS

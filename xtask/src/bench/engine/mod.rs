@@ -33,7 +33,7 @@ pub(super) struct Options {
     ///
     /// Scenarios:
     ///   S1  first apply
-    ///   S2  run without changes
+    ///   S2  a run that has nothing to change
     ///   S3  chain of dependencies
     ///   S4  fan-out and fan-in
     ///   S5  random dependencies
@@ -51,7 +51,7 @@ pub(super) struct Options {
     /// minutes
     #[arg(long)]
     all_peers: bool,
-    /// With `engine`: skip the comparison with CFEngine, Puppet and Salt
+    /// In `bench engine`, skip the comparison with CFEngine, Puppet and Salt
     #[arg(long, conflicts_with = "all_peers")]
     no_peers: bool,
     /// With `engine` or `collect`: append each result to this file as a line of JSON

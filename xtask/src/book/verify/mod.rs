@@ -34,10 +34,10 @@ use crate::paths::{self, Exit};
 /// Which chapters to run, and how to report the results.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Options {
-    /// Run only this chapter; may be given several times
+    /// Run only this page; may be given several times
     #[arg(long, value_name = "NAME")]
     pub(crate) chapter: Vec<String>,
-    /// Run only the chapter that contains this code block, and stop after the block; `cargo xtask
+    /// Run only the page that contains this code block, and stop after the block; `cargo xtask
     /// book list` shows the IDs
     #[arg(long, value_name = "ID")]
     pub(crate) block: Option<String>,
@@ -45,20 +45,20 @@ pub(crate) struct Options {
     /// not checked
     #[arg(long, value_name = "ID")]
     pub(crate) from_block: Option<String>,
-    /// Continue even if a block has unexpected output or a chapter cannot run
+    /// Continue even if a block has unexpected output or a page cannot run
     #[arg(long)]
     pub(crate) keep_going: bool,
-    /// At the end, retry the failed chapters one at a time; a chapter passes if its retry passes
+    /// At the end, retry the failed pages one at a time; a page passes if its retry passes
     #[arg(long)]
     pub(crate) again: bool,
-    /// Run the selected chapters N times
+    /// Run the selected pages N times
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) repeat: u32,
-    /// Also run chapters that have not changed since they last passed
+    /// Also run pages that have not changed since they last passed
     #[arg(long)]
     pub(crate) no_cache: bool,
-    /// How many chapters to run at the same time
+    /// How many pages to run at the same time
     #[arg(long, value_name = "N", default_value_t = parallel::JOBS,
         value_parser = clap::value_parser!(u8).range(1..=8))]
     pub(crate) jobs: u8,

@@ -106,7 +106,7 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         ),
         (
             outcome(seen(1), joining),
-            "s waits until h9 has joined\n\
+            "s can join only after h9 has joined\n\
             h9 waits for its etcd to become ready",
         ),
         (
@@ -136,7 +136,7 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         ),
         (
             outcome(seen(1), with(UnusableReason::Address { host: "h1".into() })),
-            "s has the same peer URL as the member on h1",
+            "s cannot join: h1 already uses the same peer URL",
         ),
     ] {
         assert_eq!(got, want);
@@ -216,7 +216,7 @@ fn leaving_voter_gets_a_reason_for_its_delay() {
         ),
         (
             outcome(DecisionInput { floor: 3, ..seen(3) }, |s| leaves(s, 2)),
-            "h3 cannot leave yet: the minimum cluster size is 3 voters",
+            "h3 cannot leave yet: the cluster must keep at least 3 voters",
         ),
         (
             outcome(seen(3), |s| {
@@ -254,7 +254,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
         (outcome(seen(3), |s| dies(s, 2)), "h3 is dead, and no other host can replace it"),
         (
             outcome(DecisionInput { floor: 3, ..seen(3) }, |s| dies(s, 2)),
-            "h3 is dead, and cannot be replaced or removed yet: the minimum cluster size is 3 \
+            "h3 is dead, and no host can replace it. It cannot be removed yet: the cluster must \
+             keep at least 3 \
              voters",
         ),
         (
@@ -285,8 +286,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
                 s.voters[2].stranger = true;
                 s.floor = 3;
             }),
-            "h3 was not added by quorate and should leave, but cannot yet: the minimum cluster \
-             size is 3 voters",
+            "h3 was not added by quorate and should leave, but cannot yet: the cluster must keep \
+             at least 3 voters",
         ),
         (
             outcome(seen(3), |s| {
@@ -297,8 +298,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
         ),
         (
             outcome(DecisionInput { desired: 1, floor: 3, ..seen(3) }, |_| {}),
-            "h3 stays a voter, although the desired cluster size is 1: the minimum cluster size \
-             is 3 voters",
+            "h3 stays a voter, although the desired cluster size is 1: the cluster must keep at \
+             least 3 voters",
         ),
         (
             outcome(DecisionInput { desired: 1, ..seen(3) }, |_| {}),
