@@ -262,7 +262,7 @@ fn collect_explain_works_from_files_alone() {
     let wanted = "\
 file[d] from db1: unmatched: the condition `labels.role` of rule vhosts is not met
 file[v] from web1: claimed: file[web1-v]
-file[../v] from web2: held: XC04 file[web2-../v] from web2 is not applied by rule `vhosts`: \
+file[../v] from web2: held: XC04 file[web2-../v] from web2 is rejected by rule `vhosts`: \
 \"../v\" is not a plain file or directory name
 ";
     assert_eq!((stdout(&all).as_str(), all.status.code()), (wanted, Some(0)), "{}", stderr(&all));

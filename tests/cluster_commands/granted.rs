@@ -419,11 +419,11 @@ fn expected(n: usize) -> (&'static str, String, &'static str) {
         ("web", _) | ("cache", true) => ("claimed", id, "]"),
         ("db", _) => {
             let cause = format!("the path /x/f{n} is outside ");
-            ("held", format!("XC04 {id} from h1 is not applied by rule `dbs`: {cause}"), "/out/")
+            ("held", format!("XC04 {id} from h1 is rejected by rule `dbs`: {cause}"), "/out/")
         }
         ("", true) => {
             let cause = "labels.role is undefined";
-            ("held", format!("XC05 {id} from h1 is not applied by rule `tens`: {cause}"), cause)
+            ("held", format!("XC05 {id} from h1 is rejected by rule `tens`: {cause}"), cause)
         }
         _ => ("unmatched", "the condition `labels.role` of rule webs".to_owned(), "is not met"),
     }

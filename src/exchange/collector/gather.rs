@@ -136,14 +136,17 @@ fn make(
                 setting.value_of(kind, field, &values).err().map(|(_, text)| text)
             };
             match cause(exports, &text, render) {
-                Some(Export { address, .. }) => (
-                    code,
-                    format!(
-                        "{text} for the export {} from {}",
-                        subject(&address.id()),
-                        address.from
-                    ),
-                ),
+                Some(Export { address, .. }) => {
+                    let export =
+                        format!("the export {} from {}", subject(&address.id()), address.from);
+                    let text = match text.strip_suffix(" is undefined") {
+                        Some(variable) => {
+                            format!("the template uses `{variable}`, which {export} lacks")
+                        }
+                        None => format!("{text} for {export}"),
+                    };
+                    (code, text)
+                }
                 None => (code, text),
             }
         })?;

@@ -74,7 +74,11 @@ impl ReasonCode {
     /// Formats the message for a resource that this host does not apply. The message states the
     /// result first and the cause last.
     pub(super) fn message(self, subject: &str, rule: Option<&FullRule>, cause: &str) -> String {
-        let result = if self.degrades() { "not applied" } else { "ignored" };
+        let result = match (self.degrades(), rule) {
+            (false, _) => "ignored",
+            (true, Some(_)) => "rejected",
+            (true, None) => "not applied",
+        };
         let by = rule.map(|rule| format!(" by {}", rule.mention())).unwrap_or_default();
         format!("{self} {subject} is {result}{by}: {cause}")
     }

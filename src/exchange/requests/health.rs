@@ -24,7 +24,7 @@ pub fn degrades(message: &str) -> bool {
 /// contain secrets, so the result omits them.
 pub fn template_failures(messages: &[String]) -> Vec<String> {
     let resource = |message: &String| {
-        let (subject, _) = message.strip_prefix("XC05 ")?.split_once(" is not applied")?;
+        let (subject, _) = message.strip_prefix("XC05 ")?.split_once(" is rejected by ")?;
         Some(subject.to_owned())
     };
     messages.iter().filter_map(resource).collect()

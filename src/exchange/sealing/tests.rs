@@ -273,8 +273,9 @@ fn reason_for_bad_sealed_value_does_not_quote_it() {
     ] {
         let message = refused(&me("lb1", Some(1)), forged(names, plain));
         // The rule checks the types of the fields, after they were decrypted.
-        let by = if wanted.contains("must be text") { " by rule `r`" } else { "" };
-        let lead = format!("XC07 file[app] from web1 is not applied{by}: ");
+        let result =
+            if wanted.contains("must be text") { "rejected by rule `r`" } else { "not applied" };
+        let lead = format!("XC07 file[app] from web1 is {result}: ");
         assert!(message.starts_with(&lead), "{message}");
         assert!(message.contains(wanted) && !message.contains("secret"), "{message}");
     }

@@ -128,7 +128,7 @@ impl Refusals {
             logged.filter(|(since, _)| since.elapsed() < MINUTE).unwrap_or((Instant::now(), 0));
         *logged = Some((since, count + 1));
         match count {
-            ..REFUSALS => tracing::warn!(%from, "join request rejected: {refusal}"),
+            ..REFUSALS => tracing::warn!(%from, "rejected a request on the join port: {refusal}"),
             REFUSALS => {
                 tracing::warn!(
                     "too many join requests were rejected; the agent stops logging rejections for \

@@ -109,7 +109,7 @@ fn unknown_record_holds_only_itself() {
     ];
     let found = files(exports, &["rule: r"]).run();
     let wanted = [
-        "XC07 file[a] from web1 is not applied by rule `r`: unknown field `colour`",
+        "XC07 file[a] from web1 is rejected by rule `r`: unknown field `colour`",
         "XC12 file[n] from web1 is ignored by rule `r`: this agent cannot read record version 9",
         "XC12 warp[w] from web1 is ignored: this version of quorate does not know its kind",
     ];

@@ -177,7 +177,7 @@ fn bad_path_holds_only_the_gathered_resource() {
     let found = site(exports.clone(), &rule).run();
     assert_eq!(
         found.messages,
-        ["XC04 file[up] is not applied by rule `r`: \"../etc\" is not a plain file or \
+        ["XC04 file[up] is rejected by rule `r`: \"../etc\" is not a plain file or \
              directory name"]
     );
     assert_eq!(ids(&found), ["noop[n]"]);
@@ -185,7 +185,7 @@ fn bad_path_holds_only_the_gathered_resource() {
     let found = site(exports, &rule).run();
     assert_eq!(found.messages.len(), 1);
     assert!(
-        found.messages[0].starts_with("XC05 file[up] is not applied by rule `r`: "),
+        found.messages[0].starts_with("XC05 file[up] is rejected by rule `r`: "),
         "{:?}",
         found.messages
     );
@@ -236,7 +236,7 @@ fn gathered_resource_keeps_last_value_on_template_error() {
     let held = site.run();
     assert_eq!(held.resources, first.resources, "its last good value");
     assert!(
-        held.messages[0].starts_with("XC05 file[up] is not applied by rule `r`: "),
+        held.messages[0].starts_with("XC05 file[up] is rejected by rule `r`: "),
         "{:?}",
         held.messages
     );
@@ -260,8 +260,8 @@ fn gather_error_names_the_first_export_that_causes_it() {
     let template = "{% for e in exports %}{{ e.labels.role }}{% endfor %}";
     for unlabelled in [&[1][..], &[2, 4], &[3], &[4, 5], &[5]] {
         let wanted = format!(
-            "XC05 file[up] is not applied by rule `r`: e.labels.role is undefined for the export \
-             kv[up] from web{}",
+            "XC05 file[up] is rejected by rule `r`: the template uses `e.labels.role`, which the \
+             export kv[up] from web{} lacks",
             unlabelled[0]
         );
         assert_eq!(messages_of_gather(template, unlabelled), [wanted]);
@@ -270,7 +270,7 @@ fn gather_error_names_the_first_export_that_causes_it() {
 
 #[test]
 fn gather_error_blames_no_export_for_a_label_of_this_host() {
-    let wanted = "XC05 file[up] is not applied by rule `r`: me.labels.dc is undefined";
+    let wanted = "XC05 file[up] is rejected by rule `r`: me.labels.dc is undefined";
     assert_eq!(messages_of_gather("{{ me.labels.dc }}", &[]), [wanted]);
     let in_loop = "{% for e in exports %}{{ me.labels.dc }}{% endfor %}";
     assert_eq!(messages_of_gather(in_loop, &[]), [wanted]);

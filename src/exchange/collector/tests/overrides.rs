@@ -29,7 +29,7 @@ fn templates_make_name_and_path() {
 #[test]
 fn template_with_slash_in_path_segment_is_refused() {
     let found = with(VHOSTS, vec![vhost("../x"), vhost("good")]).run();
-    let wanted = "XC04 file[web1-../x] from web1 is not applied by rule `r`: \"../x\" is not a \
+    let wanted = "XC04 file[web1-../x] from web1 is rejected by rule `r`: \"../x\" is not a \
         plain file or directory name";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&found), ["file[web1-good]"]);
@@ -79,7 +79,7 @@ fn rule_keeps_only_fields_it_takes() {
 fn setuid_mode_needs_consent() {
     let setid = || export("web1", "file[a]", &[], &[("path", "/etc/a"), ("mode", "4755")]);
     let found = files(vec![setid()], &["rule: r"]).run();
-    let wanted = "XC06 file[a] from web1 is not applied by rule `r`: mode 4755 sets the setuid or \
+    let wanted = "XC06 file[a] from web1 is rejected by rule `r`: mode 4755 sets the setuid or \
         setgid bit, so the rule needs `allow: [setid]`";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&files(vec![setid()], &["allow: [setid]"]).run()), ["file[a]"]);
@@ -96,7 +96,7 @@ fn reading_or_removing_local_files_needs_consent() {
     let with =
         |more: (&str, &str)| vec![export("web1", "file[a]", &[], &[("path", "/etc/a"), more])];
     let found = files(with(("source", "/etc/shadow")), &["rule: r"]).run();
-    let wanted = "XC06 file[a] from web1 is not applied by rule `r`: `source` reads files on this \
+    let wanted = "XC06 file[a] from web1 is rejected by rule `r`: `source` reads files on this \
         host, so the rule needs `allow: [local-source]`";
     assert_eq!(found.messages, [wanted]);
     let found = files(with(("source", "/etc/shadow")), &["allow: [local-source]"]).run();
@@ -118,7 +118,7 @@ fn missing_label_holds_only_its_export() {
     assert_eq!(ids(&found), ["file[a]"]);
     assert_eq!(
         found.messages,
-        ["XC05 file[b] from web2 is not applied by rule `r`: labels.mode is undefined"]
+        ["XC05 file[b] from web2 is rejected by rule `r`: labels.mode is undefined"]
     );
     assert!(found.held[0].code.degrades());
 }
@@ -148,7 +148,7 @@ fn value_of_single_expression_keeps_its_type() {
     assert_eq!(found.resources[0].fields.get("parents"), Some(&Value::Bool(true)));
     let wrong =
         files(vec![file("web1", "a", "/etc/a")], &["rule: r, set: {parents: \"{{ name }}\"}"]);
-    let wanted = "XC07 file[a] from web1 is not applied by rule `r`: the field `parents` must be \
+    let wanted = "XC07 file[a] from web1 is rejected by rule `r`: the field `parents` must be \
         true or false, not text";
     assert_eq!(wrong.run().messages, [wanted]);
 }
@@ -168,16 +168,16 @@ fn exporter_cannot_change_path_that_rule_sets() {
 
 #[test]
 fn exporter_cannot_set_mode_of_rules_directory() {
-    for (rule, by) in [
-        ("collect:\n- {rule: r, kind: file, into: /etc/a/}\n", " by rule `r`"),
-        ("collect:\n- {kind: file, pattern: /etc/a/}\n", ""),
+    for (rule, result) in [
+        ("collect:\n- {rule: r, kind: file, into: /etc/a/}\n", "rejected by rule `r`"),
+        ("collect:\n- {kind: file, pattern: /etc/a/}\n", "not applied"),
     ] {
         for field in [("mode", "0777"), ("owner", "1000"), ("group", "1000")] {
             let out = export("h1", "file[a]", &[], &[("path", "/"), field]);
             let found = site(vec![out], rule).run();
             let name = field.0;
             let wanted = format!(
-                "XC04 file[a] from h1 is not applied{by}: exports may not change the {name} of \
+                "XC04 file[a] from h1 is {result}: exports may not change the {name} of \
                  the rule's target directory /etc/a/"
             );
             assert!(
@@ -199,7 +199,7 @@ fn into_replaces_directory_as_legacy_pattern_does() {
     assert_eq!(paths, wanted.map(|last| format!("/tmp/mgmtA/{last}")));
     let out = export("h1", "file[a]", &[], &[("basename", "../../etc/cron.d/x")]);
     let found = site(vec![out], "collect:\n- {rule: r, kind: file, into: /tmp/mgmtA/}\n").run();
-    let wanted = "XC04 file[a] from h1 is not applied by rule `r`: the path \
+    let wanted = "XC04 file[a] from h1 is rejected by rule `r`: the path \
         /tmp/mgmtA/../../etc/cron.d/x is outside /tmp/mgmtA/";
     assert_eq!(found.messages, [wanted]);
 }

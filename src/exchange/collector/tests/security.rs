@@ -83,15 +83,14 @@ fn rule_for_powerful_kind_needs_host_filter() {
 #[test]
 fn powerful_kind_needs_authenticated_exporter() {
     let mut site = site(vec![exec()], EXEC);
-    let refused = [
-        "XC06 exec[x] from deploy1 is not applied by rule `r`: deploy1 is not authenticated; see \
-         `quorate cluster auth enable`",
-    ];
+    let refused =
+        ["XC06 exec[x] from deploy1 is rejected by rule `r`: deploy1 is not authenticated; see \
+         `quorate cluster auth enable`"];
     assert_eq!(site.run().messages, refused);
     let info = HostInfo { authenticated: true, ..HostInfo::default() };
     site.hosts.insert(host("deploy1"), info);
     let silent =
-        ["XC06 exec[x] from deploy1 is not applied by rule `r`: the export policy does not allow \
+        ["XC06 exec[x] from deploy1 is rejected by rule `r`: the export policy does not allow \
           `exec` resources; see `quorate exports policy`"];
     assert_eq!(site.run().messages, silent);
     let all = || vec!["*".to_owned()];
@@ -206,9 +205,9 @@ fn unchecked_rule_consents_to_nothing() {
     let mut site = site(vec![exec(), file("web1", "a", "/etc/a")], "");
     Arc::make_mut(&mut site.program).collect = vec![CollectRule::Full(Arc::new(rule.clone()))];
     let wanted = [
-        "XC04 file[a] from web1 is not applied by rule `r`: the rule has no target directory; set \
+        "XC04 file[a] from web1 is rejected by rule `r`: the rule has no target directory; set \
          one with `within`",
-        "XC06 exec[x] from deploy1 is not applied by rule `r`: `exec` is a dangerous kind, so the \
+        "XC06 exec[x] from deploy1 is rejected by rule `r`: `exec` is a dangerous kind, so the \
          rule needs `allow: [power]`",
     ];
     assert_eq!(site.run().messages, wanted);
@@ -238,7 +237,7 @@ fn gathered_resource_needs_same_consents() {
         format!("collect:\n- {{{head}, {gather}}}\n")
     };
     let exports = || vec![export("h9", "kv[k]", &[("m", "4755")], &[("value", "; evil")])];
-    let refused = ["XC06 exec[up] is not applied by rule `r`: h9 is not authenticated; see \
+    let refused = ["XC06 exec[up] is rejected by rule `r`: h9 is not authenticated; see \
         `quorate cluster auth enable`"];
     assert_eq!(super::site(exports(), &rule("power")).run().messages, refused);
     assert_eq!(ids(&super::site(exports(), &rule("power, unauthenticated")).run()), ["exec[up]"]);
@@ -254,7 +253,7 @@ fn gathered_resource_needs_same_consents() {
         super::site(exports(), &format!("collect:\n- {{rule: r, kind: kv, {mode}}}\n")).run();
     assert_eq!(
         found.messages,
-        ["XC06 file[up] is not applied by rule `r`: mode 4755 sets the setuid or setgid bit, so \
+        ["XC06 file[up] is rejected by rule `r`: mode 4755 sets the setuid or setgid bit, so \
           the rule needs `allow: [setid]`"]
     );
 }

@@ -56,7 +56,7 @@ pub(super) struct Options {
     ///   S11          time for an export to reach other hosts
     ///   S12          one host has many exports
     ///   G14          a single change among ten thousand exports
-    ///   containers   like S11, but between containers (optional)
+    ///   containers   time for an export to reach another container (optional)
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "ROWS")]
     pub(super) rows: Vec<String>,
     /// With `cluster`: measure without TLS
