@@ -110,8 +110,7 @@ pub fn judge(found: &Survey) -> Result<(), String> {
         return Err(format!(
             "cannot tell which host has the newest data. {1} is {2}, but {0} did not report its \
              position. Repeat this command on {0} to see that position. Then run the command with \
-             `--from HOST` on the host that is \
-             further ahead.",
+             `--from HOST` on the host that is further ahead.",
             mute.host,
             own.host,
             place(own)

@@ -174,8 +174,7 @@ fn only_member_keeps_its_damaged_data() {
     let agent = host.start(&[]);
     let reason = format!(
         "etcd ended (*) with the message \"*\". etcd has failed 5 times. The etcd data is \
-         unchanged. Fix the error shown in {}, then restart the agent or wait for the next \
-         retry.",
+         unchanged. Fix the error shown in {}, then restart the agent or wait for the next retry.",
         host.state().canonicalize().expect("a test's own file").join("etcd.log").display()
     );
     agent.blocked(LONG, &reason);

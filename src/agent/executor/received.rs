@@ -258,15 +258,13 @@ mod tests {
         assert_eq!(
             both,
             "the value from `recv` makes this resource invalid: `content` and `source` cannot be \
-             used \
-             together; keep only one of them"
+             used together; keep only one of them"
         );
         let lines = error_of("line", &[("file", "/a")], ("content", "hunter2\nhunter3"));
         assert_eq!(
             lines,
             "the value from `recv` makes this resource invalid: `content` has more than one line; \
-             write \
-             only one line"
+             write only one line"
         );
     }
 
@@ -291,8 +289,7 @@ mod tests {
         let refused = receivers.resource(&id, &vertex, interval(0));
         let why = refused.result.unwrap_err();
         let begin = "the value from `recv` makes this resource invalid: `interval` is [redacted]; \
-            it \
-            has to be between 1 and";
+            it has to be between 1 and";
         assert!(why.starts_with(begin), "{why}");
         assert!(!refused.rearm);
         let mended = receivers.resource(&id, &vertex, interval(30));

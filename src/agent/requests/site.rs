@@ -211,7 +211,7 @@ impl SiteRequests {
             return Err(Refusal::Refused(why.to_owned()));
         };
         let name = name(host)?;
-        let members = cluster.hosts().await.map_err(|why| Refusal::Refused(why.to_string()))?;
+        let members = cluster.hosts().await.map_err(Refusal::Refused)?;
         if !members.contains(host) && !self.is_listed(&name).await? {
             let why = format!("unknown host {host}; list all hosts with `quorate host list`");
             return Err(Refusal::Refused(why));
@@ -446,7 +446,7 @@ impl SiteRequests {
         channels: &BTreeSet<String>,
     ) -> Result<cluster::etcd::users::Grants, Refusal> {
         let parts = self.read(None, None).await?;
-        let mut names = cluster.hosts().await.map_err(Refusal::Failed)?;
+        let mut names = cluster.read_hosts().await.map_err(Refusal::Failed)?;
         names.extend(listing::hosts(&parts).into_iter().map(|row| row.host));
         let hosts = names.iter().filter_map(|name| HostName::parse(name).ok()).collect();
         let slots = rights::slots(&parts, &hosts, channels);

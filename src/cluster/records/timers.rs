@@ -69,8 +69,7 @@ impl Timers {
         (cluster != asked).then(|| {
             format!(
                 "ignoring --etcd-heartbeat {} and --etcd-election {}: every member must use the \
-                 cluster's values, {} and \
-                 {}",
+                 cluster's values, {} and {}",
                 asked.heartbeat, asked.election, cluster.heartbeat, cluster.election
             )
         })

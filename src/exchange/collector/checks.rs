@@ -123,13 +123,13 @@ fn got(value: &Value) -> &'static str {
 }
 
 /// Describes the risk of a kind such as `exec`.
-pub(super) fn is_dangerous(kind: &Kind) -> String {
+pub(super) fn risk_of(kind: &Kind) -> String {
     format!("`{}` is a dangerous kind", kind.name())
 }
 
 /// The error for a dangerous kind that the rule does not allow.
 pub(super) fn needs_power(kind: &Kind) -> String {
-    needs_consent(&is_dangerous(kind), Consent::Power)
+    needs_consent(&risk_of(kind), Consent::Power)
 }
 
 fn needs_consent(risk: &str, consent: Consent) -> String {

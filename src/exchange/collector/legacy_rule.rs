@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::checks::{build, check_fields, fence, is_dangerous, leaves, needed_consents, rights};
+use super::checks::{build, check_fields, fence, leaves, needed_consents, rights, risk_of};
 use super::export::{Candidate, OfferedExport};
 use super::outcome::held;
 use crate::exchange::records::record::shown;
@@ -106,7 +106,7 @@ fn cannot_allow(what: &str, consent: Consent) -> (ReasonCode, String) {
 fn make(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candidate, (ReasonCode, String)> {
     let (kind, address) = (one.kind, &one.export.address);
     if kind.power() == Power::Powerful {
-        return Err(cannot_allow(&is_dangerous(kind), Consent::Power));
+        return Err(cannot_allow(&risk_of(kind), Consent::Power));
     }
     let fields = one.fields()?;
     check_fields(kind, fields)?;

@@ -10,7 +10,7 @@ use crate::kind;
 use crate::spec::FullRule;
 
 /// The start of the message that a host reports while it cannot read the export policy.
-pub const UNREADABLE_POLICY: &str =
+pub(crate) const UNREADABLE_POLICY: &str =
     "XC14 this host collects nothing new, because it cannot read the export policy";
 
 /// Why an export was not applied, or why a rule caused a warning. The codes are a stable interface

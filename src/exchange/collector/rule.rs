@@ -263,7 +263,6 @@ pub(super) fn take(
     trace: &mut Trace,
 ) -> Result<Candidate, HeldExport> {
     let address = &one.export.address;
-
     let refuse = |id: ResourceId, (code, text): (ReasonCode, String)| {
         held(id, &address.from, code, &text, Some(&rule.declared))
     };

@@ -144,8 +144,7 @@ fn refuse_managed(
         None => Ok(()),
         Some(other) => Err(Trouble::Failed(format!(
             "cannot replace the directory {name}, because another resource manages {} in it; \
-             remove one of \
-             the two resources from the graph",
+             remove one of the two resources from the graph",
             other.display()
         ))),
     }

@@ -248,8 +248,7 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
         ),
         ErrorKind::PermissionDenied if line.user.is_some() && line.cwd.is_some() => format!(
             "the configured `user` has no permission to execute `{program}` or to enter {}; \
-             change the \
-             permissions, or name another directory",
+             change the permissions, or name another directory",
             line.cwd.as_deref().unwrap_or(Path::new("/")).display()
         ),
         ErrorKind::PermissionDenied => format!(

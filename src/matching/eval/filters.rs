@@ -237,8 +237,7 @@ fn select<'v>(run: &mut Run<'v>, of: &Val<'v>, by: Given<'_, 'v>, wanted: bool) 
     {
         return Err(wrong(
             "`selectattr` or `rejectattr` has wrong arguments; these filters support only the \
-             tests \
-             `defined`, \
+             tests `defined`, \
             `startingwith`, `endingwith` and `in`",
         ));
     }

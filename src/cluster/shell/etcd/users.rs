@@ -185,7 +185,12 @@ impl Operator {
     }
 
     /// Returns all hosts that are etcd members or have a running agent.
-    pub async fn hosts(&self) -> Result<BTreeSet<String>, StoreError> {
+    pub async fn hosts(&self) -> Result<BTreeSet<String>, String> {
+        self.read_hosts().await.map_err(|why| why.to_string())
+    }
+
+    /// Like [`Self::hosts`], but returns the store's own error.
+    pub(crate) async fn read_hosts(&self) -> Result<BTreeSet<String>, StoreError> {
         let stopping = || StoreError::Unavailable("the agent is stopping".to_owned());
         let agent = self.agent.upgrade().ok_or_else(stopping)?;
         let mut hosts = BTreeSet::new();

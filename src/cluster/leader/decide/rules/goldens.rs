@@ -255,8 +255,7 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
         (
             outcome(DecisionInput { floor: 3, ..seen(3) }, |s| dies(s, 2)),
             "h3 is dead, and no host can replace it. It cannot be removed yet: the cluster must \
-             keep at least 3 \
-             voters",
+             keep at least 3 voters",
         ),
         (
             outcome(seen(3), |s| {
