@@ -58,9 +58,9 @@ pub(crate) struct Input<'a> {
 pub(crate) struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
     pub(crate) graph: Arc<Graph>,
-    /// Whether the graph is complete enough to purge unmanaged files. The flag is false if an
-    /// export is missing from the graph because of a problem, such as a conflict. This host may
-    /// still have files from that export, and a purge would delete them.
+    /// Whether the graph is complete enough for a purge, which deletes unmanaged files. False if a
+    /// problem, such as a conflict, keeps an export out of the graph. This host may still have
+    /// files from that export, and a purge would delete them.
     pub(crate) is_whole: bool,
     /// True if the planner updated the previous graph instead of compiling a new one. In that case,
     /// only the fields and meta parameters of collected resources can have changed. The graph file
@@ -358,8 +358,9 @@ fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
     })
 }
 
-/// Reports resources that are declared twice on this host. This can only happen if a declaration
-/// has a `hosts` key, because the parser has already rejected the other duplicates.
+/// Reports resources that are declared twice on this host. The parser rejects most duplicates, but
+/// allows them if one of the declarations has a `hosts` key. Only those duplicates can reach this
+/// function.
 fn declared_twice(program: &Program) -> Result<(), Vec<Diagnostic>> {
     if program.resources.iter().all(|one| one.hosts.is_none()) {
         return Ok(());

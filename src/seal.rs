@@ -1,12 +1,13 @@
 //! Encrypts ("seals") data so that only selected hosts can decrypt it.
 //!
 //! The data is encrypted once with ChaCha20-Poly1305. The symmetric key for this step is called the
-//! content key. It is never used for other data. The content key is then encrypted for each host
-//! with HPKE (RFC 9180: X25519, HKDF-SHA256, ChaCha20-Poly1305). Sealing is deterministic: the
-//! content key and all other secrets are derived from the sender's private key, the data and the
-//! recipients. Sealing the same data again therefore gives the same bytes. This reveals only that
-//! the data is unchanged. Because sealing uses no random number generator, a bad generator cannot
-//! weaken it.
+//! content key, and is never used for other data. The content key is then encrypted for each host
+//! with HPKE (RFC 9180: X25519, HKDF-SHA256, ChaCha20-Poly1305).
+//!
+//! Sealing is deterministic: the content key and all other secrets are derived from the sender's
+//! private key, the data and the recipients. Sealing the same data again therefore gives the same
+//! bytes. An observer who sees the same bytes twice learns only that the data is unchanged. Because
+//! sealing uses no random number generator, a bad generator cannot weaken the encryption.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -84,8 +84,8 @@ fn edit_replaces_graph_unless_file_is_invalid() {
     agent.status_where(5, "the mistake is gone", |one| one["graph"]["error"].is_null());
 }
 
-/// A fake etcd that waits until `DIR/go` exists, and then reports its version. It pauses the
-/// agent's startup at a point where the agent has read its graph file but has not run any resource.
+/// A fake etcd that waits until `DIR/go` exists, and then reports its version. The wait pauses the
+/// agent's startup. At that point, the agent has read its graph file but has not run any resource.
 const SLOW_ETCD: &str = "#!/bin/sh
 touch DIR/asked
 while [ -d DIR ] && [ ! -e DIR/go ]; do sleep 0.02; done

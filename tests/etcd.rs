@@ -139,7 +139,7 @@ async fn spare_replaces_dead_voter() {
     until(&spare, "volunteer", |s| s.role == Role::Volunteer && s.reason.is_none()).await;
     assert!(put(&spare.store, "/quorate/1/kv/a", "1").await);
     let [first, second, third] = handles;
-    // This kills the etcd of h3. The lease that reserves the name h3 then expires.
+    // `StopMode::Now` kills the etcd of h3. The lease that reserves the name h3 then expires.
     stop(third, StopMode::Now).await;
     until(&spare, "voter", |s| s.role == Role::Voter).await;
     healthy(&[&spare, &first, &second], 3).await;

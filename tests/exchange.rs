@@ -95,7 +95,7 @@ impl Etcd {
         Arc::new(Counted { inner: EtcdStore::new(endpoints), ..Counted::new() })
     }
 
-    /// Removes all revisions before this one.
+    /// Compacts etcd's history: removes all revisions that are older than `revision`.
     fn compact(&self, revision: i64) {
         let body = format!("{{\"revision\":{revision},\"physical\":true}}");
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("etcd listens");

@@ -1,6 +1,6 @@
 //! Fuzzes the sealed (encrypted) fields of exports. Decryption must succeed only if the encrypted
-//! bytes are unmodified. With any other bytes, it must fail without a panic. Also parses arbitrary
-//! input as a key.
+//! bytes are unmodified. For modified bytes, decryption must fail without a panic. This fuzz target
+//! also parses arbitrary input as a key.
 
 #![no_main]
 

@@ -116,10 +116,10 @@ impl Agent {
         // convergence too early.
         self.report_completeness().await;
         if !is_amended {
-            // Some exports are not published until a resource on this host starts to run. Forget
-            // the old graph's waiting exports. Otherwise, the new graph could run that resource and
-            // publish an outdated export. If only the new graph encrypts a secret field, the
-            // outdated export would leak the secret in plain text.
+            // Some exports are not published until their resource starts to run on this host. The
+            // exports that are still waiting come from the old graph, so forget them. Otherwise, a
+            // run in the new graph could publish the old version of an export. For example, the old
+            // version could leak a secret in plain text that the new graph encrypts.
             self.exchange.forget_awaited();
         }
         let completed = self.completes(view, !is_whole);
@@ -210,8 +210,9 @@ impl Agent {
         if retry {
             self.desired.completeness.taken = taken;
         }
-        // The failed compilation may have marked new exports as seen, although it did not apply
-        // them. Mark the exports as changed again, so that the agent applies them later.
+        // The failed compilation may have taken new exports from this watch channel without
+        // applying them. Mark the channel as changed, so that the agent reads those exports again
+        // later.
         self.exchange.tasks.exports.mark_changed();
         self.graph_file.error = failing;
         self.refuse(&findings);

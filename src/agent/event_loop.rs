@@ -225,8 +225,8 @@ impl Agent {
     /// Publishes the exports that were waiting for their resources to start running.
     ///
     /// A resource with `export: true` is both exported and run on this host. The export must wait
-    /// until the resource's dependencies have succeeded. That is also the moment when the resource
-    /// starts to run.
+    /// until the resource's dependencies have succeeded. The resource starts to run at that moment,
+    /// so its start is the signal to publish the export.
     pub(super) fn publish_turns(&mut self) {
         let turns = self.executor.take_turns();
         if !turns.is_empty() {

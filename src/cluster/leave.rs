@@ -13,8 +13,8 @@ const LOOK: Duration = Duration::from_secs(3);
 const NOTE: Duration = Duration::from_secs(1);
 /// The time limit for moving the leadership. The move usually takes 0.1 s.
 const HAND_OVER: Duration = Duration::from_secs(2);
-/// How long the agent waits for the controller to remove this member. The agent also uses this time
-/// limit when it writes its request to leave.
+/// How long the agent waits for the controller to remove this member. This is also the time limit
+/// for [`Command::Ask`], which writes the request to leave.
 const REMOVAL: Duration = Duration::from_secs(10);
 /// How long the last voter waits for another host to take its place. That host may have to copy the
 /// data first.

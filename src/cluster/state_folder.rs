@@ -32,9 +32,12 @@ pub enum Phase {
 pub struct StateIdentity {
     /// The format version of this record.
     pub v: u32,
-    /// A random ID of the directory. A starting agent may find that its host name is already
-    /// registered in the store. If the registration has the same ID, the agent was restarted or its
-    /// directory was copied. If the ID differs, another agent uses the name.
+    /// A random ID of this state directory.
+    ///
+    /// A starting agent may find that its host name is already registered in the store. The agent
+    /// then compares this ID with the ID in the registration. Equal IDs mean that the agent was
+    /// restarted, or that its directory was copied. Different IDs mean that another agent uses the
+    /// name.
     pub instance: String,
     /// The host that the directory belongs to.
     pub hostname: String,

@@ -63,7 +63,8 @@ pub struct ResourceChange {
 pub enum Difference {
     /// The host begins to manage the resource.
     Added,
-    /// The values of these fields differ. An empty list means that only meta parameters differ.
+    /// Each entry holds the name of a changed field, its old value and its new value. The list is
+    /// empty if the only changes are in the meta parameters or in `recv`.
     Changed(Vec<(String, Option<Value>, Option<Value>)>),
     /// The host stops managing the resource, but does not remove it.
     Dropped,

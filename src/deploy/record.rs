@@ -93,7 +93,7 @@ impl DeployRecord {
         DeployRecord { v, sha256, size, files, on, by, at, message, git, rolled_back, return_after }
     }
 
-    /// How long a host waits for the store to answer after applying this deploy.
+    /// After a host applies this deploy, it waits at most this long for the store to answer.
     ///
     /// A bad deploy can break the host's connection to the store. So the host tests the connection
     /// with a read request. If no answer arrives in time, the host returns to its previous deploy.

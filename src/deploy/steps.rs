@@ -7,7 +7,8 @@ use thiserror::Error;
 use super::DeployRecord;
 use crate::ident::HostName;
 
-/// One step of a gradual rollout: the total number of hosts that have the deploy after this step.
+/// One step of a gradual rollout. A step says how many hosts have the deploy afterwards, including
+/// the hosts of earlier steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// After the step, this many hosts have the deploy.

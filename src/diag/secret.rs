@@ -121,9 +121,9 @@ fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
             limit = indent.limit();
         }
     }
-    // The loop found no key that makes the line secret. To be safe, hide the line in two cases.
-    // In the first case, the outermost key lies beyond the search limit `ABOVE_BYTES`.
-    // In the second case, the line has no `key:` of its own, and is not nested under any key.
+    // The loop found no key that makes the line secret. To be safe, still hide the line if the
+    // search reached its limit (`ABOVE_BYTES`) before finding the outermost key. Also hide a line
+    // that has neither a `key:` of its own nor an enclosing key.
     (limit > 0 && from > 0) || (is_text && !is_covered)
 }
 

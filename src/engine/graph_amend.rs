@@ -21,9 +21,10 @@ impl Engine {
                 return None;
             }
             if old.1 != new.1 {
-                // A timer counts as changed on every tick, so its `event_is_change` is true. All
-                // outgoing edges of such a resource act as `notify` edges. If `event_is_change`
-                // differs in the new version, the edges must be rebuilt, so return `None`.
+                // The edges depend on `event_is_change`: if it is true, all outgoing edges of the
+                // resource act as `notify` edges. (It is true for a timer, which counts as changed
+                // on every tick.) So if the old and the new version differ in `event_is_change`,
+                // return `None` to have the edges rebuilt.
                 (new.1.resource.event_is_change() == self.slots[at].events_are_changes)
                     .then_some(())?;
                 changed.push(at);

@@ -133,9 +133,9 @@ impl Engine {
     /// Handles the end of a run whose vertex was removed or replaced in the meantime. Returns
     /// `false` for other runs.
     ///
-    /// The result of the run is discarded. But the run may have made a change that the successors
-    /// need to know about. If the vertex was replaced, the new vertex inherits the change. The
-    /// successors are notified when the new vertex has run successfully.
+    /// The result of the run is discarded, with one exception. If the run made a change and its
+    /// vertex was replaced, the successors still need to know about the change. The new vertex
+    /// notifies them after its own successful run.
     fn removed_run_finished(&mut self, end: &RunEnd) -> bool {
         let resource = &end.vertex.resource;
         match self.removed_runs.get(resource) {

@@ -19,9 +19,8 @@ pub(super) struct Timers {
 impl Timers {
     /// Sets the timer of the vertex with index `at` to the time `new`. `None` cancels the timer.
     ///
-    /// Each vertex also has a field with the time of its own timer. The parameter `alarm` points to
-    /// that field. This function reads the field to find the old timer, and then sets the field to
-    /// `new`.
+    /// The parameter `alarm` must point to the vertex's own `timer` field. This function reads the
+    /// field to find the old timer, and then sets the field to `new`.
     pub(super) fn set_timer(
         &mut self,
         at: usize,

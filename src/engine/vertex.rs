@@ -105,7 +105,7 @@ pub(super) struct VertexState {
     /// Number of consecutive failures with the same error.
     pub(super) equal_failures: u8,
     pub(super) state: State,
-    /// When the vertex entered this state.
+    /// When the vertex entered its current `state`.
     pub(super) since: Timestamp,
     /// The topological rank, which is higher than the rank of every predecessor.
     pub(super) rank: usize,
@@ -170,9 +170,9 @@ impl VertexState {
         &self.vertex.meta
     }
 
-    /// Takes over unfinished work from `old`, the previous version of this vertex. That work
-    /// includes any unhandled refreshes. Also, `old` may have made a change without notifying its
-    /// successors yet. This vertex must then notify them.
+    /// Takes over unfinished work from `old`, the previous version of this vertex. This vertex
+    /// inherits any refreshes that `old` has not handled. If `old` made a change but has not
+    /// notified its successors yet, this vertex must notify them instead.
     pub(super) fn inherit(&mut self, old: &VertexState) {
         self.refreshes = old.refreshes.keys().map(|from| (from.clone(), 1)).collect();
         self.pending_change = old.has_pending_change();

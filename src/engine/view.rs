@@ -192,8 +192,8 @@ impl Engine {
         self.tally.of(state)
     }
 
-    /// Number of vertices that failed or are blocked. A failed vertex may be running again for a
-    /// routine check, such as a poll. The number includes such vertices too.
+    /// Number of vertices that failed or are blocked. A failed vertex still counts while it runs
+    /// again for a routine check, such as a poll.
     pub fn bad(&self) -> usize {
         let again =
             |slot: &&VertexState| slot.counted_as_check && matches!(slot.last, Some(Err(_)));

@@ -102,7 +102,7 @@ impl ConvergenceRecord {
         serde_json::to_vec(self).expect("it has text keys and writing to memory cannot fail")
     }
 
-    /// Decodes a record. Returns `None` if it is not in this format.
+    /// Decodes a record. Returns `None` if the format is invalid or unknown.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let said: ConvergenceRecord = serde_json::from_slice(bytes).ok()?;
         (said.v == VERSION).then_some(said)

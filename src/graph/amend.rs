@@ -52,8 +52,8 @@ fn replace(old: &Arc<Graph>, vertices: impl Iterator<Item = Option<Vertex>>) -> 
 }
 
 fn concerns_only_itself(before: &Vertex, after: &Vertex) -> bool {
-    // The origin (local or collected) must be unchanged too, because it affects which automatic
-    // edges the resource gets.
+    // Compare the origins (local or collected) too, because the origin affects which automatic
+    // edges a resource gets.
     before.receives == after.receives
         && before.origin == after.origin
         && before.meta.autoedge == after.meta.autoedge

@@ -55,9 +55,10 @@ struct Managed<'a> {
 }
 
 impl Managed<'_> {
-    /// Whether an automatic edge from this directory to `other` is allowed. If the directory comes
-    /// from a host's export, `other` must come from the same host. Without this rule, one failing
-    /// directory could block local resources and resources from all other hosts.
+    /// Whether an automatic edge from this directory to `other` is allowed. If the directory was
+    /// collected from another host, `other` must have been collected from the same host. An edge
+    /// makes `other` wait for the directory. So without this rule, a failing directory from one
+    /// host could block local resources and the resources from all other hosts.
     fn may_hold(&self, other: &Managed<'_>) -> bool {
         match (self.origin, other.origin) {
             (Origin::Local, _) => true,
@@ -105,9 +106,9 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
 /// The strongly connected components of the graph, computed as if all automatic edges were already
 /// added. The components are numbered. The map says which component each resource is in.
 ///
-/// An edge can create a cycle only if both ends are in the same component. So the slow search for a
-/// cycle is needed only for such edges. Without this shortcut, the time would be quadratic when
-/// many files depend on a long chain of resources.
+/// An edge can create a cycle only if both ends are in the same component. So an edge between two
+/// components does not need the slow search for a cycle. Without this shortcut, adding the edges
+/// would take quadratic time when many files depend on a long chain of resources.
 struct Tangles<'a>(BTreeMap<&'a ResourceId, usize>);
 
 type Ends<'a> = (&'a ResourceId, &'a ResourceId);

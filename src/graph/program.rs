@@ -242,8 +242,8 @@ impl Program {
     }
 }
 
-/// A resource that was collected from an export. The rule has already rewritten the fields and
-/// checked them against its `allow` list.
+/// A resource that was collected from an export. The collect rule has already rewritten the
+/// resource's fields, and has checked them against the rule's `allow` list.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Collected {
     /// The resource's kind, and its name on this host.

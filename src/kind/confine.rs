@@ -1,10 +1,10 @@
 //! Confines a collected resource to the directory that its collect rule allows. The resource's path
 //! comes from another host, so the path is not trusted.
 //!
-//! A symbolic link cannot lead out of that directory, even if the link is created during a run. The
-//! path is opened one component at a time, and each directory stays open. A `..` in a link's target
-//! goes back to the parent directory. The lookup fails if that parent is outside the allowed
-//! directory.
+//! A symbolic link cannot lead out of the allowed directory, even if the link is created during a
+//! run. The path is opened one component at a time, and each directory on the way stays open. A
+//! `..` in a link's target goes back to the parent directory. Opening the path fails if that parent
+//! is outside the allowed directory.
 
 use std::ffi::OsString;
 use std::io;
@@ -39,7 +39,7 @@ impl<'a> From<&'a PathBuf> for ConfinedPath<'a> {
     }
 }
 
-/// The path leads out of the directory that a collect rule permits.
+/// The error for a path that leads out of the directory that its collect rule allows.
 #[derive(Debug, Error)]
 #[error("{what} outside the collect rule's directory {within}/ (XC04); {remedy}")]
 struct Outside {

@@ -43,7 +43,7 @@ pub(super) const LINKS_MAX: usize = 40;
 /// the owner may be able to create symbolic links there.
 pub(super) const OTHERS_WRITE: mode_t = 0o022;
 
-/// The path contains a link that another user may have created.
+/// The error for a path with a symbolic link that another user may have created.
 #[derive(Debug, Error)]
 #[error(
     "{link} is a symbolic link to {target}. The link belongs to user {owner}, who could point it \
@@ -164,9 +164,9 @@ impl<'a> OpenDirectory<'a> {
 
     /// Opens the parent directory of `at`, like [`OpenDirectory::to`], but uses the cache `ways`.
     ///
-    /// Reuses the cached handle if it was opened for the same parent directory and the same
-    /// `at.within` (the directory that the path must stay inside). Otherwise a new handle replaces
-    /// the cached one.
+    /// The cached handle is reused if the parent directory and `at.within` are both the same as
+    /// last time. (`at.within` is the directory that the path must stay inside.) Otherwise a new
+    /// handle replaces the cached one.
     pub(super) fn along(at: ConfinedPath<'a>, ways: &OpenDirectories) -> io::Result<Self> {
         let (parent, name) = split(at.path);
         let Some(hand) = &ways.0 else { return OpenDirectory::to(at) };

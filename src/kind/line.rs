@@ -213,8 +213,8 @@ fn converge(at: ConfinedPath<'_>, wanted: &Wanted, apply: bool) -> Result<Outcom
             return Ok(Outcome::WouldChange(words));
         }
         let mut raced = false;
-        // Another program may have changed the file. Check this as late as possible, after the slow
-        // sync to disk.
+        // Another program may have changed the file since it was read. Read the file again as late
+        // as possible, after the slow sync of the new content to disk.
         let unchanged = || {
             raced = read(at).map_err(io::Error::other)? != old;
             if raced { Err(io::Error::other("changed by others")) } else { Ok(()) }

@@ -52,8 +52,8 @@ fn pair(a: &Aspect, b: &Aspect) -> Option<&'static str> {
         }
         (Exists(false), Whole(_) | Made(_) | Part(_, true))
         | (Whole(_) | Made(_) | Part(_, true), Exists(false)) => Some("`state`"),
-        // Do not report a conflict between a name and a numeric ID. They may mean the same user, as
-        // `root` and `0` do.
+        // Do not report a conflict if one value is a name and the other is a numeric ID. Both may
+        // mean the same user, as `root` and `0` do.
         (Attribute(name, a), Attribute(other, b)) => {
             let number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
             (name == other && a != b && number(a) == number(b)).then_some(name)

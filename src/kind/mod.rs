@@ -511,8 +511,8 @@ pub trait Resource: Send + Sync + Debug {
 }
 
 /// Returns the outcome for a run that had nothing to change. Normally the outcome is `Unchanged`.
-/// But if another resource has notified this resource (a refresh), the outcome reports a change.
-/// This resource then passes the notification on to its own dependents.
+/// But if the run is a refresh (another resource has notified this one), the outcome reports a
+/// change. Reporting a change passes the notification on to this resource's own dependents.
 fn passed_on(cx: &Context) -> Outcome {
     match (cx.refresh, cx.apply) {
         (false, _) => Outcome::Unchanged,

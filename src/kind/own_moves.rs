@@ -11,9 +11,11 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The maximum number of entries in [`OwnMoves`]. It is far above the number of resources that run
-/// at the same time. When the limit is reached, all entries are dropped. Without a limit, the list
-/// could grow forever: if a watch is removed before its event arrives, the entry stays on the list.
+/// The maximum number of entries in [`OwnMoves`]. The limit is far above the number of resources
+/// that run at the same time. When the limit is reached, all entries are dropped.
+///
+/// An entry is normally removed when its inotify event arrives. If the watch is removed first, the
+/// entry stays. So without a limit, the list could grow forever.
 const ANNOUNCED_MAX: usize = 1024;
 
 /// A list of the temporary files that the agent itself has renamed. Each file stays on the list

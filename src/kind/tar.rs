@@ -147,8 +147,9 @@ impl Tar {
             let dir = way.dir().try_clone_to_owned();
             let root = dir.and_then(Root::of);
             let mut root = root.map_err(|error| in_words(path, &error))?;
-            // Use an explicit stack, because recursion would limit the depth of directories. Names
-            // are pushed in reverse, so that they reach the archive in sorted order.
+            // Use an explicit stack, because recursion could overflow the call stack in a deep
+            // directory tree. Names are pushed in reverse, so that they reach the archive in sorted
+            // order.
             let mut waiting = vec![PathBuf::from(name)];
             while let Some(entry) = waiting.pop() {
                 let below = self.append(&mut builder, &mut root, &entry);
@@ -161,8 +162,8 @@ impl Tar {
         builder.finish()
     }
 
-    /// Whether the file `name` in `directory` must be left out of the archive. That applies to the
-    /// archive itself, and to the temporary file that will replace it.
+    /// Whether the file `name` in `directory` must be left out of the archive. The archive must not
+    /// contain itself, or the temporary file that will replace it.
     fn is_own(&self, directory: &Path, name: &OsString) -> bool {
         self.path.parent() == Some(directory)
             && (self.path.file_name() == Some(name)

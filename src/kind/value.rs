@@ -1,8 +1,8 @@
 //! The kind `value`: sends a value to other resources. The value comes from the graph file or from
 //! another resource.
 //!
-//! The resource has no watches. A refresh makes it report a change. The resources that it notifies
-//! are then refreshed too.
+//! The resource watches nothing. When another resource refreshes it, the `value` resource reports a
+//! change. That change in turn refreshes the resources that the `value` resource notifies.
 
 use std::sync::Arc;
 

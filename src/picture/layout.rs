@@ -36,8 +36,8 @@ struct Spot {
     y: f64,
 }
 
-/// Computes the layout. `ranks` gives each resource's column, `heights` gives its height, and
-/// `edges` determine the order within each column.
+/// Computes the layout. For each resource, `ranks` holds the column and `heights` holds the height
+/// of the box. The list `edges` determines the order of the boxes within each column.
 pub(super) fn place(ranks: &[usize], heights: &[f64], edges: &[(usize, usize)]) -> Layout {
     let mut spots: Vec<Spot> = heights.iter().map(|height| spot(*height)).collect();
     let mut columns: Vec<Vec<usize>> =

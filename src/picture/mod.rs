@@ -191,8 +191,8 @@ impl Node {
         remarks
     }
 
-    /// True if this host does not apply the resource. Such a resource is either export-only or
-    /// missing. For example, a missing resource may not have been collected yet.
+    /// True if this host does not apply the resource. Either the host only exports the resource, or
+    /// the resource is missing, for example because it has not been collected yet.
     fn is_absent(&self) -> bool {
         matches!(self.standing, Standing::Hidden | Standing::Awaited)
     }

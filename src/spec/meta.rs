@@ -16,7 +16,7 @@ pub struct Meta {
     pub noop: bool,
     /// How many times the agent retries a failed run by itself, without waiting for a new event.
     pub retry: Retry,
-    /// Whether a successful run resets the number of retries.
+    /// Whether a successful run resets the count of used retries to zero.
     pub retryreset: bool,
     /// The delay before each retry.
     pub delay: Duration,

@@ -239,8 +239,9 @@ pub enum Consent {
     /// Allows collected resources to read files on this host.
     LocalSource,
     /// Allows the rule to collect dangerous resources, such as `exec`, from an unauthenticated
-    /// host. Normally, etcd authentication must confirm which host wrote such an export. The export
-    /// policy must also allow the export explicitly. This value skips both checks.
+    /// host. Normally, the export of a dangerous resource must pass two checks. First, etcd
+    /// authentication must confirm which host wrote the export. Second, the export policy must
+    /// explicitly allow the export. `Unauthenticated` skips both checks.
     Unauthenticated,
 }
 
@@ -302,7 +303,7 @@ pub struct Wait {
 impl Wait {
     /// The longest time that a rule may wait: one hour.
     pub const MAX: Duration = Duration::from_secs(3_600);
-    /// The default for [`Wait::max`] is [`Wait::quiet`] multiplied by this number, but at most
+    /// The factor for the default of [`Wait::max`]. The default is `quiet * TIMES`, capped at
     /// [`Wait::MAX`].
     pub const TIMES: u32 = 10;
 }

@@ -1,5 +1,4 @@
-//! Reads a graph file. Converts its text to a [`Program`], and finds all mistakes with their
-//! positions.
+//! Converts the text of a graph file to a [`Program`], and finds all mistakes with their positions.
 //!
 //! Unknown content is always an error. The file format comes from the configuration tool mgmt, but
 //! mgmt is less strict. It silently ignores misspelt keys, extra YAML documents and the key `meta`.
@@ -88,9 +87,10 @@ pub fn rules(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     (rules.filter(|_| errors == 0), found)
 }
 
-/// Returns all errors and warnings for a file, as `quorate check` prints them. A file without
-/// errors always compiles into a graph. This holds even if the host later collects an invalid
-/// resource from another host, because that resource is left out of the graph.
+/// Returns all errors and warnings for a file, as `quorate check` prints them. A host can still
+/// reject a file without errors. This happens if a resource is declared twice, and both
+/// declarations apply to that host. An invalid export never causes a rejection, because the export
+/// is left out of the graph.
 pub fn check(text: &str) -> Vec<Diagnostic> {
     parse(text).1
 }

@@ -206,8 +206,8 @@ fn withdrawn_file_is_removed_by_the_next_run() {
     holds(&site, "here/a", "a\n");
     wait_for("the directory", std::slice::from_ref(&site.lb1), || here.join("d").is_dir());
     rests(&site);
-    // Put a file into the directory, so that the directory cannot be removed. Then withdraw the
-    // export `a` while the collecting agent is down.
+    // Put a file into the collected directory `d`, so that `lb1` cannot remove `d` when its export
+    // is withdrawn. Later, withdraw the export `a` while `lb1` is down.
     std::fs::write(here.join("d/mine"), "").expect("a file");
     drop(web1);
     let web1 = site.web1(&["a", "b"], &[]);

@@ -24,7 +24,8 @@ fn answer(host: &Host, line: &str) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&output.stderr).trim().to_owned())
 }
 
-/// An example graph, with this host's directory in place of `/tmp`.
+/// Copies the example graph `name` into the host's folder, and returns the path of the copy. In the
+/// copy, `/tmp/mgmt` is replaced with a path inside the host's folder.
 fn shipped(host: &Host, name: &str) -> String {
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
     let text = fs::read_to_string(examples.join(name)).expect("an example");

@@ -62,8 +62,8 @@ fn dead_voter_keeps_its_place_without_a_spare() {
         voters(s) == 2 && s["cluster"]["quorum"] == true && s["role"] == "voter"
     };
     agents[0].until(LONG, dead);
-    // Wait long enough for the cluster to consider the killed voter dead. That includes 10 s for
-    // the agent's etcd lease to expire.
+    // Wait until the cluster considers the killed voter dead. The wait includes 10 s for the killed
+    // agent's etcd lease to expire.
     wait_with(LONG, String::new, || {
         (killed.elapsed() > Duration::from_secs(10 + REPLACED)).then_some(())
     });

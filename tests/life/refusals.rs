@@ -117,8 +117,8 @@ fn contradicting_and_incomplete_flags_are_rejected() {
     }
     let mut words = host.words(&[]);
     words.insert(0, "--no-server".into());
-    // The command-line parser rejects these arguments. The next line of its message names the
-    // missing flag.
+    // The command-line parser rejects these arguments because a required flag is missing. Check
+    // only the first line of the error. The second line names the flag.
     host.refused(&words, 2, "the following required arguments were not provided:");
     assert!(!host.state().exists());
 }

@@ -209,7 +209,8 @@ fn hundred_killed_agents_leave_no_etcd_and_lose_no_write() {
     assert!(archived.iter().all(|reason| reason == "unfounded"), "{archived:?}");
 }
 
-/// When the new agent starts, the killed agent's etcd may still be running and holding its ports.
+/// Kills an agent and immediately starts a new one. The start must succeed, although the killed
+/// agent's etcd may still be running and holding its ports.
 #[test]
 fn agent_restarted_right_after_a_kill_is_accepted() {
     let host = Host::new("h1");

@@ -40,8 +40,9 @@ pub(crate) struct Agent {
     refresh_at: u64,
     /// Why the agent's etcd exited. Cleared when the agent receives the exit event.
     pub(crate) child_ended: Option<Cause>,
-    /// The host name reservation that the agent had when it offered to become a member. If the
-    /// current reservation (`claim`) is different, the offer is out of date.
+    /// The value of `claim` at the time when the agent offered to become a member. `claim` is the
+    /// reservation of the agent's host name. If `claim` has changed since then, the offer is out of
+    /// date.
     held: Option<NameClaim>,
     order: Option<NominateRecord>,
     pub(crate) wish: Option<leave::Mode>,
@@ -90,9 +91,9 @@ impl World {
         }
         let name = host.name.clone();
         self.note(format_args!("{name}: starts: {first:?}"));
-        // An agent that is shutting down predicts whether its host will leave the cluster. The
-        // start of another agent can make that prediction wrong. Record the start time, so that
-        // `judge_plan` skips its check.
+        // Another agent may be shutting down now, with a plan to leave the cluster or to stay a
+        // member. The start of this agent can change the outcome. So record the time in `unlucky`,
+        // which makes `judge_plan` skip its check of that plan.
         self.unlucky = self.now;
         let mut agent = Agent {
             born: self.now,

@@ -216,8 +216,8 @@ impl World {
         fence: LeaderClaim,
     ) {
         let (seen, observation) = looked;
-        // The test must cover the recovery from a lost message during a membership change. So drop
-        // these messages more often than others.
+        // Drop the messages of a membership change more often than other messages. The test must
+        // cover the case in which such a message is lost and the cluster has to recover.
         let luck = match (self.ask(i), self.dice.below(10)) {
             (Some(Luck::Lost) | None, _) | (_, 0) => Luck::Lost,
             (_, 1) => Luck::Mute,

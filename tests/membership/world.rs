@@ -426,7 +426,7 @@ impl World {
         let now = self.now;
         if let Some(child) = &mut self.hosts[i].child {
             child.member = Some(member);
-            // If the etcd data is still on disk, only a few log entries are missing. Such a member
+            // A member that still has its etcd data on disk misses only a few log entries, so it
             // catches up at once.
             child.caught_up_at = if knows { now } else { child.caught_up_at.max(now) };
         }

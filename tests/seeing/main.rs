@@ -280,7 +280,8 @@ fn ask_metrics(log: &str, request: &[u8]) -> String {
     stream.set_read_timeout(Some(std::time::Duration::from_secs(20))).expect("a timeout");
     stream.write_all(request).expect("a request");
     let mut answer = Vec::new();
-    // The server may close the connection before a rejected client has read everything.
+    // Ignore read errors. If the server rejects the request, it may close the connection before the
+    // whole response has been read.
     let _ended = stream.read_to_end(&mut answer);
     String::from_utf8_lossy(&answer).into_owned()
 }

@@ -213,8 +213,8 @@ impl Host {
         identity[field].clone()
     }
 
-    /// Returns why the agent archived its old data, for example `removed`. There is one reason for
-    /// each archive, taken from the archive's name.
+    /// Returns the reason for each archive of old data that the agent has made, for example
+    /// `removed`. The reason is part of the archive's name.
     pub(crate) fn archived(&self) -> Vec<String> {
         let Ok(archive) = fs::read_dir(self.state().join("archive")) else { return Vec::new() };
         let mut names: Vec<String> =

@@ -213,8 +213,8 @@ impl DeployFollower {
             }
             if self.is_undecided {
                 // The agent has no graph to run, so ask the background task for the deploy that is
-                // saved in the state directory. The channel already holds `Nothing`. Sending the
-                // same value again just wakes the task.
+                // saved in the state directory. To ask, send `Nothing` again: the value in the
+                // channel stays the same, but the task wakes up.
                 self.in_force.send_replace(InForce::Nothing);
             }
             return;

@@ -142,7 +142,7 @@ impl Storage {
         let home = self.folder.join(FILES).join(&input.address);
         let path = home.join(input.name);
         if home.exists() {
-            // This check also detects an interrupted write.
+            // The existing copy may be incomplete, for example after an interrupted write.
             if is_whole(&path, input) {
                 return Ok(path);
             }

@@ -58,8 +58,8 @@ impl Completeness {
 
     /// Whether this host has read all exports that its current rules could match.
     ///
-    /// One complete read for the current rules is enough. Later, `view` may briefly lack some
-    /// exports while another host updates them. Such a gap does not change the result.
+    /// The host only has to read these exports completely once. Later, `view` may briefly lack some
+    /// exports while another host updates them. This method then still returns true.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

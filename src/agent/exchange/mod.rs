@@ -80,10 +80,10 @@ pub struct ExportsView {
     /// The topics for which this view contains all exports. A topic is a channel plus a resource
     /// kind.
     pub slots: BTreeSet<ExportTopic>,
-    /// Each host's set of exports has a version. This field is a digest of all these versions. Two
-    /// hosts have the same digest if they have seen the same versions. The digest does not cover
-    /// the content of the exports. So two hosts can compare digests even if they read different
-    /// channels or kinds.
+    /// Hosts compare this digest to check that they have seen the same exports. It covers three
+    /// things for each exporting host: the version of the exports, whether that host is online, and
+    /// whether all exports have arrived. The digest does not cover the content of the exports. So
+    /// two hosts can compare digests even if they read different channels or kinds.
     pub digest: String,
     /// When the view became stale, in seconds since 1970.
     pub since: Option<u64>,
@@ -119,9 +119,8 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many exports are delayed while their earlier version stays in the store. With
-    /// `export: true`, the agent delays publishing a resource until that resource starts to run on
-    /// this host.
+    /// How many delayed exports still have an older version in the store. An export is delayed if
+    /// its resource has `export: true` and has not started to run on this host yet.
     pub stays: usize,
     /// Messages for the user. Each describes a problem with publishing, or a write that `--noop`
     /// has prevented.
@@ -132,9 +131,9 @@ pub struct PublishView {
 }
 
 impl PublishView {
-    /// Returns the number of published exports plus the number of delayed exports (`awaited`). With
-    /// `export: true`, the agent delays publishing a resource until that resource starts to run on
-    /// this host.
+    /// Returns the number of published exports plus the number of delayed exports (`awaited`). An
+    /// export is delayed if its resource has `export: true` and has not started to run on this host
+    /// yet.
     ///
     /// A delayed export whose older version is still in the store is counted only once.
     pub fn settled(&self, awaited: usize) -> usize {
@@ -186,8 +185,9 @@ pub struct ExchangeTasks {
 /// keeps the record. So the host never appears offline.
 ///
 /// The `granted` parameter delivers the host labels and the policy. It also gives the revision at
-/// which etcd authentication was enabled. Without authentication, any client could have forged this
-/// host's data. So the tasks rewrite this host's data if it is older than that revision.
+/// which etcd authentication was enabled. Before that revision, any client could have forged this
+/// host's data in the store. So the tasks rewrite this host's data if it is older than that
+/// revision.
 ///
 /// `name_claim` is set while the cluster reserves the host name for this agent. The tasks may then
 /// replace the presence record of an earlier agent with the same name.

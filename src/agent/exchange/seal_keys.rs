@@ -19,8 +19,9 @@ use crate::store::follow::{FollowEvent, follow};
 /// its keys have been read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SealKeys {
-    /// The agent uses this set of keys to check that its own public key is in the store. At first,
-    /// the set holds only that key, or is empty. Once `all` is known, both sets are equal.
+    /// The agent looks here to check that its own public key is in the store. At first, this field
+    /// holds at most the agent's own key. Once `all` has been read, this field holds the same keys
+    /// as `all`.
     pub(super) own: Option<Arc<Keys>>,
     /// The public key of each host. The agent does not fetch these keys until this host has an
     /// export to encrypt.

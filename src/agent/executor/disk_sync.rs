@@ -59,7 +59,7 @@ impl Unsynced {
     }
 
     /// Returns the directories to sync. Returns `None` while a resource or another sync is running.
-    /// This postpones the sync, so that one sync can cover all changes.
+    /// The caller then has to wait, so that one later sync can cover all changes.
     fn begin(&mut self, at_rest: bool) -> Option<BTreeSet<PathBuf>> {
         if !at_rest || self.busy || self.failure.is_some() || self.folders.is_empty() {
             return None;

@@ -13,14 +13,14 @@ use crate::engine::VertexId;
 use crate::ident::ResourceId;
 
 /// Two runs of a resource are "in quick succession" if the first changes something and the second
-/// starts within this time. Such an early second run suggests that another program has undone the
-/// change. After many such runs in a row, the agent delays the resource's next runs.
+/// starts within this time. The second run suggests that another program has undone the change.
+/// After many runs in quick succession, the agent delays the resource's next runs.
 const SOON: Duration = Duration::from_millis(200);
 /// How many times a resource can run in quick succession before the agent starts to delay it. The
 /// limit is high, so the agent still restores a file immediately if a person deletes it many times.
 const FREE: u32 = 200;
-/// After [`FREE`] runs in quick succession, the agent delays each further run. The first delay is
-/// twice this constant. The delay then doubles with each run, up to [`DELAY_MAX`].
+/// After [`FREE`] runs in quick succession, the agent delays each further run. The first delay is 2
+/// × `DELAY_MIN`. The delay then doubles with each run, up to [`DELAY_MAX`].
 const DELAY_MIN: Duration = Duration::from_millis(100);
 /// Maximum delay.
 const DELAY_MAX: Duration = Duration::from_secs(5);

@@ -9,8 +9,9 @@
 //! - `{"cluster":REQUEST}` queries or changes the membership.
 //! - `{"site":REQUEST}` queries or changes shared data in the store, such as host labels and the
 //!   export policy.
-//! - `{"accept":WHAT}` overrides a safety check. It can make the agent trust a replaced store. It
-//!   can also allow a collect rule to exceed its `max_drop` limit on dropped exports.
+//! - `{"accept":WHAT}` overrides a safety check. For example, the request can tell the agent to
+//!   collect from a store that was restored from a backup. It can also allow a collect rule to
+//!   exceed its `max_drop` limit on dropped exports.
 //!
 //! The number of simultaneous `watch` requests is limited.
 
@@ -118,7 +119,7 @@ pub struct Request {
     pub answer: oneshot::Sender<String>,
 }
 
-/// The listening socket. Its file is removed when this is dropped.
+/// The listening socket. Dropping this value removes the socket file.
 pub struct Socket {
     path: PathBuf,
     /// Requests for the agent's loop.
@@ -133,9 +134,10 @@ impl Socket {
     /// no other agent is using the directory. An existing socket is therefore left over from a
     /// killed agent, and is replaced.
     ///
-    /// A client can watch the agent's status. The `changes` channel notifies the server that the
-    /// status may have changed. The parameter `operator` handles cluster requests. It is `None` on
-    /// a standalone agent.
+    /// The `changes` channel signals that the agent's status may have changed. The server then
+    /// updates the clients that watch the status.
+    ///
+    /// `operator` handles cluster requests. It is `None` on a standalone agent.
     pub(crate) fn listen(
         folder: &Path,
         changes: watch::Receiver<u64>,

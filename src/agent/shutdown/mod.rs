@@ -18,8 +18,8 @@ use crate::engine::Event;
 /// end. The limit is needed because a run can hang on a dead disk and ignore the cancellation.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The state of the shutdown. Some methods move the shutdown to a later stage. These methods return
-/// an event for the engine.
+/// The state of the shutdown. The methods that move the shutdown to a later stage return an event
+/// for the engine.
 pub(super) struct Shutdown {
     pub(super) stage: ShutdownStage,
     /// The planned exit code. A second SIGINT or SIGTERM overrides it.
@@ -88,9 +88,11 @@ impl Shutdown {
         stage.exit_code(self.code)
     }
 
-    /// Returns the next deadline. Before the shutdown, this is the end of `--max-runtime`. When
-    /// `--max-runtime` expires, the agent cancels all running resources. The next deadline then
-    /// limits how long the agent waits for them.
+    /// Returns the next deadline, which is one of these two:
+    ///
+    /// - While the agent is running: the time at which `--max-runtime` expires.
+    /// - After `--max-runtime` has expired: the time at which the agent stops waiting for the
+    ///   resource runs that it has cancelled.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.out_of_time.filter(|_| self.is_running()).into_iter().chain(self.gives_up).min()
     }

@@ -33,12 +33,13 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause before a command is restarted.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The minimum time that a restarted command must run before its last error is cleared. If the
-/// command prints a line, the error is cleared sooner.
+/// The minimum time that a restarted command must run before its last error is cleared.
 ///
-/// The command must also run for at least as long as the pause before its restart. This keeps the
-/// error visible while the command fails repeatedly. For example, after a pause of 4 s, the command
-/// must run for 4 s to clear its error. If it fails again after 3 s, the error stays.
+/// If the pause before the restart was longer than this minimum, the command must run for as long
+/// as that pause. For example, after a pause of 4 s, the command must run for 4 s. If it fails
+/// again after 3 s, the error stays. So the error remains visible while the command keeps failing.
+///
+/// A command that prints a line clears its error sooner.
 const SETTLED: Duration = Duration::from_secs(1);
 
 /// How long to keep reading output after the command has ended. The time is limited, because a

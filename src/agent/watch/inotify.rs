@@ -308,9 +308,11 @@ impl FileWatcher {
         tokio::time::sleep(MOMENT).await;
     }
 
-    /// If the path for this watch ID is not fully watched, returns the reason. The reason may be
-    /// the kernel's limit on watches. In that case, this method starts polling the path. In all
-    /// other cases, this method stops polling the path.
+    /// Returns why the path for this watch ID is not fully watched, or `None` if there is no
+    /// problem.
+    ///
+    /// This method also turns polling of the path on or off. The path is polled only if the kernel
+    /// has run out of watches.
     fn error(&mut self, id: u64) -> Option<WatchError> {
         let error = self.registry.error(id);
         match self.registry.wanted(id) {
@@ -353,9 +355,10 @@ impl FileWatcher {
                 continue;
             }
             ids.iter().for_each(|id| self.unclosed.forget(*id));
-            // Add new watches first, for example on a directory that was just created. Then report
-            // the event. This order ensures that no change is missed. The receiver sees earlier
-            // changes when it inspects the path, and the new watches catch later changes.
+            // Add new watches before reporting the event, for example a watch on a directory that
+            // was just created. In this order, no change is missed. The new watches catch every
+            // change from now on. The receiver of the event inspects the path, and so finds any
+            // earlier change.
             self.run_commands();
             relevant |= !ids.is_empty();
             self.pending.extend(ids);
@@ -363,9 +366,11 @@ impl FileWatcher {
         self.queue.note_relevance(relevant, Instant::now());
     }
 
-    /// Remembers that a watched file was modified and is still open. This function skips watches on
-    /// whole directories. A directory watch does not report a write until the file is closed. That
-    /// way, a log file that stays open for days does not keep triggering the directory's watch.
+    /// Remembers that a watched file was modified and is still open.
+    ///
+    /// IDs that watch a whole directory are skipped. They get an event for the write only when the
+    /// file is closed. Otherwise, a log file that stays open for days would trigger them again and
+    /// again.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {

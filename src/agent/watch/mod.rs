@@ -1,9 +1,12 @@
 //! Watches files and directories with one inotify instance.
 //!
-//! The agent puts inotify watches on directories, not on files. So ten thousand files in ten
-//! directories need only ten watches, plus one for each ancestor directory. The watches on the
+//! The agent normally puts inotify watches on directories, not on files. So ten thousand files in
+//! ten directories need only ten watches, plus one for each ancestor directory. The watches on the
 //! ancestors detect that a missing path has appeared. They also detect that an ancestor was moved
 //! away or back.
+//!
+//! A file gets its own watch if it is a mount point and is watched as a single entry. The `mounted`
+//! module explains why.
 //!
 //! In a watched tree, every directory has a watch. When a new directory appears, the agent first
 //! adds the watch and then lists the directory. In the opposite order, it could miss a change

@@ -154,9 +154,11 @@ pub(super) struct PathRegistry {
     /// Sorted, so that a directory comes before its entries.
     dirs: BTreeMap<PathBuf, Dir>,
     /// For each directory name, the number of tracked directories with that name. For example,
-    /// `/a/x` and `/b/x` give the name `x` a count of 2. Most inotify events are about a plain
-    /// file. If an event's file name is not in this map, the search for a matching directory can be
-    /// skipped.
+    /// `/a/x` and `/b/x` give the name `x` a count of 2.
+    ///
+    /// This map speeds up events about plain files, which are the most common. If an event's file
+    /// name is not in the map, the event cannot be about a tracked directory. The registry then
+    /// skips the search for that directory.
     last_names: HashMap<OsString, usize>,
     /// For each kernel watch, all known paths that lead to the watched directory. Symbolic links
     /// can give one directory several paths.
@@ -178,9 +180,8 @@ impl PathRegistry {
     /// Watches an absolute, normalized path for `id`. After every call, the caller must run the
     /// commands of [`PathRegistry::next_command`].
     ///
-    /// The path replaces any earlier path of `id`. Dropping the earlier path may free an inotify
-    /// watch. In that case, the method returns the IDs that were waiting because the kernel had run
-    /// out of watches.
+    /// If `id` already has a path, the new path replaces it. Removing the old path may free an
+    /// inotify watch. The method then returns the IDs that were waiting for a free watch.
     pub(super) fn add(&mut self, id: u64, path: Arc<Path>, scope: Scope) -> BTreeSet<u64> {
         let retried = self.remove(id);
         let want = Want { path, scope, found: None };
@@ -408,8 +409,9 @@ impl PathRegistry {
     }
 
     /// Whether this directory is a path that was passed to [`PathRegistry::add`], or an ancestor of
-    /// such a path. With [`Scope::Entry`], only the ancestors count. Returns false for a directory
-    /// that was only found by listing a watched tree.
+    /// such a path. If a path was added with [`Scope::Entry`], its ancestors count, but the path
+    /// itself does not. Returns false for a directory that was only found by listing a watched
+    /// tree.
     fn is_requested(&self, path: &Path) -> bool {
         self.dirs.get(path).is_some_and(|dir| dir.requests > 0)
     }
@@ -522,9 +524,9 @@ impl PathRegistry {
     /// The fast path of [`PathRegistry::event`], for the usual event about a plain file. Returns
     /// `None` if the event needs the slow path.
     ///
-    /// An event about a watched directory needs the slow path. For speed, this method compares only
-    /// names. A plain file therefore also takes the slow path if any watched directory has the same
-    /// name.
+    /// An event needs the slow path if the entry that changed is itself a watched directory. To
+    /// detect that quickly, this method compares only names, not full paths. So a plain file named
+    /// `x` also takes the slow path if any watched directory is named `x`.
     fn entry_event_only(&self, wd: Wd, happened: Happened, name: &OsStr) -> Option<BTreeSet<u64>> {
         let simple = matches!(happened, Happened::Entry | Happened::Content);
         if !simple || self.last_names.contains_key(name) {

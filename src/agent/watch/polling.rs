@@ -85,7 +85,8 @@ fn stamp(path: &Path, scope: Scope) -> u64 {
     hasher.finish()
 }
 
-/// Lists a directory. The entries are sorted, since the system's order can change.
+/// Lists a directory. The entries are sorted, because the file system may return them in a
+/// different order each time.
 fn entries(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).take(ENTRIES_MAX).collect();

@@ -22,9 +22,11 @@ const EVENT_MAX: usize = 16 + 256;
 /// none of its events concerns a watched path.
 const IRRELEVANT_READS: u32 = 8;
 
-/// The shortest pause between reads of the inotify queue. Pauses begin after a burst of events that
-/// concern no watched path. The agent itself can cause such a burst by renaming files. During one
-/// pause, the events of several renames pile up. A single read then fetches them all.
+/// The shortest pause between reads of the inotify queue.
+///
+/// The reader starts to pause after a burst of events that concern no watched path. For example,
+/// the agent causes such a burst when it renames many files. With a pause, a single read fetches
+/// the events of several renames.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// The upper limit for the pause between reads of the inotify queue. The pause grows while

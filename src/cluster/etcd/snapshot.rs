@@ -226,8 +226,8 @@ mod tests {
             assert_eq!(next_in(&all, next + 1, 0, (rank, 3)), 0, "{rank}");
         }
         for names in [&[][..], &all] {
-            // In the first case, there are no snapshots. In the second, the clock was set back, so
-            // all snapshots are dated in the future. In both cases, the next snapshot is due
+            // The loop tests two cases: there are no snapshots, or all snapshots are dated in the
+            // future because the clock was set back. In both cases, the next snapshot is due
             // `FIRST` seconds after the agent's start.
             assert_eq!(next_in(names, 7, 0, (0, 3)), FIRST);
             assert_eq!(next_in(names, 7, FIRST - 5, (0, 3)), 5);

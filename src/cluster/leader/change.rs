@@ -66,9 +66,10 @@ pub fn ticket(
     })
 }
 
-/// Plans the next membership change after a learner is promoted to voter. If the cluster still
-/// needs more voters, returns the [`ChangeRecord`] for adding the next learner. The state after the
-/// promotion is predictable, so the controller need not read the cluster again.
+/// Plans the membership change that follows a learner's promotion to voter. If the cluster still
+/// needs more voters, returns the [`ChangeRecord`] for adding the next learner. The function
+/// predicts the cluster's state after the promotion, so the controller need not read the cluster
+/// again.
 pub fn next(
     promotion: &ChangeRecord,
     seen: &Topology,

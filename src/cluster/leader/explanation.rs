@@ -83,9 +83,9 @@ impl Explanation {
 
     /// Returns `true` if no host is in the middle of joining.
     ///
-    /// A learner counts as joined once it has caught up and is ready, because it may stay a learner
-    /// for a long time. The controller is not about to promote it: the controller writes an
-    /// [`Explanation`] only when it has no change to make.
+    /// A learner that has caught up and is ready counts as joined, because it may stay a learner
+    /// for a long time. That learner is not about to be promoted. Otherwise, the controller would
+    /// have made that change instead of writing this [`Explanation`].
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

@@ -118,13 +118,14 @@ pub fn leave(host: &str, wish: &LeaveRecord, seen: Option<i64>) -> Txn {
 
 /// Requests the removal of a member whose data are lost.
 ///
-/// Also deletes the keys `volunteer/HOST` and `nominate/HOST`. They are left over from the host's
-/// earlier join, and must not be used again. `volunteer/HOST` is the host's offer to run etcd.
-/// `nominate/HOST` is the controller's instruction to start etcd as a new member.
+/// Also deletes two keys that are left over from the host's earlier join and must not be used
+/// again:
+/// - `volunteer/HOST`: the host's offer to run etcd.
+/// - `nominate/HOST`: the controller's instruction to start etcd as a new member.
 ///
-/// The write succeeds only for the agent that holds the host's [`NameClaim`]. This protects a
-/// running member from a second agent that was started with a copy of the state directory. The
-/// second agent cannot claim the name while the first one runs.
+/// The write succeeds only for the agent that holds the host's [`NameClaim`]. Suppose a second
+/// agent is started with a copy of the state directory. The second agent cannot claim the name
+/// while the first one runs, so it cannot request the removal of the running member.
 pub fn disk_lost(host: &str, wish: &LeaveRecord, claim: NameClaim) -> Txn {
     Txn {
         when: vec![claim.holds(host)],

@@ -41,8 +41,11 @@ pub struct Nomination {
     pub member: u64,
 }
 
-/// An input of the state machine. Some events come with a message for the operator. To show that
-/// message, the state machine returns a [`Command`] with [`Wording::Heard`].
+/// An input of the state machine.
+///
+/// Some events come with a message for the operator. The I/O layer (`shell`) keeps the message; it
+/// is not part of this enum. To show the message, the state machine returns a [`Command`] with
+/// [`Wording::Heard`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The agent has started and has chosen its first action, such as creating or joining a
@@ -104,8 +107,8 @@ pub enum Wording {
     Text(&'static str),
     /// The message of the most recently handled [`Event`].
     Heard,
-    /// The reason why no usable etcd binary was found on this host. A host that is configured as a
-    /// client needs no etcd, so it shows no text.
+    /// The reason why no usable etcd binary was found on this host. No text is shown if the host is
+    /// configured as a client, because a client needs no etcd.
     NoEtcd,
     /// The same message as [`Wording::Heard`], plus a note that asks an operator to solve the
     /// problem.

@@ -212,8 +212,7 @@ fn unlisted_member_archives_its_data_and_joins_again() {
         assert_eq!(tell(&mut one, 2, &[Done, Unlisted]), [removed, Kill]);
     }
     // `Unlisted` is ignored while a host creates or joins a cluster. A joining host notices its
-    // removal in another way. The store holds a request for this host to start etcd, and the
-    // controller deletes that request.
+    // removal in another way: the controller deletes the record that asked the host to start etcd.
     for phase in [Phase::Bootstrapping, Phase::Joining] {
         assert_eq!(starting(phase).step(seconds(5), Unlisted), [], "{phase:?}");
     }
@@ -351,9 +350,9 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
-    // The timeout above does not count as a failed join. The store did not answer, so the host
-    // continued the join instead of cancelling it. Now the join times out again, and the host
-    // cancels it. The host then waits only 5 s, which is the pause after a first failure.
+    // The join timed out at second 31, but the host could not cancel it, because the store did not
+    // answer. So that timeout does not count as a failed join. At second 71, the join times out
+    // again, and the host cancels it. This counts as the first failure, so the host waits only 5 s.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
     assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());

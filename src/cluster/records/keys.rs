@@ -77,7 +77,7 @@ pub fn members() -> String {
     format!("{PREFIX}member/")
 }
 
-/// The store key of the record that holds a member's public key.
+/// The store key of the record that holds the SHA-256 of a member's public key.
 pub fn member(id: u64) -> String {
     format!("{}{}", members(), show_id(id))
 }
@@ -366,7 +366,8 @@ fn is_false(flag: &bool) -> bool {
     !flag
 }
 
-/// The record under the key `member/ID`: the public key of a member, recorded when its host joined.
+/// The record under the key `member/ID`: the SHA-256 of a member's public key, recorded when its
+/// host joined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRecord {
     /// The format version ([`VERSION`]).

@@ -139,8 +139,8 @@ pub enum Answer {
     Explain(Box<Explanation>),
     /// A token.
     Token(NewToken),
-    /// The steps that are planned for a membership change. This answers requests such as
-    /// [`Request::Leave`].
+    /// The answer to a request for a membership change, such as [`Request::Leave`]. The answer
+    /// lists the planned steps.
     Planned(Box<Planned>),
     /// The stored history, the oldest change first.
     History(Vec<HistoryRecord>),

@@ -114,7 +114,7 @@ impl RequestContext {
 /// Checks that a host with this name exists.
 ///
 /// # Errors
-/// The host is unknown. The message lists the known hosts.
+/// Fails if the host is unknown. The error message lists the known hosts.
 pub fn exists(known: &RequestContext, host: &str) -> Result<(), String> {
     known.place(host).map(drop)
 }

@@ -47,8 +47,8 @@ pub fn may_begin(report: &Report, allow_gap: bool) -> Result<(), String> {
     Ok(())
 }
 
-/// Selects the next step of a rolling restart. `calm` is true if the cluster has been healthy for
-/// long enough.
+/// Selects the next step of a rolling restart. The parameter `calm` is true if the cluster has
+/// stayed healthy for `--pause` seconds.
 pub fn next(
     report: &Report,
     before: &BTreeMap<String, u64>,

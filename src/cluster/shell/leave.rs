@@ -266,8 +266,8 @@ async fn note_absence(agent: &Context) -> bool {
         why: "the agent was stopped".into(),
     };
     // An operator may have announced a longer absence with `quorate cluster away`. If so, keep the
-    // operator's record. It cannot be left over from an earlier absence, because the agent deletes
-    // old records at startup.
+    // operator's record. A record found here is never outdated, because the agent deletes the
+    // records of earlier absences at startup.
     let key = PerHost::Away.of(&agent.host);
     let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
     let said = found.into_iter().find(|one| one.key == key);

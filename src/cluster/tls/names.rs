@@ -13,8 +13,8 @@ const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 const IDENTITY: &str = ".host.quorate";
 
 /// The extra name that the CA puts into the certificates of etcd members. Members require this name
-/// in each other's certificates. A host's identity name, such as `h1.host.quorate`, has the same
-/// suffix. The two names cannot clash, because `_member` is not a valid host name.
+/// in each other's certificates. No host can get this name as its identity name
+/// (`HOST.host.quorate`), because `_member` is not a valid host name.
 pub const MEMBER: &str = "_member.host.quorate";
 
 /// A deployer is a machine that runs `quorate deploy` without an agent. The name in a deployer's

@@ -61,7 +61,8 @@ pub struct Files {
     pub cert: PathBuf,
     /// The certificate's private key.
     pub key: PathBuf,
-    /// The CAs that the other side's certificate must come from.
+    /// The file with the trusted CAs. The other end of a connection must present a certificate from
+    /// one of these CAs.
     pub authority: PathBuf,
 }
 

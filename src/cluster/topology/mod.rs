@@ -142,9 +142,15 @@ impl Topology {
         (!same && !new.list.is_empty()).then_some(new)
     }
 
-    /// Returns the members' public keys that are still missing from the store. Each key comes from
-    /// the agent on the member's host. Agents of older quorate versions provide no key, so the
-    /// result has no entry for their hosts.
+    /// Returns the hashes of the members' public keys that are still missing from the store. Each
+    /// hash comes from the agent on the member's host.
+    ///
+    /// The result omits a member in these cases:
+    ///
+    /// - The member is not healthy (see [`Self::is_fit`]).
+    /// - The store has no record of an agent on the member's host.
+    /// - The member's name does not match the agent's host name and instance ID.
+    /// - The agent provides no hash. For example, agents of older quorate versions provide none.
     pub fn to_note(&self) -> Vec<(u64, MemberRecord)> {
         let up = self.members.iter().filter(|member| self.is_fit(member));
         let open = up.filter(|member| !self.records.noted.contains(&member.id));
@@ -157,9 +163,9 @@ impl Topology {
         .collect()
     }
 
-    /// Whether the store has the public key of every member. Only agents that use member
-    /// certificates provide a key. So if no key is missing, etcd can require a member certificate
-    /// from its peers without locking any member out.
+    /// Whether the store has the public key of every member. An agent provides its key only if it
+    /// uses member certificates. So `true` means that every member uses them, and etcd can require
+    /// them from its peers without locking any member out.
     pub fn are_all_noted(&self) -> bool {
         self.members.iter().all(|member| self.records.noted.contains(&member.id))
     }

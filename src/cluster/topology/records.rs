@@ -38,7 +38,8 @@ pub struct Records {
     pub cluster: Option<ClusterRecord>,
     /// The desired number of voters.
     pub size: Option<Versioned<SizeRecord>>,
-    /// The record that names the controller. The controller changes the membership.
+    /// The record that says which host is the controller. The controller is the agent that adds and
+    /// removes etcd members.
     pub controller: Option<Versioned<ControllerRecord>>,
     /// The change of membership that is under way.
     pub change: Option<Versioned<ChangeRecord>>,
@@ -63,8 +64,7 @@ pub struct Records {
     pub quarantined: ByHost<QuarantineRecord>,
     /// The site settings of each host: its labels, and whether it is decommissioned.
     pub site: ByHost<SiteRecord>,
-    /// The store can hold a hash of each member's public key. This set lists the IDs of the members
-    /// that have such a hash.
+    /// The IDs of the members whose public key is recorded in the store (as a hash).
     pub noted: BTreeSet<u64>,
 }
 

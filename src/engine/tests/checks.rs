@@ -261,8 +261,9 @@ impl Model {
     /// Checks that every event was followed by a run.
     pub(super) fn check_events(&self) -> CheckResult {
         for life in self.vertices.values() {
-            // A poll counts as an event too. If the rate limit delays a poll, the poll has had no
-            // run yet, but it is not lost. In that case, `is_routine_check` returns true.
+            // A poll counts as an event too. The rate limit may delay the run for a poll, but that
+            // does not mean that the poll was lost. `is_routine_check` returns true during the
+            // delay.
             let known = life.touched <= life.started || life.is_routine_check();
             ensure!(known, "an event of {} was lost", life.vertex);
         }

@@ -181,9 +181,9 @@ impl Collector {
         Arc::clone(self.program_here.as_ref().unwrap_or(program))
     }
 
-    /// Keeps the cached results valid after an unchanged graph file was parsed again. The collector
-    /// compares parsed files by pointer, so it needs the new pointer. The caller must ensure that
-    /// the content is the same.
+    /// Call this function when the graph file was parsed again but has not changed. The collector
+    /// detects changes by comparing `Program` pointers. This function stores the new pointer, so
+    /// that the cached results stay valid. The caller must ensure that the content is the same.
     pub(crate) fn program_is_now(&mut self, program: &Arc<Program>) {
         self.program = Arc::downgrade(program);
     }
@@ -384,9 +384,10 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // `held` lists the exports that this host does not apply. In the call above, an entry in
-        // `held` can protect a resource from removal. An export that is encrypted for other hosts
-        // must not protect any resource. So add such exports to `held` only after the call above.
+        // `held` lists the exports that this host does not apply. `removal::remove` may spare a
+        // resource that could come from one of these exports. But an export that is encrypted for
+        // other hosts must not prevent a removal. So add `sealed_for_others` to `held` only after
+        // that call.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

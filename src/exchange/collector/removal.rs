@@ -1,12 +1,12 @@
-//! Removes resources that no host exports any more, for rules with `gone: remove`. The agent
-//! replaces such a resource with its opposite, which is applied only one time. For a file, the
-//! opposite has the same path and `state: absent`. Removal also covers resources that the agent
-//! created before its last restart.
+//! Removes resources that no host exports any more, for rules with `gone: remove`. To remove a
+//! resource, the agent replaces it with a resource that undoes it. For a file, the replacement has
+//! the same path and `state: absent`. The agent applies the replacement only once. Removal also
+//! covers resources that the agent created before its last restart.
 //!
 //! A resource is not removed in these cases:
 //! - This host has not read all exports yet.
-//! - This host has rejected an export, and the resource might belong to that export. For example,
-//!   the host rejects an export if the rule's template fails to render. An error must not cause a
+//! - The resource might come from an export that still exists, but that this host has rejected. For
+//!   example, the rule's template may have failed on that export. An error must not cause a
 //!   removal.
 //! - Another resource on this host manages the same object.
 //! - The rule was edited and no longer covers the resource, for example because `within` has
@@ -139,8 +139,8 @@ fn of_earlier_runs(
     going
 }
 
-/// Builds the inverse of a collected resource. Applying the inverse removes the original. The
-/// inverse has only the given `fields`, and none of the original's fields.
+/// Builds a resource that removes the collected resource `one`. The parameter `fields` completely
+/// replaces `one.fields` in the result.
 fn opposite(one: &Collected, fields: Fields) -> Collected {
     Collected { fields, gone: true, built: Built::default(), ..one.clone() }
 }

@@ -129,8 +129,9 @@ pub(super) fn within(rule: &FullRule) -> Option<&str> {
     })
 }
 
-/// Returns the fields, such as `dirname`, that could override a path set by the rule. The list is
-/// empty if the rule sets no path. The caller removes the returned fields from the export.
+/// If the rule sets the path, an exported field such as `dirname` could still override that path.
+/// Returns the names of those fields, so that the caller can remove them from the export. The list
+/// is empty if the rule sets no path.
 fn moot(kind: &Kind, set: &BTreeMap<String, Value>) -> Vec<&'static str> {
     match kind.places() {
         [place, others @ ..] if set.contains_key(*place) => {

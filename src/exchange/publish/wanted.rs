@@ -35,8 +35,9 @@ pub struct WantedExport {
     pub sealing: Sealing,
     /// The reason why the export cannot be published, as a line `CODE SUBJECT: TEXT`.
     pub problem: Option<String>,
-    /// If set, the export waits for this local resource. The export is published only after a run
-    /// of the resource has started. Until then, the store keeps the earlier version of the export.
+    /// The local resource that the export waits for, if any. The export is published only after
+    /// that resource has started to run. Until then, the store keeps the earlier version of the
+    /// export.
     pub awaits: Option<ResourceId>,
 }
 

@@ -1,6 +1,9 @@
-//! Three records about a host. The presence record shows that the host is online, and the publisher
-//! record describes its exports. The third record, written by an operator, can decommission the
-//! host. A record that cannot be read has no effect.
+//! The store can hold three records about each host:
+//! - The presence record shows that the host is online.
+//! - The publisher record describes the host's exports.
+//! - The settings record is written by an operator, and can mark the host as decommissioned.
+//!
+//! A record that cannot be read has no effect.
 
 use std::collections::BTreeMap;
 

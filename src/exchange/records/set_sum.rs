@@ -1,7 +1,8 @@
 //! A checksum over the export records of one host. A collecting host uses it to detect whether all
-//! these records have arrived. The order of the records does not matter. The checksum need not be
-//! cryptographically secure. A host's checksum covers only that host's own exports. So the host
-//! gains nothing by forging the checksum.
+//! these records have arrived. The order of the records does not matter.
+//!
+//! The checksum need not be cryptographically secure. A host would gain nothing by forging its
+//! checksum, because the checksum covers only that host's own exports.
 
 use sha2::{Digest, Sha256};
 

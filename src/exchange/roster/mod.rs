@@ -238,9 +238,9 @@ impl Roster {
         self.hosts.get(host)?.present.as_ref()
     }
 
-    /// Returns the etcd leases for the exports of `host`. Exports with the same lifetime, such as
-    /// 600 seconds, share one lease. The map key is the lifetime in seconds. After the host has
-    /// stopped, these exports stay live until their lease expires.
+    /// Returns the etcd leases that keep the exports of `host` live for a while after that host has
+    /// stopped. Exports with the same lifetime, such as 600 seconds, share one lease. The map key
+    /// is the lifetime in seconds.
     pub fn lifetimes(&self, host: &HostName) -> BTreeMap<u64, Option<LeaseId>> {
         self.hosts.get(host).map(|host| host.lifetimes.clone()).unwrap_or_default()
     }

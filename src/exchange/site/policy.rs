@@ -114,7 +114,7 @@ impl Judge {
         }
     }
 
-    /// Whether the policy lets a host publish at least some exports of this kind on this channel.
+    /// Whether the policy lets a host publish at least one export of this kind on this channel.
     /// Returns `None` if no policy rule decides the question.
     ///
     /// A rule that denies only certain resource names is skipped, because the host may still export

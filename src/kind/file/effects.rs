@@ -2,8 +2,7 @@
 //! calling thread.
 //!
 //! A symbolic link at the end of the path is not followed. A link earlier in the path is followed
-//! only if root or the agent's user controls the link. If the run is cancelled, it stops before its
-//! next step.
+//! only if root or the agent's user controls the link. A cancelled run stops before its next step.
 
 use std::fs;
 use std::io::{self, ErrorKind};

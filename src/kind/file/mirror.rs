@@ -117,9 +117,9 @@ impl Mirror<'_> {
         Ok(tree::describe(&steps))
     }
 
-    /// Rejects a source that contains the managed directory or is inside it. With such a source,
-    /// the copy would grow forever, or a purge would remove the source. Also rejects an empty
-    /// source if `purge` is set.
+    /// Fails if the source and the managed directory overlap, which means that one is inside the
+    /// other. With an overlap, the copy would grow forever, or a purge would remove the source.
+    /// Also fails if `purge` is set and the source is empty.
     fn refuse(&self) -> Result<(), Trouble> {
         let Some(source) = &self.source else { return Ok(()) };
         let shown = source.path.display();
@@ -317,8 +317,8 @@ fn perform(
     }
 }
 
-/// Logs the path if the step is a removal. The result of a run with many steps has only counts, so
-/// the operator needs this log to see which files a purge removes.
+/// Logs the path if the step is a removal. A run with many steps reports only how many entries it
+/// changed. So the operator needs this log to see which files a purge removes.
 fn log_removal(base: &Path, step: &Step, verb: &str) {
     let (path, extent) = match step {
         Step::Remove(path) => (path, ""),

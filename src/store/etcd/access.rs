@@ -126,7 +126,7 @@ impl Access {
     /// If a password is set, this function logs in to the server. Otherwise it sends nothing yet.
     ///
     /// # Errors
-    /// The URL is invalid, the password is wrong, or there is no answer within `limit`.
+    /// Fails if the URL is invalid, the password is wrong, or there is no answer within `limit`.
     pub async fn connect(
         &self,
         url: &str,

@@ -20,8 +20,8 @@ use crate::store::PREFIX;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The shortest and the longest delay between two searches for a working member.
 const SEARCH_DELAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
-/// During an outage, the client waits longer and longer between searches for a working member. To
-/// get the delay, divide the duration of the outage so far by this number.
+/// During an outage, the client waits longer and longer between searches for a working member. The
+/// delay is the time since the outage began, divided by `DELAY_FRACTION`.
 const DELAY_FRACTION: u32 = 16;
 /// The intervals of HTTP/2 pings on channels with open streams. `PING_OTHERS` is for an external
 /// etcd. `PING_OURS` is for an etcd that an agent has started; such an etcd allows more frequent
@@ -67,8 +67,9 @@ impl Bound {
     /// Whether an answer comes from the expected cluster and member. An answer without a header is
     /// accepted.
     ///
-    /// The member ID matters because a different member may have taken over the URL. That member
-    /// could be a learner, or could lack a leader. It must not be used before it has been checked.
+    /// The member ID matters because a new member may have taken over the URL. The new member could
+    /// be a learner, or could lack a leader. So the client must check the new member before using
+    /// it.
     pub fn owns(&self, header: Option<&ResponseHeader>) -> bool {
         let member = |h: &ResponseHeader| self.member.is_none_or(|member| member == h.member_id());
         header.is_none_or(|h| h.cluster_id() == self.cluster && member(h))

@@ -1,9 +1,9 @@
 //! Reads only the resources that an edit has changed.
 //!
 //! This module finds the smallest range of whole resources that covers all changed bytes. Only that
-//! range of the text is parsed. Before parsing, the module puts two lines in front of the range.
-//! These lines imitate the parent keys, such as `resources:` and `file:`, and have the same
-//! indentation. The parser then reads the range exactly as it would in the whole text.
+//! range of the text is parsed. Before parsing, the module puts two dummy lines in front of the
+//! range. The dummy lines stand in for the parent keys, such as `resources:` and `file:`, and are
+//! indented like those keys. The parser then reads the range exactly as it would in the whole text.
 //!
 //! If the range is not a list of resources, or causes any error or warning, the caller must parse
 //! the whole text instead. Only that full parse reports mistakes.

@@ -1,9 +1,11 @@
 //! Cuts a large text into pieces, reads them independently, and joins the results.
 //!
 //! Each cut should lie between two entries of a list. This module guesses from the indentation
-//! where to cut. The parser then checks each guess. For example, take a cut in the `file:` list,
-//! which is nested in `resources:`. The piece after the cut gets these two keys as its first lines.
-//! The piece before the cut gets a dummy entry (`- ~`) as its last line.
+//! where to cut. The parser then checks each guess.
+//!
+//! For example, suppose that a cut lies in the `file:` list under `resources:`. The lines
+//! `resources:` and `file:` are prepended to the piece after the cut. A dummy entry (`- ~`) is
+//! appended to the piece before the cut.
 //!
 //! After parsing, the dummy entry must be the last item of the `file:` list. It must also have the
 //! expected indentation. If both checks pass, the guess was right. The next piece then parses
@@ -108,8 +110,9 @@ impl<'a> KeyPath<'a> {
         format!("{:1$}- ~\n", "", self.dash)
     }
 
-    /// Checks that the document starts with the keys of this path, followed by a list. The first
-    /// entry of that list must be on the line that starts at the byte offset `at`.
+    /// Checks that the document starts with the keys in this `KeyPath`, such as `resources:` and
+    /// `file:`, followed by a list. The first entry of that list must be on the line that starts at
+    /// the byte offset `at`.
     fn begins(self, text: &str, root: &Node, at: usize) -> Option<()> {
         let mut node = root;
         for (name, _) in self.keys() {

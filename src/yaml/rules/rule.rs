@@ -441,9 +441,10 @@ impl<'a> Reader<'a> {
         Some(Wait { quiet, max })
     }
 
-    /// Checks the rule as a whole. Reports keys that exclude each other. Some kinds, such as
-    /// `exec`, can take control of the host. A rule that collects such a kind must have
-    /// `allow: [power]`. Reports an error if that setting is missing.
+    /// Checks the rule as a whole, for example for keys that exclude each other.
+    ///
+    /// Also reports an error if the rule collects a dangerous kind without `allow: [power]`. A kind
+    /// is dangerous if it can take control of the host, as `exec` can.
     fn whole(&mut self, rule: &FullRule, entries: &[Entry]) {
         let has =
             |name: &str| entries.iter().any(|one| &*one.key.text == name && !one.value.is_null());

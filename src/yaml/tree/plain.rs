@@ -157,7 +157,7 @@ impl<T: Taker> Lines<'_, T> {
         self.value(line, colon + 2)
     }
 
-    /// A value that starts in this column and extends to the end of the line.
+    /// Reads a value that starts at `column` and extends to the end of the line.
     fn value(&mut self, line: Line<'_>, column: usize) -> Option<()> {
         let text = line.rest(column);
         let (text, style) = match text.as_bytes().first()? {
@@ -201,7 +201,8 @@ impl<T: Taker> Lines<'_, T> {
     }
 }
 
-/// The key at the start of a text: a word and a colon, followed by a space or the end of the text.
+/// Returns the key at the start of `text`, such as `name` in `name: a`. A key is a word followed by
+/// a colon. After the colon, there must be a space or the end of the text.
 fn key(text: &str) -> Option<&str> {
     let is_key = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     let length = text.bytes().take_while(|byte| is_key(byte)).count();

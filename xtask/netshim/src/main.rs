@@ -132,8 +132,8 @@ fn accept(queue: &OwnedFd, packet: u32) -> Result<(), Errno> {
     net::send(queue, &netlink::accept(packet), SendFlags::empty()).map(|_| ())
 }
 
-/// Opens a netlink socket. The protocol `None` means `NETLINK_ROUTE`, which sends notifications
-/// about network devices and routes.
+/// Opens a netlink socket. If `protocol` is `None`, the socket uses `NETLINK_ROUTE`. That protocol
+/// sends notifications about network devices and routes.
 fn socket(protocol: Option<Protocol>, groups: u32) -> Result<OwnedFd, Errno> {
     let family = AddressFamily::NETLINK;
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;

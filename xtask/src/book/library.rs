@@ -78,7 +78,8 @@ impl Library {
         if !full.join("src/SUMMARY.md").is_file() {
             return Err(absent("has no src/SUMMARY.md"));
         }
-        // Add a digest of the path, because two books can have folders of the same name.
+        // Each book needs its own folder for generated files. Two books can be in folders of the
+        // same name, so append a digest of the book's full path to the name.
         let digest = chapter::digest(&[full.display().to_string()]);
         let work = paths::target().join("books").join(format!("{name}-{}", &digest[..8]));
         Ok(Library { root: root.to_owned(), folder: name.to_owned(), work })
@@ -225,8 +226,8 @@ impl Library {
         }
     }
 
-    /// Whether the book has its own redaction rules. If it borrows quorate's rules instead, unused
-    /// rules are not reported.
+    /// Whether the book has its own redaction rules. A book without its own rules uses the rules of
+    /// quorate's book. In that case, a rule that matches no output is not reported.
     pub(crate) fn has_rules(&self) -> bool {
         self.root.join(self.inside("redactions.toml")).is_file()
     }

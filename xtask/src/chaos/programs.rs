@@ -18,8 +18,8 @@ pub(super) fn now() -> anyhow::Result<Build> {
     let commit = git(&["rev-parse", "HEAD"]).unwrap_or_default();
     let changed = git(&[&["status", "--porcelain", "--"], &SOURCES[..]].concat());
     let unchanged = changed.is_some_and(|files| files.is_empty());
-    // A binary from `QUORATE_AGENT` may come from any commit, so it never counts as a build of this
-    // commit.
+    // The environment variable `QUORATE_AGENT` can name an existing agent binary. That binary may
+    // come from any commit, so `exact` is false if the variable is set.
     let exact = unchanged && !commit.is_empty() && std::env::var_os("QUORATE_AGENT").is_none();
     Ok(Build { commit, exact, image })
 }

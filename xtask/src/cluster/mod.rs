@@ -1,7 +1,8 @@
 //! `cargo xtask cluster`: starts nodes in containers on this machine.
 //!
-//! A cluster consists of objects: containers, networks and volumes. Their labels are the only place
-//! where the cluster is recorded. Objects without the toolkit's label are never changed.
+//! A cluster consists of objects: containers, networks and volumes. The toolkit stores all
+//! information about a cluster in the labels of these objects. Objects without the toolkit's label
+//! are never changed.
 //!
 //! The module `plan` compares the requested cluster with the existing objects, and lists the
 //! missing steps. The other modules run those steps.

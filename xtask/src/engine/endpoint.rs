@@ -65,8 +65,8 @@ impl Endpoint {
     /// Finds the address of the current user's container engine.
     ///
     /// # Errors
-    /// The current context does not exist or cannot be used. The error names the context and
-    /// suggests a fix.
+    /// Fails if docker's current context does not exist or cannot be used. The error names the
+    /// context and suggests a fix.
     pub(crate) fn current() -> Result<Endpoint, String> {
         let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let own = || std::env::home_dir().map(|home| home.join(".docker"));

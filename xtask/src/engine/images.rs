@@ -95,8 +95,8 @@ impl Engine {
     }
 
     /// Removes a tag. Removing the last tag also removes the image. Succeeds if the tag does not
-    /// exist. If any container still uses the image, the image is kept and the result is `false`.
-    /// This includes the containers of other users.
+    /// exist. If a container of any user still uses the image, the image is kept and the result is
+    /// `false`.
     pub(crate) async fn remove_image(&self, tag: &str) -> Answer<bool> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

@@ -4,9 +4,9 @@
 //! Only this module uses bollard, the Docker client library. This module distinguishes errors by
 //! status code, never by text.
 //!
-//! Version 0.21 of bollard sends no API version with its requests, so each container engine uses
-//! the newest version that it supports. To work with older engines too, requests use only fields
-//! that exist in API version 1.41.
+//! bollard 0.21 does not name an API version in its requests. Each container engine therefore uses
+//! its own newest API version. To work with older engines too, requests use only fields that exist
+//! in API version 1.41.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -283,7 +283,7 @@ impl Engine {
     /// The engine that runs nodes as plain processes of this machine.
     ///
     /// # Errors
-    /// The system is not Linux.
+    /// Fails on systems other than Linux.
     pub(crate) fn local() -> anyhow::Result<Engine> {
         let local = Local::new()?;
         let about = local.about();

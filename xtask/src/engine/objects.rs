@@ -207,9 +207,9 @@ impl Engine {
         }
     }
 
-    /// Removes a network. A missing network is not an error. The network may still list containers
-    /// that have been removed. This function disconnects such containers. If an existing container
-    /// uses the network, the function returns an error that names the container.
+    /// Removes a network. A missing network is not an error. If the network still lists containers
+    /// that no longer exist, this function disconnects them. If an existing container uses the
+    /// network, the function returns an error that names the container.
     pub(crate) async fn remove_network(&self, id: &str) -> Answer<()> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

@@ -32,7 +32,7 @@ pub(crate) struct Built {
 /// Builds the archive. The same content always produces the same bytes.
 ///
 /// # Errors
-/// A path does not fit into a tar archive.
+/// Fails if a path does not fit into a tar archive.
 pub(crate) fn build(contents: &Contents, arch: &str) -> anyhow::Result<Built> {
     let layers = [tar(&contents.base)?, tar(&contents.agent)?];
     let digests = layers.each_ref().map(|layer| hex(Sha256::digest(layer)));
@@ -45,7 +45,7 @@ pub(crate) fn build(contents: &Contents, arch: &str) -> anyhow::Result<Built> {
 /// Packs the layers into an archive, using the given image key and tags.
 ///
 /// # Errors
-/// A path does not fit into a tar archive.
+/// Fails if a path does not fit into a tar archive.
 pub(crate) fn pack(
     contents: &Contents,
     arch: &str,

@@ -36,7 +36,7 @@ pub(crate) async fn programs() -> anyhow::Result<()> {
 /// is not on disk yet.
 ///
 /// # Errors
-/// This machine does not use packages from Debian, or the download failed.
+/// Fails if this machine does not use packages from Debian, or if the download fails.
 pub(crate) async fn etcd_of_release(suite: &str) -> Result<PathBuf, String> {
     let home = crate::paths::target().join("tools").join(format!("etcd-{suite}"));
     let etcd = home.join("usr/bin/etcd");
@@ -121,8 +121,8 @@ async fn apt(work: &Path, own_lists: bool, arguments: &[&str]) -> Result<(), Str
         .args(["-o", &format!("Dir::State::Lists={}", work.join("lists").display())])
         .args(["-o", &format!("Dir::State::status={}", work.join("status").display())])
         .args(["-o", &format!("Dir::Cache={}", work.join("cache").display())])
-        // Do not let apt switch to its sandbox user, because that user cannot read the toolkit's
-        // temporary folder. apt then downloads with the rights of the current user.
+        // Make apt download as the current user. By default, apt switches to its sandbox user, who
+        // cannot read the toolkit's temporary folder.
         .args(["-o", "APT::Sandbox::User="])
         .args(arguments)
         .current_dir(work.join("debs"));

@@ -43,7 +43,8 @@ const LOOKS_UP: &[u8] = b"GLIBC_2.34\0";
 /// The parameter `given` must hold the path of every program.
 ///
 /// # Errors
-/// A program cannot be read or is not built for the nodes' architecture, or a library is missing.
+/// Fails if a program cannot be read or is not built for the nodes' architecture. Also fails if a
+/// library is missing.
 pub(crate) fn collect(given: &Given, arch: &str) -> anyhow::Result<Contents> {
     let mut base = Entries::new();
     for (path, text) in TEXTS {

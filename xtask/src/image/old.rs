@@ -17,7 +17,7 @@ const NAMES: [&str; 3] = [NODE_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];
 /// container uses. The newest unused images of each kind are kept. [`KEPT`] says how many.
 ///
 /// # Errors
-/// The engine fails to list its images or containers.
+/// Fails if the engine cannot list its images or containers.
 pub(crate) async fn tags(engine: &Engine) -> Answer<Vec<String>> {
     let mut dated = Vec::new();
     for image in engine.images().await?.into_iter().filter(ours) {

@@ -1,6 +1,6 @@
-//! Remembers which files went into the last image, with their metadata. An unchanged image is then
-//! recognised without reading these files. If the metadata has changed or the record is missing,
-//! the files are read again.
+//! Records the metadata of the files that the last image was built from. With this record, the
+//! toolkit can see that the image is up to date without reading the files. If the metadata has
+//! changed or the record is missing, the files are read again.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};

@@ -107,8 +107,8 @@ pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
         },
         Kind { engine: true, lane: Lane::Alone, ..tests("figures", others, &[ALONE, MEASURE]) },
         // With `--again`, a failed test is rerun alone, because a busy machine can slow a cluster
-        // down. A test that passes the second time counts as passed. The results table marks that
-        // test as retried.
+        // down. A test that passes the second time counts as passed. The command's own summary
+        // names the retried tests.
         xtask("examples", &["examples", "run", "--again"]),
         xtask("book", &["book", "verify", "--again"]),
     ]);

@@ -69,8 +69,8 @@ pub(super) struct Progress {
     announced: Option<usize>,
     finished: Counts,
     ignored: usize,
-    /// The tests that are known to be running. libtest names a running test only if the test is
-    /// slow, or if tests run one at a time.
+    /// The tests that are known to be running. The set may be incomplete: libtest prints the name
+    /// of a running test only if the test is slow, or if tests run one at a time.
     unfinished: BTreeSet<String>,
 }
 

@@ -99,8 +99,8 @@ fn owner<'a>(rows: &'a Rows, module: &[String]) -> Option<(&'a str, &'a Row)> {
     })
 }
 
-/// Checks the tables in `ARCHITECTURE.md`. Finds rows without a module, modules without a row, and
-/// circular dependencies.
+/// Checks the tables in `ARCHITECTURE.md`. Reports rows for modules that do not exist, modules that
+/// have no row, and circular dependencies.
 pub(super) fn check_page(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
     let mut found = Vec::new();
     for (rows, prefix) in [(&tables.agent, "src/"), (&tables.xtask, "xtask/src/")] {
@@ -138,8 +138,8 @@ pub(super) fn check_page(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
     found
 }
 
-/// Finds the modules in a dependency cycle. It repeatedly removes the modules that depend on none
-/// of the remaining modules. Any that are left at the end are in a cycle or depend on one.
+/// Finds the modules in a dependency cycle. The function repeatedly removes each module that has no
+/// dependencies left. The modules that remain are part of a cycle or depend on a cycle.
 fn circle(rows: &Rows) -> Option<Vec<String>> {
     let mut left: BTreeMap<&String, BTreeSet<&String>> = rows
         .iter()

@@ -14,8 +14,8 @@ use std::process::{Command, ExitCode};
 // variable at compile time, so cargo rebuilds the program when the path changes.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
-/// The subcommands that start agents. If the toolkit is not built yet, these subcommands build the
-/// agent along with it.
+/// The subcommands that start agents. For these subcommands, the first build of the toolkit also
+/// builds the agent.
 const START_AGENTS: [&str; 5] = ["cluster", "examples", "book", "chaos", "test"];
 
 fn main() -> ExitCode {

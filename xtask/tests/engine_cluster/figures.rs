@@ -95,8 +95,8 @@ fn engine_image_is_small_and_reproducible() {
     if !engine_there("figures of the image") {
         return;
     }
-    // Start a cluster first. The command `up` builds the agent and locates the image's other
-    // programs, such as etcd. The later measurements then do not include that work.
+    // Run `up` first, so that the measurements below do not include building the agent or locating
+    // the image's other programs, such as etcd.
     let demo = Named::new("image");
     demo.expect(0, &["up", "--no-wait", "--nodes", "1"]);
     let (_, seen) =

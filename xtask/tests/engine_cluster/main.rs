@@ -82,7 +82,7 @@ fn engine_there(test: &str) -> bool {
     false
 }
 
-/// Number of repetitions: `usual`, or more if `QUORATE_ROUNDS` says so.
+/// How often a test repeats its steps: `usual`, or the value of `QUORATE_ROUNDS` if that is larger.
 fn rounds(usual: u64) -> u64 {
     let said = std::env::var("QUORATE_ROUNDS").ok().and_then(|text| text.parse().ok());
     said.map_or(usual, |said: u64| said.max(usual))

@@ -1,5 +1,5 @@
-//! Checks the toolkit's requests to the container engine. A command that has nothing to do must
-//! send only read-only requests. All requests must work with the oldest supported engine.
+//! Checks the toolkit's requests to the container engine. If a command has nothing to change, all
+//! its requests must be read-only. All requests must work with the oldest supported engine.
 //!
 //! All commands in these tests reach the engine through this module's proxy. The proxy rejects
 //! requests to a registry.

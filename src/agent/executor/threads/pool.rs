@@ -128,8 +128,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
         self.shared.agent_loop.set(agent_loop).ok();
     }
 
-    /// Submits a job. Its number must be greater than all earlier ones. A job that panics has no
-    /// result, so jobs must catch their own panics.
+    /// Submits a job. `number` must be greater than the numbers of all earlier jobs. A job that
+    /// panics has no result, so jobs must catch their own panics.
     pub(crate) fn submit(
         &self,
         number: u64,
@@ -170,8 +170,8 @@ impl<T: Send + 'static, S> Pool<T, S> {
     /// Takes a job out of the queue and runs it on the calling thread. Does nothing if the job has
     /// started.
     ///
-    /// Call this for a cancelled job. Such a job only has to return a "cancelled" result. In the
-    /// queue, it could be stuck behind jobs that hang.
+    /// Call this for a cancelled job, which could otherwise be stuck in the queue behind jobs that
+    /// hang. Running a cancelled job is quick, because it only returns a "cancelled" result.
     pub(crate) fn run_now(&self, number: u64) {
         let mut state = self.shared.lock();
         let Ok(at) = state.waiting.binary_search_by_key(&number, |(number, _)| *number) else {
@@ -291,10 +291,10 @@ impl<T: Send + 'static, S> Shared<T, S> {
             state = guard;
             let Some((number, job)) = job else { break };
             if state.waiting.is_empty() && state.first_began.is_some() {
-                // The pool still holds unreported results of earlier jobs. Report these results
-                // now, because `job` could hang. The pool checks for hanging jobs only while more
-                // jobs are queued, and the queue is now empty. So the pool would not notice that
-                // `job` hangs, and the results could be delayed until `job` ends.
+                // Report the results of earlier jobs before running `job`. Otherwise, these results
+                // could be delayed for as long as `job` hangs. The pool would not notice the hang:
+                // it checks for hanging jobs only while more jobs are queued, and the queue is now
+                // empty.
                 cache = None;
                 state = self.report(state);
             }

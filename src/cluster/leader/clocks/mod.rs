@@ -25,12 +25,12 @@ const MISSES: u32 = 3;
 const READY: Duration = Duration::from_secs(30);
 /// A reachable learner that is catching up counts as stuck if its log does not grow for this long.
 const PROGRESS: Duration = Duration::from_secs(60);
-/// If any voter is unhealthy, the controller waits before it promotes a learner. The learner must
-/// first stay ready for this long.
+/// How long a learner must stay ready before the controller promotes it. This wait applies only if
+/// a voter is unhealthy or leaving.
 ///
-/// A controller that started less than 10 s ago does not wait. Such a controller cannot know how
-/// long the learner has already been ready. Also, a controller often starts because the previous
-/// leader has failed. Waiting would then delay the recovery.
+/// A controller skips the wait during its own first 10 s, for two reasons. A new controller cannot
+/// know how long the learner has already been ready. Also, a controller often starts because the
+/// previous leader has failed, and waiting would delay the recovery.
 const STABLE: Duration = Duration::from_secs(10);
 /// How long the controller waits before it removes a voter that an operator has added manually. The
 /// wait gives the operator time to start that voter. After the wait, the voter is removed even if

@@ -30,14 +30,15 @@ pub(super) const BACKOFF: (Duration, Duration) =
 /// The pause after a failed write to the state directory. During this pause, an operator can fix
 /// the problem.
 pub(super) const REFUSED: Duration = Duration::from_secs(10);
-/// Some etcd failures need an operator. After such a failure, the agent waits a long time before it
-/// restarts etcd. The two values are the initial delay, and how many times the delay can double.
+/// The long delay before the agent restarts etcd after a failure that needs an operator. The first
+/// value is the initial delay. The second value is how many times the delay can double.
 ///
 /// The agent keeps trying because the problem may go away: disk space may be freed, or the other
 /// members may regain a quorum.
 ///
 /// The delay grows so that the controller can replace this member. The controller replaces only
-/// members that stay down for a long time, and frequent restarts could prevent that.
+/// members that stay down for a long time. With frequent restarts, this member might never stay
+/// down long enough.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
 /// The initial and the maximum delay between attempts to join, in seconds. The delay doubles with
 /// each failure.
@@ -131,8 +132,8 @@ pub struct Membership {
     /// directory has failed.
     retry: Option<Duration>,
     /// The sequence number of the last nomination that this host acted on. A nomination is the
-    /// controller's request to start etcd. After a failed join, the host ignores the nomination
-    /// with this number.
+    /// controller's request to start etcd. The host remembers the number so that it does not act on
+    /// the same nomination again after a failed join.
     failed: Option<i64>,
     /// How many times in a row the host had to discard its etcd member and start over.
     fails: u32,
@@ -325,8 +326,9 @@ impl Membership {
         };
         if matches!(self.stage, Stage::GivingUp(_)) && self.phase == Phase::Joining {
             // The host is cancelling its join: it has stopped etcd and asked to be removed from the
-            // member list. But the store does not answer. Perhaps this host has already become a
-            // voter, and the other voters have no quorum without it. So start etcd again.
+            // member list. But the store does not answer. The stopped etcd may be the cause: if
+            // this host has already become a voter, the cluster may need its vote for a quorum. So
+            // start etcd again.
             self.fails = self.fails.saturating_sub(1);
             self.pause(now);
         }

@@ -24,8 +24,8 @@ use crate::store::etcd::{Access, Endpoints};
 const READY: Duration = Duration::from_secs(30);
 /// How often to poll etcd's status, since etcd does not report when it is ready.
 const POLL: Duration = Duration::from_millis(30);
-/// etcd is assumed to have read its whole write-ahead log once the member list has stayed the same
-/// for this many polls in a row.
+/// How many polls in a row must return an unchanged member list. The list can change while etcd
+/// replays its write-ahead log. A stable list is taken as a sign that etcd has read the whole log.
 const SAME: u32 = 5;
 /// How long to let etcd replay its log at startup, if etcd does not report its progress.
 ///

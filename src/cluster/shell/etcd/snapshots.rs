@@ -80,7 +80,8 @@ fn free_bytes(path: &Path) -> Option<u64> {
     Some(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
-/// Removes snapshots to free `missing` bytes. Returns the names of the removed snapshots.
+/// Removes automatic snapshots to free `missing` bytes, but keeps at least `least` of them. Returns
+/// the names of the removed snapshots.
 fn make_room(folder: &Path, missing: u64, least: usize) -> Vec<String> {
     if missing == 0 {
         return Vec::new();

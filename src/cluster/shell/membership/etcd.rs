@@ -37,9 +37,11 @@ pub(crate) fn is_forgetful(agent: &Context) -> bool {
         && agent.folder.data() != DataOwner::Ours
 }
 
-/// Called when this host has lost its etcd data. The other voters need a quorum to remove this
-/// host's member from the cluster. So this function waits until they have a quorum. Returns a
-/// description of the data loss.
+/// Waits until the other voters have a quorum, and then returns a description of this host's data
+/// loss.
+///
+/// Called when this host has lost its etcd data. The other voters must then remove this host's etcd
+/// member from the cluster, and they need a quorum to do that.
 pub(crate) async fn forgotten(agent: &Context, tell: &Tell) -> String {
     let found = agent.folder.data().found_instead();
     let mut status = agent.status.subscribe();
@@ -99,8 +101,8 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks the local etcd for its status. If `after` is set, the function first sleeps for the poll
-/// interval of that [`ProbeTiming`].
+/// Asks the local etcd for its status. If `after` is set, the function sleeps before it asks. The
+/// [`ProbeTiming`] in `after` determines how long.
 pub(crate) fn look(
     agent: &Context,
     after: Option<ProbeTiming>,

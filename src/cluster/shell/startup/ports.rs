@@ -11,9 +11,9 @@ use crate::cluster::address::{CLIENT_FLAG, PEER_FLAG};
 use crate::cluster::shell::Listen;
 use crate::cluster::tls::join;
 
-/// How long etcd's ports may stay in use after its process seems to have exited. The agent assumes
-/// that etcd has exited once `/proc` no longer shows etcd's command line. But when a process exits,
-/// its command line disappears before the kernel closes its sockets.
+/// How long to wait for an exiting etcd to release its ports. The agent assumes that etcd has
+/// exited once `/proc` no longer shows etcd's command line. But the kernel closes etcd's sockets
+/// only after the command line has disappeared, so the ports may still be in use.
 const ENDING: Duration = Duration::from_secs(2);
 /// How often to check the ports: there is no event when they become free.
 const LOOK: Duration = Duration::from_millis(20);

@@ -106,9 +106,11 @@ async fn listen(agent: Arc<Context>, at: SocketAddr, refusals: Arc<Refusals>) {
     }
 }
 
-/// Chooses which client to disconnect when the limit is reached. Finds the address with the most
-/// clients, and picks the oldest client at that address. `from` must be sorted oldest first, and
-/// must not be empty.
+/// Chooses which client to disconnect when [`CONNECTIONS_MAX`] is reached. Finds the address with
+/// the most clients, and returns the index of the oldest client at that address.
+///
+/// The parameter `from` holds the address of each client, the oldest client first. The list must
+/// not be empty.
 fn crowding(from: &[IpAddr]) -> usize {
     let count = |one: &IpAddr| from.iter().filter(|other| *other == one).count();
     let most = from.iter().map(count).max().unwrap_or_default();

@@ -158,8 +158,8 @@ impl Credentials {
 
     /// Creates a certificate with which an administrator can run etcdctl as the etcd user `root`.
     /// Returns the paths of the certificate and its key. The certificate has the same validity
-    /// period as this host's own certificate. If the files already hold such a certificate, they
-    /// are reused.
+    /// period as this host's own certificate. If the certificate from an earlier call already has
+    /// that validity period, the function reuses the existing files.
     pub(super) fn save_operator(&self) -> io::Result<[PathBuf; 2]> {
         let files = [self.folder.join(OPERATOR_CERT), self.folder.join(OPERATOR_KEY)];
         let stored = std::fs::read(&files[0]).ok().and_then(|pem| check::certificates(&pem).ok());

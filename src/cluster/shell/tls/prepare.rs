@@ -180,7 +180,7 @@ fn read(credentials: &Credentials, name: &str) -> Result<Option<Secret>, TlsErro
 }
 
 /// Returns the certificate that was issued to this host, if it is still valid. If the certificate
-/// has expired, a host with the CA's key issues itself a new one, which is returned instead.
+/// has expired and this host has the CA's key, the function issues and returns a new certificate.
 fn issued(
     credentials: &Credentials,
     may_ask: bool,

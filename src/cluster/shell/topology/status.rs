@@ -32,8 +32,8 @@ const LOOK: Duration = Duration::from_secs(1);
 const SELDOM: Duration = Duration::from_secs(60);
 /// After a probe, the cluster status is considered up to date for this long.
 const MOMENT: Duration = Duration::from_millis(200);
-/// How many probes in a row must show that this host is missing from etcd's member list. The agent
-/// then treats the host as removed. One probe is not enough, because a list may be outdated.
+/// The agent treats this host as removed once the host is missing from etcd's member list in this
+/// many probes in a row. One probe is not enough, because a list may be outdated.
 const UNLISTED: u32 = 3;
 
 /// When the members are probed next.
@@ -43,8 +43,8 @@ pub(in crate::cluster::shell) enum NextLook {
     None,
     /// The next probe starts within a second.
     Soon,
-    /// Probing is paused. It resumes after a new decision by the controller, a status request, or a
-    /// long timeout. The value is the time of the last probe.
+    /// Probing is paused until the controller writes a new decision, a client requests the status,
+    /// or a long timeout expires. The `Instant` is the time of the last probe.
     Rests(Instant),
 }
 
@@ -161,8 +161,8 @@ pub(in crate::cluster::shell) async fn refresh(agent: &Context) {
 /// can happen if all other members have changed their addresses. The local etcd then cannot reach
 /// them, never learns of its removal, and waits for a leader forever.
 ///
-/// A single voter may return an outdated member list. So a quorum of voters must confirm the
-/// removal. At least one voter in any quorum has the current list.
+/// A single voter may return an outdated member list, but at least one voter in any quorum has the
+/// current list. So a quorum of voters must confirm the removal.
 async fn unlisted(agent: &Context, view: &ClusterView) -> bool {
     let identity = agent.folder.identity();
     let member = matches!(identity.phase, Phase::Member | Phase::Leaving);

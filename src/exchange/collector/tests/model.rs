@@ -60,7 +60,7 @@ fn model(
             Some(base) => {
                 let clean = clean(p);
                 let dir = clean.rfind('/').map_or("", |at| &clean[..=at]);
-                // The root has no parent directory, so only the base name remains.
+                // The path `/` has no parent directory, so the result is only the base name.
                 if clean == "/" { base.to_owned() } else { format!("{dir}{base}") }
             }
         });

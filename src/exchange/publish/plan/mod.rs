@@ -22,8 +22,9 @@ use crate::ident::{HostName, NAME_BYTES_MAX};
 use crate::spec::{Fields, HostSelector, Value};
 use crate::store::{Compare, Op, Txn};
 
-/// The maximum number of operations in one transaction. etcd allows 128. Two are reserved: one for
-/// the host's summary of its exports, and one for the key that marks the host as online.
+/// The maximum number of operations in one transaction. etcd allows 128 operations, but the agent
+/// reserves two of them: one for the host's summary of its exports, and one for the key that marks
+/// the host as online.
 pub const OPS_MAX: usize = 126;
 /// The maximum total size of the keys and values in one transaction, in bytes. etcd allows 1.5 MiB
 /// including all overhead.
@@ -64,9 +65,11 @@ pub struct StoredExports {
     /// split into pieces. The key of this map is the digest of a body. The value lists the numbers
     /// of the pieces that the store already has.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
-    /// The lifetimes, in seconds, that have not run out yet. An export's lifetime says how long the
-    /// export stays valid after its host goes offline. The store tracks each lifetime with a key
-    /// that expires.
+    /// The store has one expiring key for each lifetime that this host's exports use. This set
+    /// lists the lifetimes, in seconds, whose key has not expired. An export's lifetime says how
+    /// long the export stays valid after its host goes offline. The store has one expiring key for
+    /// each lifetime. For example, the entry 60 means that this host's exports with a lifetime of
+    /// 60 seconds are still valid.
     pub lifetimes: BTreeSet<u64>,
 }
 
@@ -502,9 +505,11 @@ fn texts(value: &Value) -> usize {
 /// Other hosts must not apply the change while it is half finished. Each written record carries the
 /// new version number (generation) of the exports. A host that sees the new number waits until the
 /// change is complete. A deletion carries no number and would not make other hosts wait. So the
-/// first transaction must write a record. If the change has only deletions, the first transaction
-/// rewrites an unchanged record. If no such record exists, the transaction writes an empty record.
-/// The last transaction then deletes the empty record.
+/// first transaction must write a record.
+///
+/// If the change has only deletions, the first transaction rewrites one of the records that stay.
+/// If no record stays, the first transaction writes an empty record, and the last transaction
+/// deletes it.
 fn parts(mut set: RecordChanges, reserve: usize, marker: impl Fn(&str) -> Op) -> Vec<Vec<Op>> {
     let mut at_the_end = None;
     if set.puts.is_empty() {

@@ -92,8 +92,8 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
         let mut site = Site::new(&bench.fresh()?, SMALL)?;
         deploy(bench, &hosts, &site)?;
         let (member, watches) = (hosts[0].gateway(), watches(&hosts)?);
-        // Watch for the deploy's record in etcd. Its arrival marks the time at which the agents can
-        // start to apply the deploy.
+        // Watch for the deploy's record in etcd. The agents can start to apply the deploy as soon
+        // as the record arrives.
         let records = watch(&member, KEYS[1], KEYS[1])?;
         let (mut stored, mut ended) = (Vec::new(), Vec::new());
         let (agents, least) = bench.both(

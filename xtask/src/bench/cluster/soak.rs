@@ -38,9 +38,9 @@ enum Fault {
 }
 
 const FAULTS: [Fault; 4] = [Fault::Kill, Fault::Leave, Fault::Stop, Fault::Freeze];
-/// Minimum time between two kills of etcd. An agent counts the exits of its etcd, and after five
-/// exits it delays the restart for a long time. This interval lets etcd stay healthy for a minute,
-/// which resets the count.
+/// Minimum time between two kills of etcd. An agent counts how often its etcd exits. After five
+/// exits, the agent waits a long time before it restarts etcd. The count is reset when etcd stays
+/// healthy for a minute, so the kills must be more than a minute apart.
 const ETCD_EVERY: Duration = Duration::from_secs(90);
 
 /// Runs a cluster and injects faults. Fails if an agent's memory use or number of open files grew

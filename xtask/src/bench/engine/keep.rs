@@ -149,8 +149,8 @@ pub(super) fn react(
     for round in 0..rounds.min(20) {
         let at = (round as usize * 7919 + 1) % n;
         let edited = workload::content(at).replace('x', "y");
-        // Change the content of one file in the graph. Keep the edits from earlier rounds, so that
-        // the agent has only one file to rewrite.
+        // Edit the graph, so that one managed file gets new content. Keep the edits from earlier
+        // rounds, so that the agent has only one file to rewrite.
         text = text.replace(workload::line(at).as_str(), edited.trim_end());
         let beside = kept.agent.path("graph.new");
         fs::write(&beside, &text)?;

@@ -13,7 +13,7 @@ use nix::sys::time::TimeVal;
 
 use crate::bench::table::{Row, ms, number, rank};
 
-/// The figures of one run.
+/// The time and memory that one run of a command used.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Figure {
     pub(super) wall: Duration,

@@ -32,7 +32,8 @@ pub(crate) const KNOWN: [&str; 26] = [
     "caption",
 ];
 
-/// One attribute. A keyword without `=` has no value.
+/// One attribute of a code block, such as `node=h1`. Some attributes, such as `hide`, have no
+/// value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Attribute {
     /// The name, before the `=`.

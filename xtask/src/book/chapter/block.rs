@@ -185,7 +185,8 @@ pub(crate) struct Step {
     pub(crate) line: usize,
     /// The expected lines.
     pub(crate) expected: Vec<String>,
-    /// The line index at which the expected output starts, even if that output is empty.
+    /// The line index at which the expected output starts. If no output is expected, this is the
+    /// index at which the output would start.
     pub(crate) first: usize,
     /// The expected exit code; `None` for any.
     pub(crate) exit: Option<i64>,

@@ -31,7 +31,7 @@ pub(crate) enum Agents {
 }
 
 impl Agents {
-    /// Converts this chapter setting to the matching node setting, [`Agent`].
+    /// Converts this value to the [`Agent`] variant of the same name, which configures a node.
     pub(crate) fn of_node(self) -> Agent {
         match self {
             Agents::Running => Agent::Running,

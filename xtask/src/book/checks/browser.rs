@@ -148,8 +148,9 @@ fn search(
     Ok(format!("a search for `{word}`, which occurs only in output, finds {name}"))
 }
 
-/// Picks a search term that occurs only in recorded output. Searching for it shows whether the
-/// book's search index includes that output. Returns the term and the page that contains it.
+/// Picks a search term that occurs only in recorded output. Returns the term and the page that
+/// contains it. If the book's search finds the term, then the search index includes recorded
+/// output.
 ///
 /// The term must appear in the recorded output of exactly one page, and in no Markdown source. Such
 /// terms can exist because a chapter's Markdown may replace output lines with `...`. The recorded

@@ -128,8 +128,8 @@ fn wanted(
     Some(Text { id, place: String::new(), text })
 }
 
-/// For a block with an excerpt of a file, returns the whole file. The page has the whole file in a
-/// collapsed section below the excerpt.
+/// If a block shows only an excerpt of a file, the page also shows the whole file, in a collapsed
+/// section below the excerpt. Returns the expected text of that section.
 fn folded(block: &Block, files: &BTreeMap<String, FileRecord>) -> Option<Text> {
     let Action::File(shown) = &block.action else { return None };
     let file = files.get(&shown.path).filter(|_| !block.hide)?;

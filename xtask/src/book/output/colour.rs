@@ -58,7 +58,8 @@ fn pieces(line: &str) -> Vec<Piece<'_>> {
     pieces
 }
 
-/// Splits terminal output into lines that contain only text and colours.
+/// Splits terminal output into lines. Keeps the text and the colour codes, and removes all other
+/// escape sequences.
 pub(crate) fn kept(text: &str) -> Vec<String> {
     let line = |line: &str| -> String {
         let kept = pieces(line.trim_end_matches('\r')).into_iter().map(|piece| match piece {

@@ -7,9 +7,11 @@
 const TERMINAL: usize = 80;
 /// How many characters of a table row fit on a desktop screen.
 const ROW: usize = 90;
-/// The maximum indentation for the wrapped part of a line, in spaces. A line consists of cells,
-/// separated by two or more spaces. The wrapped part normally aligns with the start of the last
-/// cell. If that cell starts beyond this limit, the wrapped part starts at the left margin instead.
+/// The maximum indentation for the wrapped part of a line, in spaces.
+///
+/// Two or more spaces divide a line into cells: `--flag  Description` has two cells. When a line
+/// wraps, the wrapped part is normally indented to where the last cell starts. If that indentation
+/// would exceed this maximum, the wrapped part starts at the left margin instead.
 const DEEPEST: usize = 60;
 /// On a phone's screen, the wrapped part of a line may be indented by up to this many spaces. If
 /// the indentation is deeper, the line gets the CSS class `far`. That class reduces the indentation
@@ -76,9 +78,10 @@ fn continues(first: &str, start: usize, line: &str, next: &str) -> bool {
     let indent = |line: &str| line.len() - line.trim_start().len();
     let item = first.trim_start().starts_with("- ").then(|| indent(first) + 2);
     // In a list of example commands, all lines have the same indentation, so the indentation does
-    // not show where a new example begins. A line begins a new example if its first word equals the
-    // first word of the paragraph. That word is normally the program name. A line also begins a new
-    // example if it contains a double space, which separates a command from its description.
+    // not show where a new example begins. Instead, assume that `next` begins a new example in two
+    // cases:
+    // - `next` starts with the same word as `first`. That word is normally the program name.
+    // - `next` contains a double space, which separates a command from its description.
     let program = |line: &str| line.split_whitespace().next().map(str::to_owned);
     let entry = next.trim().contains("  ") || program(next) == program(first);
     let example = (!entry).then(|| indent(first));

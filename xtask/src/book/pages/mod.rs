@@ -47,7 +47,8 @@ mod tests {
     use super::*;
     use crate::book::checks::links;
 
-    /// The links and anchors of a page, as mdBook creates them.
+    /// Converts a page's Markdown to minimal HTML, with the same links and heading anchors that
+    /// mdBook would create.
     fn outline(markdown: &str) -> String {
         let mut html = String::new();
         let (mut used, mut heading) = (BTreeSet::new(), None::<String>);

@@ -134,8 +134,8 @@ pub(crate) fn record(
 
 /// Returns the digests of the chapter's code blocks, to be saved with the recorded output.
 ///
-/// If a new or edited block still has to run, that block's digest is left out. The block is then
-/// reported as changed until it has run.
+/// Leaves out the digest of a new or edited block that still has to run. Because its digest is
+/// missing, the block is reported as changed until it has run.
 fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
     let mut good = |fence: &&Fence| {

@@ -1,6 +1,6 @@
-//! Remembers which chapters passed. Such a chapter is skipped until one of these inputs changes:
-//! its text, its files, the redaction rules, the programs or the runner. Without the cache file,
-//! all chapters run.
+//! Remembers which chapters passed verification. A chapter that passed is skipped until one of its
+//! inputs changes. The inputs are the chapter's text and files, the redaction rules, the programs
+//! that the chapter runs, and the runner. Without the cache file, all chapters run.
 
 use std::collections::BTreeMap;
 use std::fs;

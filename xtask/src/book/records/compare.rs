@@ -112,7 +112,8 @@ fn accept(block: &Block) -> String {
     }
 }
 
-/// The line of the chapter where the difference begins, and a description of the difference.
+/// Compares `actual` with the expected output of `step`. Returns a line index in the chapter, and a
+/// diff. The index points to the first expected line that does not match, or else to the command.
 fn difference(
     chapter: &Chapter,
     console: &Console,

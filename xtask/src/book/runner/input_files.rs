@@ -64,8 +64,8 @@ pub(crate) fn digests(chapter: &Chapter, root: &Path) -> BTreeMap<String, String
     named(chapter).into_iter().filter_map(there).collect()
 }
 
-/// Hashes a file and its mode. For a folder, hashes all its files and their names. Skips devices,
-/// which can be endless.
+/// Hashes a file and its mode. For a folder, hashes all its files and their names. Skips device
+/// files, because reading a device such as `/dev/zero` never ends.
 fn add(path: &Path, digest: &mut Sha256) -> io::Result<()> {
     let about = fs::metadata(path)?;
     if !(about.is_dir() || about.is_file()) {

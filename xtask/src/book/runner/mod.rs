@@ -274,8 +274,9 @@ impl Player<'_> {
         }
     }
 
-    /// Runs a command in all nodes of a block at once. Returns the output grouped by node. If the
-    /// exit codes differ, returns the first unexpected code.
+    /// Runs a command in parallel on all nodes that the block names. Returns one exit code, and the
+    /// output grouped by node. If the nodes' exit codes differ, the first unexpected code is
+    /// returned.
     fn everywhere(
         &self,
         block: &Block,

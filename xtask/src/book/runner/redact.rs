@@ -1,8 +1,9 @@
 //! Makes the output of different runs comparable. Values that vary, such as times and IDs, are
 //! replaced with placeholders.
 //!
-//! Within a chapter, the same value always gets the same placeholder, such as `[ID1]`. Placeholders
-//! are never redacted again. Rules are applied to a line until none of them matches.
+//! Within a chapter, the same value always gets the same placeholder, such as `[ID1]`. The
+//! redaction rules are applied to a line repeatedly, until no rule matches. A rule never changes an
+//! existing placeholder.
 
 use std::collections::BTreeMap;
 

@@ -30,8 +30,8 @@ pub(crate) trait Stage: Sync {
     fn nodes(&self) -> Vec<String>;
     /// Runs a shell script in a node.
     fn exec(&self, node: &str, script: &str, timeout: Duration) -> anyhow::Result<Output>;
-    /// Runs a shell script in a node, on a terminal of this width and height. The lines keep their
-    /// colours.
+    /// Runs a shell script in a node, on a terminal whose width and height are given in `size`. The
+    /// returned output keeps its colour codes.
     fn exec_on_terminal(
         &self,
         node: &str,

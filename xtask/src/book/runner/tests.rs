@@ -24,8 +24,9 @@ use crate::lab::Output;
 
 const RULES: &str = "[[rule]]\nname = 'id'\nregex = '(id-[0-9]+)'\nstem = 'ID'\nnumbered = true\n";
 
-/// A substring and a list of fake results. If a command contains the substring, the fake cluster
-/// returns the next result from the list. Each result holds an exit code and the command's output.
+/// Prepared results for the commands that contain a given string (the first field). For each
+/// matching command, the fake cluster returns the next result from the list. Each result holds an
+/// exit code and the command's output.
 type Answers = (String, Vec<(i64, String)>);
 
 /// A fake cluster that logs all commands and returns prepared results in order. The last result is

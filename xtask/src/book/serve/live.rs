@@ -5,7 +5,8 @@
 //! blocks 1 to 4 have run. The next edit is usually in block 5 again. So after the run, this
 //! command creates a new cluster and runs blocks 1 to 4 in advance.
 //!
-//! Output that matches the chapter is recorded and shown. A difference is reported on the terminal.
+//! The chapter's text contains the expected output of each block. If the actual output matches, it
+//! is recorded and shown on the page. Otherwise, the difference is printed on the terminal.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -174,8 +175,8 @@ impl Author<'_> {
             Some(ready) => ready,
             None => self.prepare(text, first)?,
         };
-        // Run only the edited block at first, so that the page can show its output before the later
-        // blocks have run.
+        // Pause after the edited block. The page can then show that block's output without waiting
+        // for the later blocks.
         let mut whole = true;
         let mut differed = self.play(text, &mut ready, first + 1, &mut whole)?;
         let before = self.library.record(&chapter.name)?;
@@ -278,9 +279,9 @@ impl Author<'_> {
         let mut played = Played { outcome, ..Played::idle(page) };
         let reload = || self.library.pages();
         let done = verify::accept(self.library, &mut played, files, &reload, manner);
-        // Print the error and continue, because the cause may be a half-finished edit in another
-        // chapter. Returning `false` makes the server look at this chapter again after the next
-        // edit.
+        // If recording fails, print the error and continue. The cause may be a half-finished edit
+        // in another chapter. Returning `false` makes the server look at this chapter again after
+        // the next edit.
         done.unwrap_or_else(|failure| {
             eprintln!("error: {failure:#}");
             false

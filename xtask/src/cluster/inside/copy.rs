@@ -71,7 +71,8 @@ pub(crate) async fn copy(
     }
 }
 
-/// Copies a local path to one node, or to `all`. Returns each target as `H:PATH`.
+/// Copies a local path to one node, or to every node if `node` is "all". Returns each target in a
+/// form such as `h1:/srv/site`.
 async fn to_nodes(
     engine: &Engine,
     cluster: &str,
@@ -131,7 +132,8 @@ fn read(from: &Path, to: &str) -> anyhow::Result<Vec<File>> {
     let own = from.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let target = if to.ends_with('/') { format!("{to}{own}") } else { to.to_owned() };
     let mut files = Vec::new();
-    // Each entry holds a source path, its target, and the IDs of the source's parent directories.
+    // Each entry holds a source path, its target path, and the device and inode numbers of the
+    // directories above the source. These numbers are used to detect loops of symbolic links.
     let mut pending = vec![(from.to_owned(), target, Vec::new())];
     while let Some((path, target, mut parents)) = pending.pop() {
         let data = std::fs::metadata(&path).map_err(|e| missing(e, &path))?;

@@ -168,9 +168,9 @@ impl Scene<'_> {
             return Ok(());
         }
         let mark = format!("{}/wear", names::node(node));
-        // Remove this node's old helper containers. Such a helper either delays packets or waits to
-        // end a fault. List the containers again, because the earlier list may lack a helper that
-        // has just started.
+        // Remove this node's old helper containers, which delay packets or end a fault when it
+        // expires. Fetch a fresh list of containers, because a helper may have started since this
+        // command began.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == mark) {
             self.engine.remove_container(&timer.id).await?;

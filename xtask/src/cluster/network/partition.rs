@@ -581,8 +581,8 @@ impl Scene<'_> {
                 let there = routes.iter().any(routed) || drawn.contains(cut);
                 let state = match state {
                     State::Running if there => "in force",
-                    // The connection should be blocked, but the route that blocks it is missing.
-                    // Another program has restarted the node or removed the route.
+                    // The cut is recorded, but its blocking route is missing. This happens if
+                    // another program has restarted the node or removed the route.
                     State::Running => "not in force",
                     State::Paused => "in force",
                     _ => "when it starts",

@@ -155,8 +155,8 @@ impl Scene<'_> {
         Ok(hosts)
     }
 
-    /// Returns the faults in `cuts` that are currently keeping a node unplugged. For each fault
-    /// with the mode `unplug`, asks the container engine whether the node is disconnected.
+    /// `cuts` records which nodes should be unplugged. This function asks the container engine
+    /// which of these nodes really are disconnected, and returns their entries.
     pub(crate) async fn drawn(&self, cuts: &BTreeSet<Cut>) -> anyhow::Result<BTreeSet<Cut>> {
         let mut drawn = BTreeSet::new();
         for cut in cuts.iter().filter(|cut| cut.mode == Mode::Unplug) {

@@ -120,8 +120,8 @@ pub(crate) async fn restore(
         logs: None,
     };
     up::up(engine, &first, &manner, stop, ui).await?;
-    // `up::up` has created the first node, and cleans up only after its own errors. From here on,
-    // this function must remove the cluster after an error or interrupt.
+    // The first node now exists. `up::up` has returned, so it will not remove that node if a later
+    // step fails. From here on, this function must remove the cluster after an error or interrupt.
     stop.hold();
     let done = begin(engine, wanted, &manner, (file, stop, ui)).await;
     if done.is_err() {

@@ -201,8 +201,8 @@ impl<'a> Run<'a> {
             && founded
             && !spares.is_empty()
         {
-            // The first nodes to join become voters. So wait until all voters have joined, and then
-            // start the spares. This way, the same nodes become voters in each run.
+            // The nodes that join first become voters. So start the intended spares only after the
+            // intended voters have joined. This way, the same nodes become voters in each run.
             self.ready(wait, &Goal::All, &Ui::new(true, true)).await?;
         }
         self.nodes(&spares, &place, listed, steps, &phase).await?;

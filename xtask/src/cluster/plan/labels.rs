@@ -52,10 +52,9 @@ pub(crate) const VOTERS: &str = "dev.quorate.voters";
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
 /// A label on the cluster's network. It holds each node's CPU limit, in billionths of a processor.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
-/// The node that cannot be reached because of a network cut. For each cut, the toolkit creates an
-/// empty container volume as a marker, and puts this label on it. On the same volume, the label
-/// [`NODE`] identifies the sending node. For loss, delay and rate faults, this label lists the
-/// affected peers.
+/// A label on the empty volume that records a network fault. For example, if h1 cannot send to h2,
+/// the volume's [`NODE`] label is `h1` and this label is `h2`. For loss, delay and rate faults,
+/// this label lists the affected peers.
 pub(crate) const PEER: &str = "dev.quorate.peer";
 /// How a network cut blocks the traffic: `drop`, `reject` or `unplug`. The toolkit creates an empty
 /// volume to record each cut, and puts this label on the volume. For loss, delay and rate faults,

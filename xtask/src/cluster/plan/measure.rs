@@ -46,8 +46,8 @@ impl Measure {
     }
 
     /// Splits the arguments into node names and the fault's strength, such as `50ms`. The split is
-    /// unambiguous, because node names never start with a digit. The user may also give the
-    /// strength with an option such as `--ms`. The value of that option is passed in `flag`.
+    /// unambiguous, because node names never start with a digit. If the user gave the strength with
+    /// an option such as `--ms` instead, `flag` holds the option's value.
     ///
     /// # Errors
     /// No node is named, or the strength is missing, repeated or outside the permitted range.

@@ -39,7 +39,8 @@ const LOSS_PROBES: u32 = 200;
 const DELAY_PROBES: u32 = 11;
 /// Approximate duration of the probe that measures a rate limit, in milliseconds.
 const RATE_PROBE_MS: u32 = 300;
-/// Sizes of the headers and of the payload in each packet of a probe, in bytes.
+/// The large ping that measures a rate limit is split into several packets. These are the header
+/// size and the maximum payload size of each packet, in bytes.
 const PACKET: (u32, u32) = (34, 1480);
 
 /// The kind of fault.
@@ -315,9 +316,10 @@ pub(crate) fn probe(kind: Kind, address: &str) -> String {
     }
 }
 
-/// Size in bytes of the ping that measures a rate limit. The first [`BURST`] bytes pass without
-/// delay. Sending the remaining bytes takes [`RATE_PROBE_MS`] milliseconds at the given rate in
-/// kbit/s. The size is capped, because a packet cannot exceed 65507 bytes.
+/// Size in bytes of the ping that measures a rate limit. The size is chosen so that sending takes
+/// [`RATE_PROBE_MS`] milliseconds at `kbit` kbit/s. [`BURST`] bytes are added, because the queue
+/// sends that many bytes without delay. The size is capped, because a packet cannot exceed 65507
+/// bytes.
 fn size(kbit: u32) -> u32 {
     (BURST + kbit * RATE_PROBE_MS / 8).min(60_000)
 }

@@ -94,8 +94,8 @@ impl Wanted {
         digest(&(self.internal, self.lease.as_str()))
     }
 
-    /// The n-th node. The node joins the cluster through the addresses in `seeds`. Without seeds,
-    /// it creates a cluster.
+    /// The container settings of the n-th node. The node joins the cluster through the addresses in
+    /// `seeds`. Without seeds, it creates a cluster.
     pub(crate) fn node(
         &self,
         number: u8,
@@ -178,8 +178,8 @@ impl Wanted {
 
     fn command(&self, number: u8, place: &Place, seeds: &[String]) -> Vec<String> {
         match self.agent {
-            // `sleep` runs under the container engine's init process, not as PID 1. A stop signal
-            // therefore ends it immediately.
+            // `sleep` would ignore a stop signal if it ran as PID 1. Here it runs under the
+            // container engine's init process, so the signal ends it immediately.
             Agent::Manual => ["/bin/sleep", "2147483647"].map(str::to_owned).to_vec(),
             _ => self.agent_command(number, place, seeds),
         }

@@ -140,8 +140,8 @@ impl View {
     /// The number of voters that the cluster will reach.
     ///
     /// Agents grow a cluster only to an odd size, because an even size does not improve the failure
-    /// tolerance. So a desired size of 4 normally gives 3 voters. But a cluster that already has 4
-    /// voters keeps them all. This happens, for example, when one of 5 voters leaves.
+    /// tolerance. So a desired size of 4 normally gives 3 voters. But if the cluster already has 4
+    /// voters, for example because one of 5 voters has left, it keeps all 4.
     pub(crate) fn target(&self) -> usize {
         let wanted = self.wanted();
         let even = wanted.is_multiple_of(2) && self.voting() != wanted;
@@ -192,8 +192,8 @@ impl View {
     }
 
     /// Selects up to two nodes whose logs may explain why the cluster is not ready. One is a node
-    /// that has exited or is unhealthy. The other is the first node, because it creates the cluster
-    /// and all other nodes wait for it.
+    /// that has exited or is unhealthy. The other is the cluster's first node: that node creates
+    /// the cluster, so all other nodes wait for it.
     pub(crate) fn suspects(&self) -> Vec<&Node> {
         let first = self.nodes.first();
         let blamed = (self.nodes.iter().find(|node| node.ended.is_some()))

@@ -73,8 +73,8 @@ impl Node {
     }
 
     /// Converts a path inside the node to a path on this machine. The result is the node's folder
-    /// followed by `path`. If the path already starts with that folder, it is returned unchanged.
-    /// Such complete paths appear in the output of the node's agent.
+    /// followed by `path`. The node's agent prints paths that already start with the node's folder.
+    /// Those paths are returned unchanged.
     fn below(&self, path: &str) -> Answer<PathBuf> {
         let disk = self.disk();
         let inside = Path::new(path).strip_prefix(&disk).unwrap_or(Path::new(path));

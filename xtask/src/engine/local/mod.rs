@@ -3,9 +3,10 @@
 //! This module stores containers, networks, volumes and images as files below one folder. These
 //! objects have the same names and labels as in Docker or Podman. The toolkit's commands therefore
 //! work the same way with and without containers. Each node has a folder as its disk. The agent's
-//! state and configuration directories are redirected into that folder. Any other absolute path in
-//! a command refers to this machine's real file system. Nodes have no network of their own, so
-//! network faults are not possible. Memory and processor time cannot be limited.
+//! state and configuration directories are redirected into that folder, and `/usr/bin/quorate` is
+//! the image's copy of the agent. Any other absolute path in a command refers to this machine's
+//! real file system. Nodes have no network of their own, so network faults are not possible. Memory
+//! and processor time cannot be limited.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -86,7 +87,8 @@ impl Local {
     /// the current user's home directory.
     ///
     /// # Errors
-    /// The system is not Linux. Only Linux assigns all of 127.0.0.0/8 to the machine.
+    /// Fails on systems other than Linux. The nodes need loopback addresses, and only Linux assigns
+    /// all of 127.0.0.0/8 to the machine.
     pub(crate) fn new() -> anyhow::Result<Local> {
         if !cfg!(target_os = "linux") {
             let text = "--engine local needs Linux, where all of 127.0.0.0/8 is loopback. \

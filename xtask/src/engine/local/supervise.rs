@@ -32,7 +32,7 @@ const LAST_WORDS: Duration = Duration::from_millis(200);
 /// Runs a node's main process until it ends. `folder` is the node's folder.
 ///
 /// # Errors
-/// The folder does not belong to a node, or its log cannot be written.
+/// Fails if the folder does not belong to a node, or if the node's log cannot be written.
 pub(crate) fn supervise(folder: PathBuf) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let local = Local::new()?;

@@ -79,9 +79,9 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
             Host::Learner { ready: ready && lucky, stable: stable && lucky, lost: !lucky }
         }
         Host::Spare => Host::Barred,
-        // Simulate a manual change: an operator adds a voter, but that voter is down. The cluster
-        // may then need one more vote for a quorum, but the new voter cannot vote. So add that
-        // voter only if the cluster can tolerate a failure.
+        // Simulate an operator who manually adds a voter that is down. The extra voter can raise
+        // the quorum by one, but cannot vote. So the test adds the voter only if the cluster can
+        // tolerate a failure.
         Host::Absent if dice.below(6) == 0 && model.observe().votes().tolerance() > 0 => {
             Host::Stranger(Health::Down)
         }

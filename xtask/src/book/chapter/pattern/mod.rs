@@ -23,7 +23,8 @@ pub(crate) enum Match {
     /// Each expected line occurs once, in any order. Other lines are allowed only if the pattern
     /// contains a `...` line.
     Unordered,
-    /// Both outputs are parsed as JSON, and compared as indented text with sorted keys.
+    /// The expected and the actual output are parsed as JSON. Both are then formatted with
+    /// indentation and sorted keys, and compared as text.
     Json,
 }
 
