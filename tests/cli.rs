@@ -263,7 +263,7 @@ fn collect_explain_works_from_files_alone() {
 file[d] from db1: unmatched: the condition `labels.role` of rule vhosts is not met
 file[v] from web1: claimed: file[web1-v]
 file[../v] from web2: held: XC04 file[web2-../v] from web2 is rejected by rule `vhosts`: \
-\"../v\" is not a plain file or directory name
+the template cannot insert \"../v\" into a path: the names `.` and `..` are not allowed
 ";
     assert_eq!((stdout(&all).as_str(), all.status.code()), (wanted, Some(0)), "{}", stderr(&all));
     let one = quorate(&[&["collect", "explain", "file[d]"][..], &of_files].concat());

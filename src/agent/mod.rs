@@ -10,7 +10,7 @@ pub(crate) mod deploys;
 mod desired;
 mod event_loop;
 pub mod exchange;
-mod executor;
+pub(crate) mod executor;
 pub mod graph_file;
 mod log_buffer;
 pub mod requests;

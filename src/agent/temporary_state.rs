@@ -127,8 +127,11 @@ fn remove(folder: &Path) {
     }
     if let Err(error) = removed {
         // Restore the marker file, so that the next agent retries the removal.
-        let next_agent_retries = fs::write(folder.join(MARK), "").is_ok();
-        tracing::debug!(next_agent_retries, "cannot remove {}: {error}", folder.display());
+        let next = match fs::write(folder.join(MARK), "") {
+            Ok(()) => "the next agent that starts will try again",
+            Err(_) => "remove it by hand",
+        };
+        tracing::debug!("cannot remove {}: {error}; {next}", folder.display());
     }
 }
 

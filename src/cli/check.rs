@@ -16,7 +16,7 @@ use crate::ident::counted;
 pub(super) struct Args {
     /// Graph file
     file: PathBuf,
-    /// File with more collect rules, as for `quorate run --collect`
+    /// File with additional collect rules, in the same format as for `quorate run --collect`
     #[arg(long, value_name = "FILE")]
     collect: Option<PathBuf>,
     /// Print the findings as one JSON document

@@ -37,8 +37,8 @@ Examples:
 The file for --exports contains one JSON object with these keys:
   v:       version of the format (currently 1)
   exports: a list with one object for each export
-  hosts:   (optional) an object for each host name, such as
-           {\"labels\": {\"role\": \"web\"}, \"authenticated\": true}
+  hosts:   an optional map from host names to their details, such as
+           {\"h1\": {\"labels\": {\"role\": \"web\"}, \"authenticated\": true}}
 
 Keys of an export:
   from:    name of the exporting host
@@ -70,10 +70,11 @@ enum Verb {
 }
 
 const ACCEPT_HELP: &str = "\
-If the store was emptied, restored or replaced, the agent keeps the exports that it collected \
-earlier. The agent also keeps them if too many exports disappear at once (see `max_drop`). \
-`quorate status` reports both cases. Run this command to continue with the exports that are in \
-the store now.
+If the store was emptied, restored or replaced, exports may be missing by mistake. To be safe, the \
+agent keeps applying the exports that it collected earlier. The agent also keeps them if too many \
+exports disappear at once (see `max_drop`). `quorate status` reports both cases. If the exports \
+should really be gone, run this command. The agent then uses only the exports that are in the \
+store now.
 
 Exit codes:
   0  done
@@ -83,12 +84,11 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = ACCEPT_HELP)]
 struct AcceptArgs {
-    /// Resume this collect rule with the exports that still exist. A rule pauses if too many
-    /// exports disappear at once (see `max_drop`)
+    /// The name of a paused collect rule. A rule pauses if too many exports disappear at once (see
+    /// `max_drop`). This command resumes it with the remaining exports
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
-    /// Use the exports that are in the store now, even if the store was replaced or restored from a
-    /// backup
+    /// Resume collecting after the store was replaced or restored from a backup
     #[arg(long)]
     store: bool,
     #[command(flatten)]
@@ -109,7 +109,7 @@ struct ExplainArgs {
     /// Test the collect rules of this graph file
     #[arg(long, value_name = "FILE", requires = "on")]
     graph: Option<PathBuf>,
-    /// Test the rules as if this host had the name and labels of HOST
+    /// Show what the rules would collect on HOST, using its name and labels
     #[arg(long, alias = "host", value_name = "HOST")]
     on: Option<String>,
     /// Print one JSON document
@@ -151,9 +151,12 @@ pub(super) fn run(args: &Args) -> ExitCode {
     super::exit_after(std::io::stdout().write_all(text.as_bytes()))
 }
 
-/// Runs `collect accept`. With `--store`, it asks the agent to trust the current store. With a rule
-/// name, it confirms that the rule's missing exports are really gone. Until then, a rule with
-/// `max_drop` may keep such exports for a while.
+/// Runs `collect accept`.
+///
+/// With `--store`, the command asks the agent to trust the current store.
+///
+/// A rule with `max_drop` may keep exports for a while after they have disappeared. If you pass
+/// that rule's name, the command tells the agent that the exports are really gone.
 fn accept(args: &AcceptArgs) -> ExitCode {
     let result = args.which.folder().and_then(|folder| {
         let what = args.rule.clone().map_or(Accept::Store, Accept::Rule);

@@ -32,7 +32,7 @@ JSON output: {\"v\": 1, \"graph\": NAME, \"resources\": [...], \"edges\": [...]}
 Keys of a resource:
   id:         KIND[NAME]
   kind, name: kind and name of the resource
-  standing:   origin and use of the resource (see below)
+  standing:   the category of the resource (see the values below)
   exported:   true if this host exports the resource
   from:       the hosts from which this resource was collected
   state:      current state, such as `ok`; null if you pass a graph file
@@ -41,8 +41,8 @@ Values of `standing`:
   local:     the resource comes from the graph file, and this host applies it
   collected: the resource comes from an export, and this host applies it
   hidden:    this host exports the resource, but does not apply it
-  awaited:   the resource is named in an edge, but does not exist on this host.
-             It is meant for other hosts, or has not been collected yet
+  awaited:   the resource appears in an edge, but is missing on this host.
+             For example, the host may not have collected the resource yet
 
 Keys of an edge:
   from:      id of the resource that runs first

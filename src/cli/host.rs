@@ -20,8 +20,8 @@ Examples:
   quorate host decommission web9 --undo
                                         put web9 back into service
 
-By default, any host can change any label. After `quorate cluster auth enable`, only hosts that \
-run etcd can change labels.
+By default, any host can change any label. After `quorate cluster auth enable`, you can change \
+labels only from a host that is an etcd member.
 
 Labels in a graph file:
   hosts: {labels: {role: web}}       apply a resource only on web hosts
@@ -29,8 +29,8 @@ Labels in a graph file:
   where: {host_labels: {role: web}}  collect only exports from web hosts
   {{ me.labels.role }}               use this host's label in a template
 
-The label quorate/vote controls which hosts can vote: a host with quorate/vote=no loses its \
-vote. If any host has quorate/vote=yes, only hosts with that label get a vote.";
+The label quorate/vote controls which hosts can be voters. A host with quorate/vote=no stops \
+being a voter. If any host has quorate/vote=yes, only hosts with that label get a vote.";
 
 /// Arguments of `host`.
 #[derive(clap::Args)]
@@ -87,8 +87,8 @@ enum Verb {
          its agent is running. The host loses its vote, and its certificate is not renewed. Its \
          agent publishes no exports and does not write `kv` resources to the store. If \
          authentication is enabled (`quorate cluster auth enable`), etcd rejects all writes from \
-         the host. Other hosts delete the resources that came from the decommissioned host if \
-         their collect rule has `gone: remove`. To lock out a stolen host, run `quorate cluster \
+         the host. If a host's collect rule has `gone: remove`, that host deletes the resources \
+         that came from the decommissioned host. To lock out a stolen host, run `quorate cluster \
          expel`.\n\n{EXIT_CODES}"
     ))]
     Decommission {

@@ -5,6 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 
+use crate::agent::executor::outcome::planned;
+
 /// A filter that limits which resources `quorate status` shows.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Filter {
@@ -74,10 +76,11 @@ pub(super) fn render(status: &Value, filter: &Filter, now_ms: u64) -> String {
         ]);
         let waits = names(&one["blocked_by"]);
         let waits = (!waits.is_empty()).then(|| format!("waits for {waits}"));
-        let message = ["error", "outcome"]
-            .iter()
-            .find_map(|key| one[key].as_str())
-            .map(replace_control_characters);
+        let outcome = one["outcome"].as_str().map(|what| match one["state"].as_str() {
+            Some("would-change") => planned(what),
+            _ => what.to_owned(),
+        });
+        let message = one["error"].as_str().or(outcome.as_deref()).map(replace_control_characters);
         notes.push(message.or(waits).unwrap_or_default());
     }
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
@@ -141,6 +144,14 @@ mod tests {
         ] {
             assert_eq!(matches_pattern(pattern, id), expected, "{pattern} {id}");
         }
+    }
+
+    #[test]
+    fn planned_change_is_not_shown_as_done() {
+        let status = json!({"resources": [
+            {"id": "file[/a]", "state": "would-change", "outcome": "content written"}]});
+        let table = render(&status, &Filter::default(), 0);
+        assert!(table.ends_with("file[/a]  content would be written\n"), "{table}");
     }
 
     #[test]

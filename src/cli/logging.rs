@@ -137,7 +137,7 @@ impl Visit for QuotingVisitor<'_> {
             self.message = Some((field.clone(), text.replace('\n', "\\n").replace('\r', "\\r")));
         } else if text.contains(char::is_whitespace) {
             self.record_str(field, &text);
-        } else {
+        } else if !text.is_empty() {
             self.write_message(" |");
             self.line.record_debug(field, &format_args!("{text}"));
         }
@@ -177,6 +177,12 @@ mod tests {
         let name = "a\nINFO forged\rERROR forged";
         let log = logged(|| tracing::warn!("{name} removed"));
         assert_eq!(log, " WARN a\\nINFO forged\\rERROR forged removed\n");
+    }
+
+    #[test]
+    fn empty_field_is_left_out() {
+        let log = logged(|| tracing::warn!(host = %"a", names = %"", "issued"));
+        assert_eq!(log, " WARN issued | host=a\n");
     }
 
     #[test]

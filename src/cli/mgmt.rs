@@ -63,4 +63,4 @@ const GRAPH: &str = "ignored; to draw a graph, run `quorate graph FILE --format 
 const STATUS: &str = "ignored; to follow convergence, run `quorate status --json --watch`";
 const ALONE: &str = "ignored; an agent without cluster options uses no network";
 const CERTIFICATES: &str = "ignored; hosts authenticate each other with certificates (see --token)";
-const METRICS: &str = "accepted for compatibility; use `--prometheus-listen` instead";
+const METRICS: &str = "this still works, but prefer `--prometheus-listen`";

@@ -21,7 +21,7 @@ the host leaves the cluster.
 
 QUORATE_LOG filters the log, for example `quorate=debug` or `warn,quorate::agent=trace`. With \
 --log-format json, log lines about a resource have the fields `resource`, `kind` and \
-`run`. The field `run` is a number that changes each time the resource is applied.
+`run`. The number in the field `run` identifies one attempt to apply the resource.
 
 Examples:
   quorate run yaml site.yaml
@@ -38,7 +38,7 @@ pub(super) struct Args {
     #[command(subcommand)]
     front_end: FrontEnd,
 
-    /// File with more collect rules; the rules in the graph file take precedence
+    /// Read additional collect rules from this file; the rules in the graph file take precedence
     #[arg(
         long,
         global = true,
@@ -71,7 +71,7 @@ pub(super) struct Args {
     prefix: Option<PathBuf>,
     /// Use a temporary state directory
     ///
-    /// With this option, the host always leaves the cluster when its agent stops.
+    /// Because this state is temporary, the host leaves the cluster whenever its agent stops.
     #[arg(
         long,
         global = true,
@@ -145,8 +145,8 @@ pub(super) struct Args {
     dead_after: Option<u64>,
     /// Minimum number of voters [default: 1]
     ///
-    /// The cluster never shrinks below this number by itself. Only the host that
-    /// creates the cluster uses this value.
+    /// The cluster never shrinks below this number by itself. Set this option on the host that
+    /// creates the cluster. Joining hosts ignore it.
     #[arg(long, global = true, env = "QUORATE_MIN_CLUSTER_SIZE", value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=7), help_heading = "Cluster")]
     min_cluster_size: Option<u16>,
@@ -189,7 +189,7 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     on_term: OnSignal,
-    /// Do not rejoin the cluster if this host is removed from it
+    /// If this host is removed from the cluster, do not rejoin automatically
     #[arg(long, global = true, env = "QUORATE_NO_REJOIN", help_heading = "Cluster")]
     no_rejoin: bool,
     /// Size limit of etcd's database in MiB; must match on all hosts [default: 2048]
@@ -250,7 +250,7 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converged_timeout: Option<i64>,
-    /// With --converged-timeout: only log that the host has converged, and keep running
+    /// When --converged-timeout expires, log a message and keep running instead of exiting
     #[arg(
         long,
         global = true,
@@ -291,8 +291,7 @@ pub(super) struct Args {
     /// them.
     #[arg(long, global = true, env = "QUORATE_WITHDRAW", help_heading = "Behaviour")]
     withdraw: bool,
-    /// Do not count the host as converged until its changes are on disk and would survive a power
-    /// failure
+    /// Count the host as converged only after its changes are flushed to disk
     #[arg(long, global = true, env = "QUORATE_DURABLE", help_heading = "Behaviour")]
     durable: bool,
     /// Run at most this many resources at the same time; 0 or less means no limit
@@ -443,7 +442,8 @@ impl Args {
     }
 }
 
-/// Converts a convergence timeout. A negative value disables it, as in mgmt.
+/// Converts a convergence timeout in seconds to [`Converged`] settings. A negative value disables
+/// the timeout, as in the mgmt tool.
 fn converged(seconds: i64, exit: bool) -> Option<Converged> {
     let seconds = u64::try_from(seconds).ok()?;
     Some(Converged { after: Duration::from_secs(seconds), exit })

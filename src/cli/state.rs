@@ -19,8 +19,8 @@ Examples:
 The data and certificates of the cluster are moved to archive/ in the state directory. With \
 --new-identity, the host's private keys and generated passwords are moved, too. Nothing is \
 deleted. Snapshots stay in place. After a reset, the host needs a new token from `quorate cluster \
-token` to join a cluster that uses TLS. To keep the certificates, use `quorate cluster rejoin` \
-instead.
+token` to join a cluster that uses TLS. To keep the host's certificates, run `quorate cluster \
+rejoin` instead of this command.
 
 Exit codes:
   0  done

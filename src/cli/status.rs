@@ -16,8 +16,7 @@ use crate::ident::counted;
 const EXAMPLES: &str = "\
 Examples:
   quorate status                 show the state of this host
-  quorate status --wide          also list each resource with its state, time in
-                                 that state, next retry and exporting hosts
+  quorate status --wide          also show a table of all resources
   quorate status --failed        list only resources that failed or are blocked
   quorate status --resource 'file[/etc/*'
                                  list only resources that match the pattern
@@ -315,8 +314,8 @@ mod tests {
 
     #[test]
     fn status_shows_conflicting_exports_after_convergence() {
-        let held =
-            "XC01 file[motd] is left unchanged: the exports from web1 and web2 differ in content";
+        let held = "XC01 file[motd] is left unchanged, because the exports from web1 and \
+                    web2 differ in content";
         let shown = render(&json!({
             "host": "h1", "converged": true, "health": "degraded", "held": 1,
             "messages": [held], "resources": []}));

@@ -19,12 +19,13 @@ pub(super) struct Args {
     /// File with the join token; other users must not be able to read it
     #[arg(long, global = true, env = "QUORATE_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Port where voters issue certificates to joining hosts; must match on all hosts [default: the
-    /// client port plus 2]
+    /// Port on which voters issue certificates to new hosts. Use the same port on all hosts
+    /// [default: client port + 2]
     #[arg(long, global = true, env = "QUORATE_JOIN_PORT", value_name = "PORT",
         value_parser = clap::value_parser!(u16).range(1..))]
     join_port: Option<u16>,
-    /// Your own certificate for this host. By default, the cluster's CA issues the certificate
+    /// Certificate file for this host, if you provide one yourself. By default, the cluster's CA
+    /// issues the certificate
     #[arg(long, global = true, env = "QUORATE_CERT_FILE", value_name = "FILE")]
     cert_file: Option<PathBuf>,
     /// Private key for --cert-file

@@ -155,9 +155,9 @@ impl<'a> Screen<'a> {
     }
 }
 
-/// Returns the lines of `text` that the previous status did not have. Elapsed times such as `5s`
-/// are ignored in the comparison. For that purpose, the caller passes `keys`: a copy of `text`
-/// without the elapsed times.
+/// Returns the lines of `text` that the previous status did not have. A line does not count as new
+/// if only an elapsed time such as `5s` has changed. So the function compares the lines of `keys`,
+/// which is a copy of `text` without the elapsed times.
 fn new_lines(text: &str, keys: &str, shown: &mut BTreeSet<String>) -> String {
     let squeezed = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
     let keys: Vec<String> = keys.lines().map(squeezed).collect();

@@ -234,7 +234,7 @@ pub enum StartError {
     /// The seed belongs to another cluster.
     #[error(
         "seed {seed} is in cluster {theirs}, but this host belongs to cluster {ours}; correct \
-         `--seeds`, or run `quorate cluster rejoin` to join cluster {theirs}"
+         `--seeds`, or run `quorate cluster rejoin` to join the seed's cluster"
     )]
     ForeignCluster {
         /// The seed.

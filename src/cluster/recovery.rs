@@ -108,9 +108,9 @@ pub fn judge(found: &Survey) -> Result<(), String> {
     }
     if let Some(mute) = found.others.iter().find(|one| (one.term, one.index) == (0, 0)) {
         return Err(format!(
-            "cannot tell which host has the newest data. {1} is {2}, but {0} did not report its \
-             position. Repeat this command on {0} to see that position. Then run the command with \
-             `--from HOST` on the host that is further ahead.",
+            "cannot tell whether {0} has newer data than {1}, which is {2}. Run the same command \
+             on {0}, to see its term and index. Then choose the host with the newer data, and run \
+             the command there with `--from HOST`.",
             mute.host,
             own.host,
             place(own)
@@ -229,8 +229,8 @@ mod tests {
     #[test]
     fn members_with_unknown_logs_are_left_to_a_person() {
         let said = judge(&found(5, &[(0, 0)])).unwrap_err();
-        assert!(said.contains("Repeat this command on h2"), "{said}");
-        assert!(said.contains("h1 is at term 4 and index 100,"), "{said}");
+        assert!(said.contains("Run the same command on h2"), "{said}");
+        assert!(said.contains("than h1, which is at term 4 and index 100."), "{said}");
         let named = Survey { named: Some("h1".into()), ..found(5, &[(0, 0)]) };
         assert_eq!(judge(&named), Ok(()));
     }

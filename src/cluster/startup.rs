@@ -150,13 +150,15 @@ impl Start {
             Start::Seek => "look for the cluster",
             Start::Spawn => "start etcd with its existing data",
             Start::Archive => "archive the outdated etcd data",
-            Start::DiskLost => "ask to join as a new member, because the etcd data is missing",
+            Start::DiskLost => {
+                "ask to join as a new member, because this host has lost its etcd data"
+            }
             Start::FinishLeaving => "finish leaving the cluster",
-            Start::RefuseData => "exit, because quorate does not know the origin of the etcd data",
+            Start::RefuseData => "exit, because quorate did not create the etcd data",
             Start::RefuseLost => "exit, because the etcd data is missing and no host answers",
             Start::RefuseForeign => "exit, because the seeds belong to another cluster",
             Start::RefuseNoSeeds => "exit, because --no-server needs --seeds",
-            Start::RefuseNoEtcd => "exit, because creating a cluster needs etcd",
+            Start::RefuseNoEtcd => "exit, because no usable etcd is installed",
         }
     }
 }

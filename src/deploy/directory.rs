@@ -164,7 +164,10 @@ impl Directory {
         let is_file = |path: &str| files.contains_key(path);
         let clash = files.keys().find(|path| parents(path).any(is_file));
         if let Some(path) = clash.cloned() {
-            return Err(DirectoryError::Path { path, why: "a parent path is a file" });
+            return Err(DirectoryError::Path {
+                path,
+                why: "one of its parent directories is also listed as a file",
+            });
         }
         Ok(Directory { sha256: digest(&data), data: data.into(), files })
     }

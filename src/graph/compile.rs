@@ -96,7 +96,7 @@ fn add_collected(kinds: &[&Kind], graph: &mut Graph, one: &Collected) -> Result<
     if let Some(present) = graph.vertices.get(&one.id) {
         return match present.origin {
             Origin::Local => Err(format!(
-                "XC02 {} from {from} is ignored: a local resource has the same name",
+                "XC02 {} from {from} is ignored, because a local resource has the same name",
                 one.id
             )),
             Origin::Collected { .. } => {

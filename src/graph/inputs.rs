@@ -25,11 +25,11 @@ impl ResourceSpec {
             let Some(value) = self.fields.get(field) else { continue };
             let path = match self.publishes(field) {
                 // A relative path in an export is normally an error, because other hosts may lack
-                // the file. Report only a warning if the resource is export-only (`@@`). This host
-                // does not apply such a resource, and a collecting host can still replace the path.
+                // the file. For an export-only resource (`@@`), a warning is enough: this host
+                // never applies the resource, and a collecting host can still replace the path.
                 true if self.export.as_ref().is_some_and(|export| export.hidden) => {
                     let message =
-                        format!("{}: the exported field `{field}` is a relative path", self.id);
+                        format!("{}: the exported `{field}` should be an absolute path", self.id);
                     let help = "collecting hosts might not have this file; use `content`";
                     let place = self.place(Some(field));
                     let found_here = Diagnostic::warning(place, message).with_help(help);
@@ -37,7 +37,7 @@ impl ResourceSpec {
                     continue;
                 }
                 true => Err((
-                    format!("the exported field `{field}` is a relative path"),
+                    format!("an exported resource cannot have a relative `{field}`"),
                     "collecting hosts might not have this file; use `content`",
                 )),
                 false => replaced(value, &|path| path_of(&inside(path)?)).map_err(|why| {
@@ -177,7 +177,7 @@ mod tests {
             ("  file:\n  - name: /a\n    source: missing\n", "missing does not exist"),
             (
                 "  file:\n  - name: /a\n    source: a\n    export: true\n",
-                "the exported field `source` is a relative path",
+                "an exported resource cannot have a relative `source`",
             ),
         ] {
             let found = located(resources).unwrap_err();

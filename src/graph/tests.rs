@@ -148,7 +148,7 @@ fn a_collected_resource_never_refuses_the_graph() {
     let expected = [
         "XC07 thing[bad one] from h2 is not applied: is bad; is bad",
         "XC12 alien[x] from h2 is ignored: this version of quorate does not know its kind",
-        "XC02 thing[a] from h2 is ignored: a local resource has the same name",
+        "XC02 thing[a] from h2 is ignored, because a local resource has the same name",
         "XC07 thing[fine] from h2 is not applied: a resource with this kind and name was already \
          collected",
     ];

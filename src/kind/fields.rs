@@ -217,7 +217,7 @@ impl<'a> Reader<'a> {
             }
             words => format!("write {}", words.join(", ")),
         };
-        self.refuse(name, format!("`{name}` cannot be `{word}`"), &help);
+        self.refuse(name, format!("`{name}` has the unknown value `{word}`"), &help);
         absent
     }
 
@@ -230,8 +230,9 @@ impl<'a> Reader<'a> {
         for name in names {
             let empty = Value::Str(String::new());
             if self.fields.get(name).is_some_and(|value| *value != empty) {
-                let message = format!("`{name}` without `{other}` does nothing");
-                self.refuse(name, message, &format!("add `{other}`, or remove this field"));
+                let message =
+                    format!("`{name}` has no effect, because `{other}` is missing or empty");
+                self.refuse(name, message, &format!("set `{other}`, or remove `{name}`"));
             }
         }
     }
@@ -262,13 +263,17 @@ mod tests {
             .map(|one| (one.field.unwrap(), one.message + "; " + &one.help.unwrap()))
             .collect();
         let expected = [
-            ("state", "`state` cannot be `here`; write `exists`, `absent` or `any`"),
+            ("state", "`state` has the unknown value `here`; write `exists`, `absent` or `any`"),
             (
                 "path",
                 "`path` is `rel`, which is not absolute; give a path that starts with a slash",
             ),
             ("cwd", "`cwd` contains a NUL byte; remove it"),
-            ("shell", "`shell` without `cmd` does nothing; add `cmd`, or remove this field"),
+            (
+                "shell",
+                "`shell` has no effect, because `cmd` is missing or empty; set `cmd`, or \
+                remove `shell`",
+            ),
         ];
         assert_eq!(said, expected.map(|(field, text)| (field, text.to_owned())));
     }

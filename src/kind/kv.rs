@@ -79,8 +79,9 @@ fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
 
 /// Describes what this `kv` does to its key, so that conflicts with other resources can be found.
 ///
-/// A `kv` with `skiplessthan` never counts as a conflict, because it tolerates other writers. It
-/// does not overwrite a greater value, except during a refresh.
+/// A `kv` with `skiplessthan` never conflicts with another resource, because it tolerates other
+/// writers. If another writer has stored a greater value, this `kv` keeps that value, except during
+/// a refresh.
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     match str_field(fields, "value") {
         _ if flag(fields, "skiplessthan") => Vec::new(),
@@ -132,8 +133,9 @@ fn check_skip(value: Option<&str>, reader: &mut Reader) -> Skip {
             reader.refuse("value", message, "add `value`, or remove `skiplessthan`");
         }
         Some(value) if style == Skip::AsNumber && number(value).is_none() => {
-            let message = format!("`skiplessthan` compares numbers, but `value` is `{value}`");
-            let help = "write a whole number, or set `skipcmpstyle: 1` to compare as text";
+            let message =
+                format!("`value` (`{value}`) must be a whole number when `skiplessthan` is set");
+            let help = "to compare text instead, set `skipcmpstyle: 1`";
             reader.refuse("value", message, help);
         }
         Some(_) => {}
@@ -171,8 +173,8 @@ enum Tried {
     /// lost. The client then repeats the request, and the store rejects this duplicate.
     ///
     /// If the client repeated the request, the `Option` holds a description of the write, such as
-    /// "value set". The run reports that description as a change if the next attempt finds the key
-    /// already correct.
+    /// "value set". The next attempt may then find that the key is already correct. In that case,
+    /// the run reports a change with this description.
     Refused(Option<String>),
 }
 

@@ -28,7 +28,7 @@ pub(super) static KIND: Kind = Kind::new("print", FIELDS, build);
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let message = match str_field(fields, "msg") {
         None => id.name(),
-        Some("") => "<empty>",
+        Some("") => "(empty message)",
         Some(message) => message,
     };
     let refresh_only = flag(fields, "refresh_only");

@@ -111,7 +111,9 @@ impl Resource for Double {
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         tracing::info!("{} runs with these fields:{}", self.id, self.shown);
         if let Some(name) = &self.missing {
-            return Err(format!("`{name}` was not received; add it to this resource's `recv`"));
+            return Err(format!(
+                "`{name}` is listed in `expect_recv`, but received no value; add it to `recv`"
+            ));
         }
         if let Some(hello) = &self.hello {
             cx.outbox.put("hello", Value::Str(hello.clone()));
@@ -165,7 +167,10 @@ mod tests {
         let expect = ("expect_recv", Value::List(vec![Value::Str("str".to_owned())]));
         let test = build_values("test", "t", std::slice::from_ref(&expect)).unwrap();
         let error = test.run(&context()).await.unwrap_err();
-        assert_eq!(error, "`str` was not received; add it to this resource's `recv`");
+        assert_eq!(
+            error,
+            "`str` is listed in `expect_recv`, but received no value; add it to `recv`"
+        );
         let received = ("str", Value::Str("x".to_owned()));
         let test = build_values("test", "t", &[expect, received]).unwrap();
         assert_eq!(test.run(&context()).await, Ok(Outcome::Unchanged));

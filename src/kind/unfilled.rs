@@ -18,8 +18,8 @@ use crate::ident::ResourceId;
 /// - `key` is the sender's name for the value, such as `stdout`.
 pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> {
     let why = format!(
-        "`{field}` is waiting for `{key}` from {from}; check that resource, or give `{field}` a \
-         value to use until then"
+        "`{field}` has not received `{key}` from {from} yet; check {from}, or give `{field}` an \
+         initial value"
     );
     let planned = format!("`{field}` set to a value from {from} (field `{key}`)");
     Arc::new(Unfilled { why, planned })
@@ -65,7 +65,7 @@ mod tests {
     async fn error_names_the_sender_and_noop_only_waits() {
         let waiting = unfilled("value", &ResourceId::new("exec", "x"), "stdout");
         let error = waiting.run(&context()).await.unwrap_err();
-        assert!(error.starts_with("`value` is waiting for `stdout` from exec[x]"));
+        assert!(error.starts_with("`value` has not received `stdout` from exec[x] yet"));
         would_change(waiting.run(&Context { apply: false, ..context() }).await);
     }
 }

@@ -88,15 +88,15 @@ fn glob(text: &str, slashes: bool) -> Result<bytes::Regex, String> {
         .dot_matches_new_line(true)
         .size_limit(REGEX_SIZE_MAX)
         .build()
-        .map_err(|_| format!("a glob is too large or has too many braces: `{text}`"))
+        .map_err(|_| format!("the glob `{}` is too complex", crate::ident::shown(text)))
 }
 
 fn regex(text: &str) -> Result<Regex, String> {
     if text.len() > REGEX_BYTES_MAX {
         return Err(format!("a regex may have at most {REGEX_BYTES_MAX} bytes"));
     }
-    // Check the regex before adding the anchors. An invalid regex such as `a)(b` would become valid
-    // inside `^(?:…)$`.
+    // Compile the regex twice: first as written, then wrapped in `^(?:…)$`. The first step rejects
+    // an invalid regex such as `a)(b`, which the wrapping would make valid.
     let build = |text: &str| RegexBuilder::new(text).size_limit(REGEX_SIZE_MAX).build();
     build(text).and_then(|_| build(&format!("^(?:{text})$"))).map_err(|why| {
         let why = why.to_string();

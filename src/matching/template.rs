@@ -39,7 +39,7 @@ impl Scope {
 pub enum TemplateError {
     /// The template would insert this value into a path, but the value is not a plain file or
     /// directory name.
-    #[error("\"{0}\" is not a plain file or directory name")]
+    #[error("the template cannot insert \"{}\" into a path: {}", .0, segment_fault(.0))]
     Segment(String),
     /// A variable in the template is undefined.
     #[error("{0} is undefined")]
@@ -47,6 +47,29 @@ pub enum TemplateError {
     /// Any other error, with its message.
     #[error("{0}")]
     Other(String),
+}
+
+/// Says why a template cannot insert this value into a path.
+fn segment_fault(value: &str) -> &'static str {
+    if value.is_empty() {
+        "the value is empty"
+    } else if value.split('/').any(|name| matches!(name, "." | "..")) {
+        "the names `.` and `..` are not allowed"
+    } else if value.starts_with('/') {
+        "the value starts with a slash"
+    } else if value.ends_with('/') {
+        "the value ends with a slash"
+    } else if value.contains("//") {
+        "the value contains a double slash"
+    } else if value.contains(char::REPLACEMENT_CHARACTER) {
+        // The caller has replaced each control character with U+FFFD. So we cannot tell whether the
+        // original character was NUL.
+        "the value contains a slash or a NUL character"
+    } else if value.contains('/') {
+        "the value contains a slash"
+    } else {
+        "the value is not a valid file name"
+    }
 }
 
 /// A compiled expression from the `if` condition of a collect rule.

@@ -123,6 +123,8 @@ fn a_text_is_a_template_and_one_expression_alone_keeps_its_type() {
     assert_eq!(value("{{ fields.recurse }}\n"), Ok(Value::Str("true\n".into())), "newline kept");
     assert_eq!(value("{{ labels.mode }}"), Err("labels.mode is undefined".into()));
     assert_eq!(value("x{{ labels.mode }}"), Err("labels.mode is undefined".into()));
+    assert_eq!(value("{{ fields.list[5] }}"), Err("fields.list[5] is undefined".into()));
+    assert_eq!(value("{{ labels[name] }}"), Err("labels[name] is undefined".into()));
     assert_eq!(text("{{ fields.content }}"), Ok("{{ 7*7 }}".into()), "exported text is data");
     assert_eq!(text("{{ labels|tojson }}"), Ok("{\"role\":\"web\"}".into()));
     assert_eq!(
@@ -137,7 +139,7 @@ fn value_in_a_path_is_a_single_part_of_it() {
     assert_eq!(path("/srv/{{ host }}/x"), Ok("/srv/web1/x".into()));
     assert_eq!(
         path("/srv/{{ name }}"),
-        Err("\"a/b\" is not a plain file or directory name".into())
+        Err("the template cannot insert \"a/b\" into a path: the value contains a slash".into())
     );
     assert_eq!(path("/srv/{{ name|slug }}"), Ok("/srv/a-b".into()));
     assert_eq!(path("/srv/{{ name|subpath }}"), Ok("/srv/a/b".into()));
@@ -186,7 +188,10 @@ fn exports_can_be_filtered_sorted_and_joined() {
                {% endfor %}{{ a }}";
     assert_eq!(all(set), Ok("2221".into()), "a variable set in a loop lasts one iteration");
     let first = "{{ (exports|first).host }}";
-    assert_eq!(gathered(first, &[]), Err("the first item of an empty list is undefined".into()));
+    assert_eq!(
+        gathered(first, &[]),
+        Err("the list is empty, so its first item is undefined".into())
+    );
 }
 
 #[test]
@@ -197,7 +202,7 @@ fn operators_take_texts_and_numbers_and_no_lists() {
         ("'web' in host and host in ['web1', 'web2'] and 'role' in labels", Ok(true)),
         ("1 == '1' or 'b' not in fields.list", Ok(false)),
         ("{'web': true}[labels.role] and labels['role'] == 'web'", Ok(true)),
-        ("host < 1", Err("an operator cannot combine a string and a number")),
+        ("host < 1", Err("cannot compare or calculate with a string and a number")),
         ("fields.list == fields.list", Err("expected text or a number, found a list")),
         ("labels ~ '' == ''", Err("expected text or a number, found a map")),
         ("1 // 0 == 1", Err("integer overflow or division by zero")),
@@ -248,7 +253,7 @@ fn few_words_make_no_large_value() {
         + &"{% endfor %}".repeat(8);
     assert_eq!(text(&looped), spent);
     let large = "{% set x = 'aaaaaaaaaaaaaaaa' %}".to_owned() + &"{% set x = x ~ x %}".repeat(16);
-    let too_much = Err("the result is larger than 1 MiB".to_owned());
+    let too_much = Err("the output is larger than 1 MiB".to_owned());
     assert_eq!(text(&format!("{large}{{{{ x }}}}")).map(|text| text.len()), Ok(1 << 20));
     assert_eq!(text(&format!("{large}{{{{ x }}}}b")), too_much);
     assert_eq!(text(&format!("{large}{{{{ (x ~ x)|tojson }}}}")), too_much);

@@ -351,7 +351,7 @@ mod tests {
         put(&store, "/a/1", "").await;
         assert_eq!(next(&mut messages).await, "changes 1");
         store.reset.store(true, Ordering::Relaxed);
-        assert_eq!(next(&mut messages).await, "lost the store does not answer: broken");
+        assert_eq!(next(&mut messages).await, "lost the store is unavailable: broken");
         assert_eq!(next(&mut messages).await, "reset 1");
     }
 
@@ -361,7 +361,7 @@ mod tests {
         let ranges = Mutex::new(vec![down(), down()]);
         let store = Arc::new(UnreliableStore { ranges, ..UnreliableStore::default() });
         let mut messages = follow(Arc::clone(&store) as Arc<dyn Store>, "/a/");
-        for expected in ["lost the store does not answer: down"; 2] {
+        for expected in ["lost the store is unavailable: down"; 2] {
             assert_eq!(next(&mut messages).await, expected);
         }
         assert_eq!(next(&mut messages).await, "reset 0");

@@ -70,7 +70,7 @@ pub struct Batch {
     pub changes: Vec<Change>,
 }
 
-/// The results of a watch. Nothing follows after an error.
+/// Receives the results of a watch. An error is always the last result.
 pub type WatchReceiver = mpsc::Receiver<Result<Batch, StoreError>>;
 
 /// A condition of a transaction.
@@ -131,10 +131,10 @@ pub struct Committed {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum StoreError {
     /// No endpoint answers, or there is no leader. A later request may succeed.
-    #[error("the store does not answer: {0}")]
+    #[error("the store is unavailable: {0}")]
     Unavailable(String),
     /// The requested revision was compacted. The caller has to read all entries again.
-    #[error("etcd has already discarded the revision that the watch needs")]
+    #[error("etcd has compacted the requested revision")]
     Compacted,
     /// The lease has ended.
     #[error("the etcd lease has expired or was revoked")]

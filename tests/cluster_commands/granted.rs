@@ -64,7 +64,8 @@ fn prepared(name: &str) -> Host {
     host
 }
 
-/// A client of the store that connects to `at` with the certificate of `host`.
+/// Returns a store client that connects to the host `at`. The client presents the certificate of
+/// `host`.
 fn as_host(host: &Host, at: &Host) -> EtcdStore {
     let tls = |name: &str| {
         std::fs::read_to_string(host.state().join("tls").join(name)).expect("a certificate")
@@ -213,7 +214,7 @@ fn host_cannot_write_records_of_another_with_auth() {
     hosts.iter().for_each(|host| until_collected(host, &four));
     let not_here = late.cluster(&["auth", "disable"]);
     assert_eq!(not_here.code, 3, "{}", not_here.all());
-    assert!(not_here.err.contains("does not have the CA key"), "{}", not_here.all());
+    assert!(not_here.err.contains("because it needs the CA key"), "{}", not_here.all());
     let refused = late.ask(&["host", "label", "h4", "role=web"]);
     assert_eq!(refused.code, 3, "{}", refused.all());
     good(hosts[2].ask(&["host", "label", "h4", "role=web"]));
@@ -423,7 +424,11 @@ fn expected(n: usize) -> (&'static str, String, &'static str) {
         }
         ("", true) => {
             let cause = "labels.role is undefined";
-            ("held", format!("XC05 {id} from h1 is rejected by rule `tens`: {cause}"), cause)
+            (
+                "held",
+                format!("XC05 {id} from h1 is rejected by rule `tens`: template error: {cause}"),
+                cause,
+            )
         }
         _ => ("unmatched", "the condition `labels.role` of rule webs".to_owned(), "is not met"),
     }

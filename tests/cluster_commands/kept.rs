@@ -197,7 +197,7 @@ fn old_members_join_restored_cluster_only_after_rejoin() {
     let before = hosts[0].cluster(&["status", "--json"]).json()["cluster"]["uuid"].clone();
     let alive = hosts[0].cluster(&["snapshot", "restore", &file]);
     assert_eq!(alive.code, 3, "{}", alive.all());
-    assert!(alive.err.contains("restoring would create a second cluster"), "{}", alive.err);
+    assert!(alive.err.contains("the restore would create a second cluster"), "{}", alive.err);
     hosts.iter_mut().for_each(Host::kill);
     let said = hosts[0].cluster(&["snapshot", "restore", &file]);
     assert_eq!(said.code, 0, "{}", said.all());
@@ -290,6 +290,7 @@ fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let waiting = status(&new, "quorate collect accept --store");
     assert_eq!(listed(), "a", "{waiting}");
     assert!(!waiting.contains("the store does not answer"), "{waiting}");
+    assert!(!waiting.contains("the store is unavailable"), "{waiting}");
     std::fs::remove_file(&list).unwrap();
     assert_eq!(new.ask(&["collect", "accept", "--store"]).code, 0);
     wait_with(LONG.as_secs(), listed, || (listed() == "a").then_some(()));

@@ -104,7 +104,7 @@ fn cluster_with_certificate_files_recovers() {
     hosts.iter_mut().for_each(Host::kill);
     let said = recover(&hosts[0], &["--lost-quorum"]);
     assert_eq!(said.code, 1, "{}", said.all());
-    assert!(said.err.contains("without this check, pass `--from h1`"), "{}", said.err);
+    assert!(said.err.contains("If you know that they are, pass `--from h1`"), "{}", said.err);
     good(&recover(&hosts[0], &["--lost-quorum", "--from", "h1"]));
     start(&mut hosts[0], 0);
     assert_eq!(alone(&hosts[0], 2)["cluster"]["uuid"], uuid);

@@ -19,7 +19,7 @@ fn restarted_host_applies_its_deploy_without_a_quorum() {
     cluster.kill("h3");
     cluster.agent("h1").until(LONG, |status| status["cluster"]["quorum"] == false);
     cluster.write("files/motd", "two");
-    cluster.deploy(&[]).exits(1).says("the store does not answer");
+    cluster.deploy(&[]).exits(1).says("the store is unavailable");
     cluster.kill("h1");
     fs::remove_file(cluster.path("h1", "motd")).unwrap();
     let agent = cluster.hosts[0].start(&[]);

@@ -173,8 +173,9 @@ fn exporting_host_that_restarts_soon_causes_no_event() {
     site.forget();
     let _web1 = site.web1(&["a", "b"], &[]);
     wait_for("it runs", &[], || site.status("web1", "exports") == 2);
-    // Use the export `c` of a third host as a marker. Watch events arrive in order. Once `c` is
-    // collected, any write caused by the restart of `web1` has been counted.
+    // The restart of `web1` must cause no watch event. To be sure that no event is still on its
+    // way, let a third host export `c`, and wait until `c` is collected. Watch events arrive in
+    // order, so all earlier events have been counted by then.
     let third = Agent::start(site.folder.path(), &site.etcd, "web3", &exports(&["c"]));
     site.lists(&["a", "b", "c"]);
     drop(third);
@@ -234,7 +235,8 @@ fn second_agent_with_same_host_name_publishes_nothing() {
         second
     });
     let view = second.published.borrow().clone();
-    let why = format!("XE05 host name web1 is already used by instance {}. ", site.instance());
+    let why =
+        format!("XE05 host name web1 is already used by another agent (ID {}), ", site.instance());
     assert_eq!(view.exports, 0);
     assert!(view.messages[0].starts_with(&why), "{:?}", view.messages);
     assert_eq!(site.keys(), before);

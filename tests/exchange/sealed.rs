@@ -150,8 +150,8 @@ fn sealed_fields_are_opened_only_by_named_hosts() {
         agents.push(Agent::start(folder, &etcd, host, &collecting(host)));
     }
     wait_for("both open it", &agents, || is("lb1", SECRET) && is("lb2", SECRET));
-    let others =
-        "XC13 file[db-password] from web1 is ignored: it is encrypted only for 2 other hosts";
+    let others = "XC13 file[db-password] from web1 is ignored: it is encrypted for 2 other \
+                  hosts, but not for this host";
     wait_for("the message on the third host", &agents, || {
         ask(folder, "lb3", &["status", "--json"]).contains(others)
     });

@@ -126,8 +126,8 @@ fn copied_state_directory_of_running_agent_is_rejected() {
     assert_eq!(status["role"], "learner");
 }
 
-/// The other hosts joined through h1, their seed. h1 loses its state directory, and creates a new
-/// cluster at the same address.
+/// h2 and h3 join a cluster with h1 as their seed. Then h1 loses its state directory, and creates a
+/// new cluster at the same address.
 #[test]
 fn wiped_seed_is_reported_within_4_seconds() {
     let (hosts, [mut first, second, third]) = three();
@@ -174,7 +174,7 @@ fn state_of_one_cluster_is_rejected_at_seed_of_another() {
     drop(first);
     let sentence = format!(
         "seed {} is in cluster *, but this host belongs to cluster {}; correct `--seeds`, or run \
-         `quorate cluster rejoin` to join cluster *",
+         `quorate cluster rejoin` to join the seed's cluster",
         other.client_url(),
         host.identity("cluster_id").as_str().unwrap()
     );

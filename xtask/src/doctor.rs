@@ -70,7 +70,7 @@ const QUEUE: &str = "queue";
 /// the loopback device, and a description of the method, such as "using netem".
 const TRIALS: [(&str, &str, &str); 5] = [
     (DELAY, "/usr/sbin/tc qdisc add dev lo root netem delay 1ms", "using netem"),
-    // Run for one second, the shortest time that `netshim` supports.
+    // This test runs `netshim` for one second, the shortest time that the program supports.
     (
         QUEUE,
         "/usr/sbin/nft 'table ip q { chain c { }; }' && /usr/sbin/netshim q c 1 0 1",
@@ -158,8 +158,8 @@ async fn faults(engine: &Engine) -> (Vec<Finding>, Trial) {
     }
 }
 
-/// Packets can be delayed with `netem` or with `netshim`. Merges the findings for these two methods
-/// into one. The finding for `netshim` matters only if `netem` does not work.
+/// Merges the findings for `netem` and `netshim` into one, because both are ways to delay packets.
+/// The finding for `netshim` matters only if `netem` does not work.
 fn one_delay(mut findings: Vec<Finding>) -> Vec<Finding> {
     let queue = findings.iter().position(|finding| finding.what == QUEUE);
     let queue = queue.map(|at| findings.remove(at));

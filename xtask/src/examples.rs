@@ -21,8 +21,6 @@ pub(crate) struct Args {
 #[derive(Subcommand)]
 enum Verb {
     /// Run the steps in each example's README, and check their output
-    ///
-    /// In the options below, "page" means the README of an example.
     Run {
         /// Names of the examples [default: all examples]
         names: Vec<String>,
@@ -59,7 +57,7 @@ fn absent(name: &str, known: &[String]) -> anyhow::Error {
 /// Returns a description of the cluster that the example `name` needs.
 ///
 /// # Errors
-/// There is no such example, or its README is invalid.
+/// Fails if the example does not exist, or if its README is invalid.
 pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
     let library = Library::own();
     let known = library.examples()?;

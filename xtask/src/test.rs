@@ -40,8 +40,8 @@ pub(crate) struct Args {
     /// Also run slow tests, which take several more minutes
     #[arg(long)]
     long: bool,
-    /// Run only the test kinds whose name contains TEXT. The kinds include unit, toolkit, cli,
-    /// etcd, containers, examples and book
+    /// Run only the groups of tests whose names contain TEXT. The groups include unit, toolkit,
+    /// cli, etcd, containers, examples and book
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
 }
@@ -472,10 +472,10 @@ impl Tally {
         }
     }
 
-    /// Returns the failed tests that get a second attempt. They may have failed only because the
-    /// machine was busy. The list is empty if too many tests failed, or if the output did not name
-    /// every failed test. It is also empty if a property test failed, because a second run would
-    /// generate different random inputs.
+    /// Returns the failed tests to run again, in case they failed only because the machine was
+    /// busy. The list is empty if too many tests failed, or if the output did not name every failed
+    /// test. It is also empty if a property test failed, because a second run would generate
+    /// different random inputs.
     fn tests_to_repeat(&self) -> Vec<String> {
         let named = self.all.failed == self.failed.len() && self.properties.failed == 0;
         if named && self.failed.len() <= MAX_REPEATED { self.failed.clone() } else { Vec::new() }
@@ -491,8 +491,9 @@ impl Tally {
         all
     }
 
-    /// Returns the rows of the table. A program that prints no test summary counts as one test. If
-    /// a program fails without naming a failed test, this counts as one failure.
+    /// Returns the rows of the table. A program that succeeds without printing a test summary
+    /// counts as one passed test. A program that fails without reporting a failed test counts as
+    /// one failed test.
     fn rows(self, kind: &Kind, success: bool) -> Vec<Row> {
         let mut counts = Counts {
             passed: self.all.passed.saturating_sub(self.properties.passed),

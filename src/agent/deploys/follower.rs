@@ -25,8 +25,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// How long to wait before trying again, if fetching or writing a deploy has failed.
 const RETRY: Duration = Duration::from_secs(1);
 /// A host reports this reason if a deploy has cut the host off from its cluster.
-const CUT_OFF: &str = "the host lost contact with the cluster, so it returned to the previous \
-    deploy. To return all hosts, run `quorate deploy rollback`. To retry, use --again";
+const CUT_OFF: &str = "the host lost contact with the cluster, and reverted to the previous \
+     deploy. To revert the other hosts too, run `quorate deploy rollback`. To retry, run \
+     `quorate deploy --again DIRECTORY`";
 
 pub(super) struct Follower {
     pub(super) reader: Reader,
@@ -56,7 +57,7 @@ struct FollowerState {
     abandoned: Vec<RunningDeploy>,
     /// The deploy ID in the last `RolledBack` event that this task sent.
     rolled_back: Option<u64>,
-    /// The last deploy that was sent to the agent's loop. An inner `None` means that no deploy is
+    /// The last deploy that was sent to the agent's loop. `Some(None)` means that no deploy is
     /// meant for this host.
     sent: Option<Option<RunningDeploy>>,
     /// The deploy that the `loading` future is fetching.

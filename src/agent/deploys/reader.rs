@@ -98,7 +98,9 @@ impl Reader {
                 })?;
                 inputs.insert(input.address);
                 let end = if relative.ends_with('/') { "/" } else { "" };
-                let place = place.to_str().ok_or("the state directory path is not valid UTF-8")?;
+                let place = place
+                    .to_str()
+                    .ok_or("cannot use deployed files, because `--prefix` is not valid UTF-8")?;
                 Ok(format!("{place}{end}"))
             };
             let loaded = read::of_directory(data.as_ref(), &host, &path_of, &rules);

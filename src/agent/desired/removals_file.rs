@@ -26,7 +26,7 @@ pub(crate) fn recall(store: &dyn Store, state_dir: &Path) -> Vec<Collected> {
     if pending.is_none() {
         tracing::warn!(
             path = %path.display(),
-            "ignoring a damaged state file; files from withdrawn exports might stay on this host"
+            "ignoring a damaged state file; this host might keep files that are no longer exported"
         );
     }
     pending.unwrap_or_default()
@@ -50,8 +50,8 @@ pub(in crate::agent) async fn keep(
             tracing::warn!(
                 path = %path.display(),
                 %error,
-                "cannot save a state file; after a restart, files from withdrawn exports might \
-                 stay on this host"
+                "cannot save a state file; after a restart, this host might keep files that are \
+                 no longer exported"
             );
         }
     }

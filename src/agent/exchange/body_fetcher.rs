@@ -1,6 +1,6 @@
-//! Fetches the content of large exports, which the store holds in several parts. The export's
-//! record states the size and digest. The fetcher reads at most that size, and rejects content that
-//! does not match the record.
+//! Fetches the content of large exports, which the store holds in several parts. Each large export
+//! has a record that states the size and digest of the content. The fetcher reads at most that
+//! size, and rejects content that does not match the record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,7 +84,7 @@ pub(in crate::agent) async fn fetch(store: &dyn Store, from: &HostName, body: &B
             match store.range(&key).await {
                 Ok(found) => break found.entries.into_iter().find(|entry| entry.key == key),
                 Err(StoreError::Refused(why)) => {
-                    return Content::Broken(format!("the store answered: {why}"));
+                    return Content::Broken(format!("downloading its content failed: {why}"));
                 }
                 Err(error) => {
                     tracing::debug!(%error, key, "cannot read the content of an export, retrying")

@@ -59,8 +59,8 @@ pub(super) struct OwnRecords {
     pub(super) own: StoredExports,
     /// This host's presence record, which shows that its agent is running.
     pub(super) present: Option<Present>,
-    /// The etcd leases that keep exports published for a while after this host goes offline. The
-    /// map key is that extra time in seconds.
+    /// Some exports stay published for a set time after this host goes offline. This map holds
+    /// their etcd leases, indexed by that time in seconds.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
 }
 
@@ -334,7 +334,7 @@ impl Follower {
                 part.revision = part.revision.max(batch.revision);
             }
             FollowEvent::Lost(error) => {
-                tracing::debug!(%error, prefix, "lost the connection to the store");
+                tracing::debug!(%error, prefix, "cannot watch the store");
                 (part.answers, part.since) = (false, self.known);
                 self.losses += 1;
             }

@@ -68,7 +68,8 @@ pub(super) struct Publisher {
 /// The publisher's in-memory state.
 #[derive(Default)]
 struct PublisherState {
-    /// The store's cluster ID and revision, as last seen. They reveal a replaced or restored store.
+    /// The store's cluster ID and revision, as last seen. The publisher uses these values to detect
+    /// that the store was replaced or restored.
     seen: (Option<u64>, i64),
     /// The lease of this host's presence record.
     lease: Option<LeaseId>,
@@ -82,9 +83,9 @@ struct PublisherState {
     exports_written: i64,
     presence_written: i64,
     slots_written: BTreeMap<ExportTopic, i64>,
-    /// Which chunks are in the store, or `None` if that is not known yet. The fields of a large
-    /// export are split into numbered chunks. This map goes from the digest of the fields to the
-    /// chunk numbers.
+    /// The fields of a large export are stored in numbered chunks. This map lists the numbers of
+    /// the chunks that are in the store, indexed by the digest of the export's fields. `None` until
+    /// the stored chunks are known.
     bodies: Option<BTreeMap<String, BTreeSet<usize>>>,
     lifetimes: Leases,
     /// True if the store is known to hold exactly the wanted exports. The flag is reset when the
@@ -487,10 +488,10 @@ impl Publisher {
         let value = Presence::new(&self.me.instance, &session).encode();
         let put = Op::Put { key, value, lease: Some(lease) };
         state.session = Some(session);
-        // From now on, only this process should write this host's exports. If another process
-        // writes them, a second agent is using a copy of this state directory. Remember the latest
-        // known revision, so that `standing` can tell such a write from the writes of earlier
-        // agents.
+        // From now on, only this process should write this host's exports. Remember the latest
+        // known revision, so that `standing` can tell old writes from new ones. Old writes come
+        // from earlier agents. A new write by another process means that a second agent is using a
+        // copy of this state directory.
         state.exports_written = own.exports_revision;
         match self.commit(state, own, plan, guard, Some(put)).await {
             // The lease expired between the calls of `lease` and `commit`. The next step gets a new
@@ -641,7 +642,7 @@ impl Publisher {
     }
 
     fn failed(&self, error: &StoreError) {
-        // The full message of `Unavailable` starts with "the store does not answer". Omit those
+        // The full message of `Unavailable` starts with "the store is unavailable". Omit those
         // words, because they can be wrong: `commit` also returns this error for a write conflict.
         let why = match error {
             StoreError::Unavailable(why) => why.clone(),
@@ -738,13 +739,13 @@ pub(super) async fn with_timeout<T>(
 
 fn name_in_use(host: &HostName, by: &Rival) -> String {
     let by = match by {
-        Rival::Instance(instance) => format!("instance {}", shown(instance)),
-        Rival::Copy => "a clone of this agent (its state directory was copied)".to_owned(),
+        Rival::Instance(instance) => format!("another agent (ID {})", shown(instance)),
+        Rival::Copy => "another agent with a copy of the same state directory".to_owned(),
         Rival::Unknown => "another agent".to_owned(),
     };
     format!(
-        "XE05 host name {host} is already used by {by}. This agent publishes no exports. Start \
-         one of the two with another `--hostname`"
+        "XE05 host name {host} is already used by {by}, so this agent publishes no exports. Give \
+         one of the agents a different `--hostname`"
     )
 }
 

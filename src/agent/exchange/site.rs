@@ -92,7 +92,7 @@ pub(crate) fn start(
                 Some(FollowEvent::Reset(snapshot)) => known.replace(prefix, snapshot),
                 Some(FollowEvent::Changes(batch)) => known.apply(batch.changes),
                 Some(FollowEvent::Lost(error)) => {
-                    tracing::debug!(%error, prefix, "lost the connection to the store")
+                    tracing::debug!(%error, prefix, "cannot watch the store")
                 }
                 None => {}
             }

@@ -135,8 +135,8 @@ fn published(name: &str, content: &str) -> WantedExport {
     WantedExport::plain("default", "file", name, fields)
 }
 
-/// Returns the subscriptions of the host `name`. The host has one collect rule for each of these
-/// kinds.
+/// Returns the subscriptions of the host `name`. The host has one collect rule for each resource
+/// kind in `kinds`.
 fn interest(name: &str, kinds: &[&str]) -> Interest {
     let rule = |kind: &&str| CollectRule::Legacy {
         kind: (*kind).to_owned(),
@@ -379,7 +379,7 @@ async fn duplicate_host_name_does_not_replace_exports() {
     shows(&first, &["h1 a first"]).await;
     let second = site.start_in("copy", "h1", false);
     second.publish.send_replace(Some(vec![published("a", "second")]));
-    says(&second, "XE05 host name h1 is already used by instance ").await;
+    says(&second, "XE05 host name h1 is already used by another agent (ID ").await;
     let revision = site.revision().await;
     sleep(Duration::from_secs(300)).await;
     assert_eq!(site.revision().await, revision);
@@ -400,7 +400,7 @@ async fn agent_with_the_newer_name_claim_takes_over() {
     new.publish.send_replace(Some((0..300).map(|n| published(&format!("n{n}"), "x")).collect()));
     shows_count(&new, 300).await;
     assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
-    says(&old, "XE05 host name h1 is already used by instance ").await;
+    says(&old, "XE05 host name h1 is already used by another agent (ID ").await;
     let revision = site.revision().await;
     sleep(Duration::from_secs(300)).await;
     assert_eq!(site.revision().await, revision);
@@ -433,7 +433,12 @@ async fn copied_state_directory_does_not_replace_exports() {
     let first = site.start("h1", &[published("a", "first")]);
     shows(&first, &["h1 a first"]).await;
     let second = site.start("h1", &[published("a", "second")]);
-    says(&first, "XE05 host name h1 is already used by a clone of this agent").await;
+    says(
+        &first,
+        "XE05 host name h1 is already used by another agent with a copy of the same state \
+        directory",
+    )
+    .await;
     let revision = site.revision().await;
     sleep(Duration::from_secs(300)).await;
     assert_eq!(site.revision().await, revision);

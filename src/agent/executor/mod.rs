@@ -4,7 +4,7 @@
 pub(crate) mod disk_sync;
 pub(crate) mod flapping;
 pub(crate) mod log_once;
-mod outcome;
+pub(crate) mod outcome;
 pub(crate) mod pending_refreshes;
 pub(crate) mod received;
 mod run_queue;

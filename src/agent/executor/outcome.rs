@@ -26,20 +26,23 @@ const STEP_VERBS: [&str; 10] = [
     "written",
 ];
 
-/// Builds the log text for a run that skipped its change, for example because of `--noop`.
+/// Builds the text for a run that skipped its change, for example because of `--noop`.
 ///
 /// If `what` is a list of steps, each step is reworded: `content written` becomes
 /// `content would be written`. A text that starts with `cannot be applied yet` stays as it is. Any
 /// other text gets the prefix `would be changed:`.
-fn planned(what: &str) -> String {
+pub(crate) fn planned(what: &str) -> String {
     if what.starts_with(kind::NOT_YET) {
         return what.to_owned();
     }
-    let steps: Option<Vec<String>> = what.split(", ").map(planned_step).collect();
-    match steps.filter(|_| !what.contains("; ")) {
-        Some(steps) => steps.join(", "),
-        None => format!("would be changed: {what}"),
+    // Commas separate the steps, but a file name can contain a comma too. For example,
+    // `Smith, John.pdf created` splits into two parts. Keep a part without a verb as it is.
+    let parts: Vec<_> = what.split(", ").map(|part| planned_step(part).ok_or(part)).collect();
+    if parts.last().is_some_and(Result::is_err) {
+        return format!("would be changed: {what}");
     }
+    let parts = parts.into_iter().map(|part| part.unwrap_or_else(str::to_owned));
+    parts.collect::<Vec<_>>().join(", ")
 }
 
 /// Turns `content written` into `content would be written`. `None` if the text has no known verb.
@@ -142,7 +145,7 @@ impl Executor {
     }
 
     /// Adds a collected resource to `news.removed` after the agent has removed it from this host.
-    /// Such a removal can follow when the resource's export is withdrawn.
+    /// The agent may remove a collected resource when its export is withdrawn.
     fn note_removal(&mut self, vertex: &VertexId, result: &Result<Outcome, String>) {
         let done = matches!(result, Ok(Outcome::Unchanged | Outcome::Changed(_)));
         let now = done && !self.awaited.removals.is_empty() && self.engine.vertex(vertex).is_some();
@@ -168,16 +171,14 @@ mod tests {
             ),
             ("written (other links stay)", "would be written (other links stay)"),
             ("report (1).txt written", "report (1).txt would be written"),
+            ("Smith, John.pdf created", "Smith, John.pdf would be created"),
             ("a removed, my set removed", "a would be removed, my set would be removed"),
             (
                 "content written, mode set to 0644 (was 0600)",
                 "content would be written, mode would be set to 0644 (was 0600)",
             ),
-            (
-                "there is no user; have it added",
-                "would be changed: there is no user; have it added",
-            ),
-            ("`a; b` executed", "would be changed: `a; b` executed"),
+            ("new content", "would be changed: new content"),
+            ("`a; b` executed", "`a; b` would be executed"),
             ("cannot be applied yet: no input is set", "cannot be applied yet: no input is set"),
         ] {
             assert_eq!(planned(what), wanted);

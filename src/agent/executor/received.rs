@@ -148,8 +148,8 @@ fn masked(kind: &Kind, mut message: String, received: &Fields) -> Option<String>
             Value::Bool(_) | Value::List(_) | Value::Map(_) => message,
         };
     }
-    // A message can also quote a changed form of a value, such as a path that contains the value.
-    // So accept only quotes that cannot come from a value.
+    // A message can also quote text that is derived from a value, such as a path that contains the
+    // value. So allow only two things between backticks: field names and `state: absent`.
     let is_harmless =
         |quote: &str| quote == "state: absent" || kind.fields().iter().any(|one| one.name == quote);
     let is_safe = message.split('`').skip(1).step_by(2).all(is_harmless)
@@ -215,7 +215,7 @@ mod tests {
             let waiting = receivers.resource(&id, &vertex, Fields::new());
             format!("{:?}", waiting.result.unwrap())
         };
-        assert!(why(&mut receivers).contains("is waiting for `stdout` from exec[x]"));
+        assert!(why(&mut receivers).contains("has not received `stdout` from exec[x] yet"));
         let from = ResourceId::new("exec", "x");
         let withheld = || Withheld::from([("stdout", "is too long; cut it")]);
         assert!(receivers.record_sent(&from, &Fields::new(), withheld()), "a new reason");
@@ -241,7 +241,8 @@ mod tests {
         assert!(!why.contains(secret), "{why}");
     }
 
-    /// The error of a resource of this kind, whose field `received` gets `value` from `recv`.
+    /// Builds a resource whose field `received` gets `value` from `recv`, and returns the resulting
+    /// error.
     fn error_of(kind: &str, own: &[(&str, &str)], (received, value): (&str, &str)) -> String {
         let text =
             |(name, value): &(&str, &str)| ((*name).to_owned(), Value::Str((*value).to_owned()));

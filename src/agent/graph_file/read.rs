@@ -131,7 +131,7 @@ pub(crate) fn load(path: &Path, rules: Option<&Path>) -> Result<(ParsedFile, Str
     with_rules(source, warnings, rules)
 }
 
-/// Appends the rules of a separate file to those of the graph file.
+/// Reads the collect rules from the file `rules`, and appends them to the graph file's own rules.
 pub(crate) fn with_rules(
     mut source: ParsedFile,
     mut warnings: String,
@@ -262,13 +262,15 @@ fn beside(path: &Path, relative: &str) -> Result<String, String> {
     let devices = ["/dev", "/proc"].iter().any(|folder| path.starts_with(folder));
     if is_stream(path) || devices {
         return Err(format!(
-            "{relative} is a relative path, but the graph is read from a stream, /dev or /proc; \
-             use an absolute path"
+            "use an absolute path instead of {relative}, because the graph comes from standard \
+             input, /dev or /proc"
         ));
     }
     let place = std::path::absolute(path).map_err(|why| why.to_string())?;
     let folder = place.parent().unwrap_or(Path::new("/")).to_str();
-    let folder = folder.ok_or("the path of the graph file's directory is not valid UTF-8")?;
+    let folder = folder.ok_or(
+        "use an absolute path, because the graph file's directory has a name that is not UTF-8",
+    )?;
     Ok(format!("{}/{relative}", folder.trim_end_matches('/')))
 }
 

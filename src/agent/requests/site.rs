@@ -35,10 +35,9 @@ use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
 const TRIES: usize = 5;
 /// How many records are removed in one transaction. etcd allows 128 operations.
 const AT_ONCE: usize = 100;
-/// How many bytes the agent may fetch for the large exports in one listing. The store keeps the
-/// fields of a large export under separate keys. If these fields would exceed the limit, the export
-/// is listed without them. The limit helps to keep the answer below the 64 MiB that a client
-/// accepts.
+/// How many bytes the agent may fetch for the large exports in one listing. The fields of a large
+/// export must be fetched separately. If fetching them would exceed the limit, the export is listed
+/// without its fields. The limit helps to keep the answer below the 64 MiB that a client accepts.
 const LISTED_BYTES_MAX: usize = 32 << 20;
 /// How long a status request waits for the convergence records of other hosts. A working store
 /// answers within a few milliseconds.
@@ -54,8 +53,7 @@ impl From<StoreError> for Refusal {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Refused(why) if why.contains("permission denied") => Refusal::Refused(
-                "this change is allowed only on a voter; `quorate cluster status` lists the voters"
-                    .to_owned(),
+                "only a voter may do this; `quorate cluster status` lists the voters".to_owned(),
             ),
             error => Refusal::Failed(error),
         }
@@ -438,8 +436,7 @@ impl SiteRequests {
         Ok(())
     }
 
-    /// Returns each host's permissions as a list of pairs. A pair consists of an export channel and
-    /// a resource kind that the host may use.
+    /// Returns, for each host, the pairs of export channel and resource kind that the host may use.
     async fn slots(
         &self,
         cluster: &Operator,
@@ -477,8 +474,8 @@ impl SiteRequests {
         Ok(Answer::Purged(listing))
     }
 
-    /// Removes the export records listed in `rows`. Fails if an agent has started on an exporting
-    /// host since `parts` was read.
+    /// Removes the export records listed in `rows`. Fails if the agent of a host in `rows` has
+    /// started since `parts` was read.
     async fn remove(&self, parts: &StoredSite, rows: &[Row]) -> Result<(), Refusal> {
         let online: BTreeMap<&str, i64> =
             parts.presences.entries.iter().map(|one| (one.key.as_str(), one.revision)).collect();
@@ -486,10 +483,10 @@ impl SiteRequests {
             let Some(first) = of_host.first() else { continue };
             let host = name(&first.from)?;
             let presence = keys::presence(&host);
-            // The host's agent may have started since `parts` was read. Its exports must then stay.
-            // A starting agent writes its presence key, so the guard checks that this key is still
-            // the same as in `parts`. Do not read the key again here: the new value could already
-            // come from the started agent, and the guard would pass.
+            // Do not remove the exports if the host's agent has started since `parts` was read. A
+            // starting agent writes its presence key, so the guard compares that key with its state
+            // in `parts`. Do not compare with a fresh read: the agent may have written the key
+            // before that read, and the guard would then miss the start.
             let guard = match online.get(presence.as_str()).copied() {
                 // The host is online, but `Self::purge` did not skip it. That happens only if the
                 // host is decommissioned. Nobody collects the exports of a decommissioned host, so

@@ -27,11 +27,12 @@ authentication, etcd identifies each host by the name in its certificate.
 
 The export policy (`quorate exports policy`) defines what each host may export. Dangerous resource \
 kinds, such as `exec`, need an `allow` rule in the policy. When you enable authentication, each \
-host automatically publishes its exports again, so that etcd can verify who wrote them.
+host publishes its exports again under its own etcd user. Other hosts can then trust the origin of \
+these exports.
 
-The command `enable` also creates a certificate for etcdctl. This certificate is stored in the \
-state directory, and expires together with the host's certificate. To renew the certificate for \
-etcdctl, run `enable` again.";
+`quorate cluster auth enable` also creates a certificate for etcdctl. This certificate is stored \
+     in the state directory, and expires together with the host's certificate. To renew the \
+     certificate for etcdctl, run `enable` again.";
 
 /// Arguments of `cluster auth`.
 #[derive(clap::Args)]
@@ -49,8 +50,8 @@ enum Verb {
     /// Enable authentication
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Enable {
-        /// Also let hosts publish exports in this channel. Channels that are already in use or
-        /// named in the policy are always allowed
+        /// An additional channel in which hosts may publish exports. You need not list channels
+        /// that are already in use, or that appear in the export policy
         #[arg(long, value_name = "CHANNEL")]
         channel: Vec<String>,
         #[command(flatten)]

@@ -18,13 +18,10 @@ Examples:
                                     host was stolen
 
 `change` first makes all hosts trust both the old and the new CA. Then each host gets a new \
-certificate, and all \
-hosts stop trusting the old CA. Each agent restarts twice. Agents restart one at a time, so \
-writes are not interrupted. If the command is interrupted, run it again. A host that is offline \
-during the \
-replacement \
-needs a new join token: start its agent with `quorate run --token-file`. Run `change` on a \
-voter.";
+certificate, and all hosts stop trusting the old CA. Each agent restarts twice. Agents restart one \
+at a time, so writes are not interrupted. If the command is interrupted, run it again. If a host \
+is offline during the replacement, create a new join token for it. Then start its agent with \
+`quorate run --token-file`. Run `change` on a voter.";
 
 /// How often to check whether all hosts have finished a stage of the CA replacement. The command
 /// has to poll, because no event reports the end of a stage.

@@ -42,7 +42,7 @@ Examples:
   quorate cluster remove h3 --force --dry-run
                                      only print the plan for a forced removal
 
-A dead voter is replaced automatically if another host can take its place.";
+If a spare is available, the cluster replaces a dead voter automatically, without this command.";
 
 /// The options that `size`, `leave` and `remove` share.
 #[derive(clap::Args)]

@@ -8,7 +8,7 @@ use crate::exchange::requests::Request;
 const EXAMPLES: &str = "\
 Examples:
   quorate cluster expel h3             lock out h3 after it was lost or stolen
-  quorate host decommission h3 --undo  let a host join as h3 again
+  quorate host decommission h3 --undo  allow the name h3 to be used again
 
 After this command, all members reject the certificates of the expelled host. The host loses its \
 vote and its etcd user, and no \

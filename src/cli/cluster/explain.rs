@@ -14,7 +14,7 @@ Examples:
   quorate cluster explain            show the last membership decision
   quorate cluster explain --json > seen.json
                                      save the decision and its input to a file
-  quorate cluster explain seen.json  recompute the decision from that file
+  quorate cluster explain seen.json  show the decision for the saved state
 
 The controller is the agent on the etcd leader's host. It decides all membership changes. To see \
 what the controller would decide in another situation, save the output of `explain --json` to a \

@@ -9,7 +9,7 @@ use crate::cluster::time;
 const EXAMPLES: &str = "\
 Examples:
   quorate cluster history              list the last 20 changes, oldest first
-  quorate cluster history --limit 200  list all stored changes";
+  quorate cluster history --limit 200  list the last 200 changes";
 
 /// Arguments of `cluster history`.
 #[derive(clap::Args)]

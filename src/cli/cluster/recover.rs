@@ -28,8 +28,9 @@ Examples:
 Run this command on one host only, and only if you cannot start the lost hosts again. The command \
 fails if this host can still reach enough voters for a quorum. Before the recovery, this host's \
 etcd data is copied to archive/ in the state directory. If a lost host comes back later, it \
-normally rejoins by itself. If you recover on a learner or from a snapshot, the output says what \
-to run on the other hosts. If this host's agent is running, the command restarts it.";
+normally rejoins by itself. This does not work if you recover from a snapshot, or if this host is \
+a learner. In these cases, the output shows how to make the other hosts rejoin. If this host's \
+agent is running, the command restarts it.";
 
 /// How often to check whether the agent has restarted. The command has to poll, because no event
 /// reports a restart.
@@ -44,8 +45,8 @@ pub(super) struct Args {
     /// Use the data of HOST even if another host has newer data. You must run the command on HOST
     #[arg(long, value_name = "HOST", requires = "lost_quorum")]
     from: Option<String>,
-    /// New peer URLs of this host. You can omit this option if the agent already runs with the new
-    /// URLs
+    /// New peer URLs of this host. You can omit this option if you have already restarted the agent
+    /// with the new URLs
     #[arg(
         long,
         visible_alias = "peer-urls",

@@ -16,11 +16,11 @@ Examples:
   quorate cluster roll            restart agents, for example after an upgrade
   quorate cluster roll --dry-run  only print the order of the restarts
 
-The command first restarts the agents on hosts where etcd is not working. The other agents \
-follow one at a time, and the leader's agent comes last. The command restarts a healthy agent \
-only after all members have stayed up and in sync for a while (--pause). The cluster must \
-also be able to keep its quorum while one voter is down. A restarted agent keeps its process ID \
-and its arguments.";
+First, the command restarts every agent whose etcd is not working. The other agents \
+follow one at a time, and the leader's agent comes last. Before it restarts a healthy agent, the \
+command waits until all members are up and in sync. --pause sets how long this state must last. \
+The command also waits until the cluster can lose one voter and still keep its quorum. \
+Each agent restarts in place, so it keeps its process ID and its arguments.";
 
 /// How often to poll the cluster. Polling is needed because there is no event that signals when the
 /// members are healthy and in sync with the leader.

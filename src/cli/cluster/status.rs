@@ -10,7 +10,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate cluster status  show all hosts and members
 
-To see why hosts have their current roles, for example why a host is not a voter yet, run:
+The following command shows the reasons for each role, such as why a host is not a voter yet:
   quorate cluster status --json |
       jq -r '.cluster.hosts[] | select(.why != []) | .host, .why[]'
 
@@ -40,7 +40,7 @@ Keys of `cluster`:
 
 Keys of a host:
   host, role:    name of the host, and its role in the cluster
-  why:           explains the role, for example why the host gets no vote
+  why:           the reasons for this role
   agent.version: version of quorate
   agent.etcd:    version of etcd
   agent.started: when the agent started

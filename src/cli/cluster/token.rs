@@ -23,8 +23,9 @@ Examples:
                          deploy with this token
 
 The token identifies the cluster's CA, and the joining host trusts only this CA. The joining host \
-requests its certificate from a host given in --seeds. This request normally goes to port 2381, \
-which is the seed's client port plus 2. To use another port, set --join-port on all hosts.";
+requests its certificate from a host given in --seeds. This request goes to the seed's join \
+port, usually 2381. The default join port is the client port plus 2. To use another port, set \
+--join-port on all hosts.";
 
 /// Arguments of `cluster token`.
 #[derive(clap::Args)]

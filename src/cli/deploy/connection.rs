@@ -26,8 +26,8 @@ pub(super) struct Connection {
     /// Client URLs of the cluster; needed if no agent runs on this machine
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     seeds: Vec<String>,
-    /// File with a token from `quorate cluster token --deployer`; needed only once, to get a
-    /// certificate
+    /// File with a token from `quorate cluster token --deployer`. This machine needs it only the
+    /// first time, to get its certificate
     #[arg(long, value_name = "FILE", requires = "seeds", conflicts_with = "cert_file")]
     token_file: Option<PathBuf>,
     /// Port on which the cluster issues certificates [default: the port in --seeds plus 2]

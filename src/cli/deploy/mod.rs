@@ -53,10 +53,9 @@ Examples:
 
 A host receives deploys only if its agent was started with `quorate run empty`. Such a host looks \
 for a graph file in the deployed directory. It uses HOST.yaml, where HOST is its own name. If that \
-file is missing, it uses site.yaml. A resource can use other files of the directory. Write their \
-relative paths in the field `source`, `template`, `fragments`, `input` or `inputs`. Anyone who \
-can deploy has root \
-access to every host that receives deploys.";
+file is missing, it uses site.yaml. A resource can use other files of the directory. To use such a \
+file, write its relative path in one of these fields: `source`, `template`, `fragments`, `input` \
+or `inputs`. Anyone who can deploy has root access to every host that receives deploys.";
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -70,7 +69,7 @@ Exit codes:
 /// The exit codes of the subcommands that only read from the store.
 const READ_EXIT_CODES: &str = "\
 Exit codes:
-  0    the command succeeded; failures on hosts do not change this code
+  0    the command succeeded, even if some hosts have problems
   1    the command failed
   2    invalid command line
   130  interrupted";
@@ -133,22 +132,23 @@ struct Submit {
     /// Deploy in steps instead of to all hosts at once, and roll back if a host fails. Example:
     /// `--steps 1,10%,all`
     ///
-    /// Each value is a number or a percentage of the online hosts. It includes the hosts of the
-    /// earlier steps. The command selects hosts in the order of their names. Ctrl-C pauses the
-    /// deploy. To continue, run the same command again.
+    /// Each value is a number of hosts, or a percentage of the online hosts. The values are
+    /// cumulative: `1,3` deploys to one host, and then to two more. The command selects hosts in
+    /// the order of their names. Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
-    /// After applying the deploy, each host must contact the store within this time. Otherwise, the
-    /// host reverts to its previous deploy. The value 0 disables this check [default: 120]
+    /// Each host must reach the store within SECONDS after it has applied the deploy. Otherwise,
+    /// the host reverts to its previous deploy. The value 0 disables this check [default: 120]
     #[arg(long, value_name = "SECONDS")]
     return_after: Option<u32>,
     /// Description of the deploy, shown by `quorate deploy list`
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
-    /// Deploy the files even if they were rolled back or rejected earlier
+    /// Deploy even if an earlier deploy of the same files was rolled back or rejected
     #[arg(long)]
     again: bool,
-    /// Deploy only if the newest existing deploy has this number. Use 0 if there are no deploys yet
+    /// The number of the deploy that your changes are based on. The command fails if this is not
+    /// the newest deploy. Use 0 if there are no deploys yet
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
 }

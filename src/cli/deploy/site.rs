@@ -80,10 +80,10 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     records.replace(&policy::key(), rules);
     let users = users.entries.iter().find(|entry| entry.key == users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
-    // Normally, `proved` is the revision at which etcd began to authenticate writers. Older exports
-    // count as unauthenticated, so each host writes its exports again. When checking a deploy,
-    // assume that all hosts have already done so. A `proved` of 0 makes all exports count as
-    // authenticated.
+    // Normally, `proved` is the revision at which etcd began to authenticate writers. Exports from
+    // before that revision count as unauthenticated until their host writes them again. The check
+    // of a deploy assumes that every host has already rewritten its exports. So set `proved` to 0,
+    // which makes all exports count as authenticated.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }

@@ -257,10 +257,11 @@ impl NewDeploy<'_> {
         Ok(last.map(|applied| applied.answer(self.output)).unwrap_or_default())
     }
 
-    /// Checks the directory again, and then deploys it to the hosts of one stage. The first check
-    /// assumed that all target hosts get the deploy at once. But with `--steps`, the hosts of later
-    /// stages still publish their old exports. Collecting these old exports can cause errors. The
-    /// first check could not find such errors.
+    /// Checks the directory again, and then deploys it to the hosts of one stage.
+    ///
+    /// The check before the first stage is not enough, because it assumed that all target hosts get
+    /// the deploy at once. With `--steps`, the hosts of later stages still publish their old
+    /// exports. Collecting these old exports can cause errors.
     async fn apply_stage(&self) -> Result<Applied, CommandError> {
         let known = Known::read(&*self.connected.store).await?;
         self.check(&known).await?;

@@ -96,8 +96,9 @@ impl Writer {
         let put = Op::Put { key: key.clone(), value: value.clone(), lease: Some(lease) };
         let txn = Txn { when: vec![Compare::Missing(key.clone())], then: vec![put] };
         store.txn(txn).await.map_err(silent)?;
-        // If a response is lost, the store client retries the transaction. The retry then fails if
-        // the first attempt took the lock. So read the key to see who holds the lock.
+        // A failed transaction does not prove that another command holds the lock. If a response is
+        // lost, the store client retries the transaction. The first attempt may already have taken
+        // the lock, and then the retry fails. So read the key to see who holds the lock.
         let mut found = store.range(&key).await.map_err(silent)?;
         found.entries.retain(|entry| entry.key == key);
         let Some(entry) = found.entries.first().filter(|entry| entry.value == value) else {

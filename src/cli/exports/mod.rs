@@ -74,8 +74,8 @@ enum Verb {
     },
     /// Show how a graph file would change the exports of this host
     #[command(after_help = format!(
-        "Examples:\n  quorate exports diff site.yaml\n\nThe file is evaluated with the host name \
-         and labels of the agent that this command connects to.\n\n{EXIT_CODES}"
+        "Examples:\n  quorate exports diff site.yaml\n\nThe command connects to an agent, and \
+         uses that agent's host name and labels to evaluate the file.\n\n{EXIT_CODES}"
     ))]
     Diff {
         /// Graph file

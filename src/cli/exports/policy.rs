@@ -22,7 +22,7 @@ use crate::yaml;
 const EXAMPLES: &str = "\
 Examples:
   quorate exports policy set policy.yaml
-  quorate exports policy check policy.yaml  list the exports that it would deny
+  quorate exports policy check policy.yaml  list what this policy would deny
   quorate exports policy show > policy.yaml
   quorate exports policy clear
 
@@ -34,9 +34,9 @@ Example of a policy file:
   - deny: {}
 
 The first matching rule decides whether an export is allowed. All conditions of a rule are \
-optional, so `deny: {}` matches every export. By default, the kinds `exec`, `line`, `tar` and \
-`gzip` need an `allow` rule. All other kinds are allowed unless a rule denies them. A new policy \
-takes effect immediately, on both exporting and collecting hosts.";
+optional, so `deny: {}` matches every export. By default, hosts may not export the kinds `exec`, \
+`line`, `tar` and `gzip`. To permit them, add an `allow` rule. All other kinds are allowed unless \
+a rule denies them. A new policy takes effect immediately, on both exporting and collecting hosts.";
 
 /// Arguments of `exports policy`.
 #[derive(clap::Args)]

@@ -49,12 +49,13 @@ impl Version {
     }
 
     /// Returns the intermediate version that is needed for an upgrade from `last` to this version.
-    /// Returns `None` if a direct upgrade works.
+    /// Returns `None` if a direct upgrade works, or if at most the patch number differs. For a
+    /// downgrade, returns the version to go back to: for example, `3.6` if `last` is 3.6.4.
     ///
     /// etcd can neither skip a minor version nor downgrade to an earlier one. An upgrade to 3.6
-    /// needs 3.5.26 or later: otherwise 3.6 treats promoted voters as learners again
-    /// (<https://github.com/etcd-io/etcd/issues/19557>). An upgrade to 3.7 needs 3.6.11 or later on
-    /// all members.
+    /// must start from 3.5.26 or later. Otherwise, 3.6 turns promoted voters back into learners
+    /// (<https://github.com/etcd-io/etcd/issues/19557>). Before an upgrade to 3.7, all members must
+    /// run 3.6.11 or later.
     pub fn step_before(self, last: Version) -> Option<String> {
         const LAST_STEPS: [Version; 2] =
             [Version { major: 3, minor: 5, patch: 26 }, Version { major: 3, minor: 6, patch: 11 }];
@@ -67,7 +68,7 @@ impl Version {
         }
         let step = LAST_STEPS.into_iter().find(|one| (one.major, one.minor) == was);
         if let Some(step) = step.filter(|step| last < *step) {
-            return Some(format!("{step} or a later {}.{}", was.0, was.1));
+            return Some(format!("{}.{} (at least {step})", was.0, was.1));
         }
         (has != (was.0, was.1 + 1)).then(|| format!("{}.{}", was.0, was.1 + 1))
     }
@@ -388,7 +389,7 @@ mod tests {
             assert_eq!(v(joiner).may_join(v(oldest)), may, "{joiner} joins {oldest}");
         }
         for (next, last, step) in [
-            ("3.6.1", "3.5.16", "3.5.26 or a later 3.5"),
+            ("3.6.1", "3.5.16", "3.5 (at least 3.5.26)"),
             ("3.6.1", "3.4.23", "3.5"),
             ("3.7.1", "3.5.30", "3.6"),
             ("3.4.23", "3.5.16", "3.5"),

@@ -47,7 +47,9 @@ impl Class {
             Class::Disk => "etcd's data is damaged",
             Class::Panic => "etcd has crashed",
             Class::Space => "etcd has run out of space",
-            Class::Slow => "etcd has noticed a delay",
+            Class::Slow => {
+                "etcd reports a delay; check the disk, the CPU, the network and the clocks"
+            }
             Class::Usage => "etcd has rejected one of its settings",
         }
     }

@@ -171,7 +171,8 @@ impl SpaceHistory {
         let mut steps = vec![Step::Compact(sight.revision - kept)];
         steps.extend(leader_last(sight).into_iter().map(|m| Step::Defragment(m.id)));
         steps.extend(sight.full.iter().map(|id| Step::Disarm(*id)));
-        let warning = "the store is full and rejects writes; deleting its history to free space";
+        let warning = "the store is full and rejects writes; compacting old revisions to free \
+             space";
         SpacePlan { steps, warning: Some(warning.into()) }
     }
 

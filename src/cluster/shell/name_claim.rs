@@ -120,7 +120,7 @@ pub(super) async fn run(agent: Arc<Context>) {
         };
         agent.signals.claim.send_replace(Some(held));
         keep(&agent, held).await;
-        tracing::info!("registering the host name in the cluster again");
+        tracing::info!("renewing this host's registration in the cluster");
         agent.signals.claim.send_replace(None);
     }
 }

@@ -219,8 +219,8 @@ pub enum JoinRefusal {
     },
     /// Another host has a certificate for the same key.
     #[error(
-        "another host already has a certificate with the same key. If this machine is a clone, run \
-         `quorate state reset --new-identity` on it"
+        "another host already has a certificate with the same key. If the joining machine is a \
+         clone, run `quorate state reset --new-identity` on it"
     )]
     KeyOfOther,
     /// An operator has decommissioned the host.

@@ -11,9 +11,9 @@ use crate::exchange::ReasonCode;
 use crate::exchange::records::record::shown;
 use crate::exchange::site::policy::Ruling;
 use crate::graph::Built;
-use crate::ident::{HostName, ResourceId};
+use crate::ident::{HostName, ResourceId, shown_up_to};
 use crate::kind::file::clean;
-use crate::kind::{FieldDef, FieldType, Kind, Power, str_field};
+use crate::kind::{FieldDef, FieldError, FieldType, Kind, Power, str_field};
 use crate::spec::rule::Consent;
 use crate::spec::{Fields, FullRule, Value};
 
@@ -56,6 +56,10 @@ pub(super) fn fence(within: &str) -> Option<Arc<Path>> {
     (clean != "/").then(|| Path::new(&clean).into())
 }
 
+/// The maximum number of characters to show of an error about a field. The error can quote a value
+/// from another host, so it needs a limit. There is room for a long path and the cause after it.
+const FIELD_ERROR_MAX: usize = 400;
+
 /// Builds a resource from the fields. Also returns the path that the resource manages, if any.
 pub(super) fn build(
     kind: &Kind,
@@ -68,7 +72,8 @@ pub(super) fn build(
             Ok((Built::new(fields, resource), path))
         }
         Err(errors) => {
-            let all: Vec<String> = errors.iter().map(|error| shown(&error.message)).collect();
+            let cause = |error: &FieldError| shown_up_to(&error.message, FIELD_ERROR_MAX);
+            let all: Vec<String> = errors.iter().map(cause).collect();
             Err((ReasonCode::Xc07, all.join("; ")))
         }
     }
@@ -107,14 +112,14 @@ fn wanted(ty: FieldType) -> &'static str {
         FieldType::Str => "text",
         FieldType::Bool => "true or false",
         FieldType::Int => "a whole number",
-        FieldType::StrList => "a list of scalars",
-        FieldType::StrMap => "a map of scalars",
+        FieldType::StrList => "a list of simple values",
+        FieldType::StrMap => "a map of simple values",
     }
 }
 
 fn got(value: &Value) -> &'static str {
     match value {
-        Value::Bool(_) => "true or false",
+        Value::Bool(_) => "a boolean",
         Value::Int(_) => "a whole number",
         Value::Str(_) => "text",
         Value::List(_) => "a list",
@@ -138,7 +143,10 @@ fn needs_consent(risk: &str, consent: Consent) -> String {
 
 /// The error for a dangerous export from a host that etcd has not authenticated.
 pub(super) fn not_authenticated(host: &HostName) -> String {
-    format!("{host} is not authenticated; see `quorate cluster auth enable`")
+    format!(
+        "this kind of resource is accepted only from authenticated hosts, and {host} is not \
+         authenticated. To turn on authentication, run `quorate cluster auth enable`"
+    )
 }
 
 /// Checks that the rule may collect this kind from this exporting host.
@@ -211,7 +219,10 @@ fn consents_of_file(given: &Fields) -> Vec<(Consent, String)> {
         }
     }
     if flag("symlink") {
-        needs.push((Consent::LocalSource, "`symlink` points to files on this host".to_owned()));
+        needs.push((
+            Consent::LocalSource,
+            "a symbolic link could expose files on this host".to_owned(),
+        ));
     }
     for name in ["recurse", "purge", "force"] {
         if flag(name) {

@@ -57,10 +57,10 @@ fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<H
         .flat_map(|candidate| candidate.from.clone())
         .collect();
     let id = group.first().filter(|_| !others.is_empty())?.id.clone();
-    let (code, rules) = (ReasonCode::Xc02, by_rules(group));
+    let (code, rules) = (ReasonCode::Xc02, rules_note(group));
     let hosts = listed(&others);
     let message = format!(
-        "{code} {} from {hosts} is ignored{rules}: a local resource has the same name",
+        "{code} {} from {hosts} is ignored, because a local resource has the same name{rules}",
         subject(&id)
     );
     Some(HeldExport { id, from: others, code, message })
@@ -87,8 +87,8 @@ fn among_exporters(
     from.dedup();
     let (id, hosts, fields) = (subject(&first.id), listed(&from), differing(group));
     let message = format!(
-        "{code} {id} is left unchanged{}: the exports from {hosts} differ in {fields}",
-        by_rules(group)
+        "{code} {id} is left unchanged, because the exports from {hosts} differ in {fields}{}",
+        rules_note(group)
     );
     held.push(HeldExport { id: first.id.clone(), from, code, message });
     let kept = group
@@ -123,14 +123,14 @@ fn chosen(group: &[Candidate]) -> Option<&Candidate> {
 }
 
 /// Names the rules that selected these candidates, for use in a conflict message.
-fn by_rules(group: &[Candidate]) -> String {
+fn rules_note(group: &[Candidate]) -> String {
     let rules: BTreeSet<&str> =
         group.iter().filter_map(|one| Some(&*one.rule.as_ref()?.declared.id)).collect();
     let rules: Vec<&str> = rules.into_iter().collect();
     match rules[..] {
         [] => String::new(),
-        [one] => format!(" by {}", mention(one)),
-        _ => format!(" by rules {}", listed(rules.iter().map(|rule| format!("`{rule}`")))),
+        [one] => format!(" ({})", mention(one)),
+        _ => format!(" (rules {})", listed(rules.iter().map(|rule| format!("`{rule}`")))),
     }
 }
 
@@ -216,7 +216,10 @@ fn one_per_target(
                 "{code} {subjects} {are} not applied: the local resource {id} already manages \
                  {path}"
             ),
-            None => format!("{code} {subjects} manage the same path {path}; no change is applied"),
+            None => format!(
+                "{code} {subjects} would write to the same path {path}, so their changes are not \
+                 applied"
+            ),
         };
         let mut before = group.iter().filter(|collected| was_there(collected, applied));
         let keeps = match (owner, before.next(), before.next()) {

@@ -44,8 +44,8 @@ pub(super) fn opened(
     }
 }
 
-/// Two sets of variables for the templates of a collect rule. Only the second set includes the
-/// export's sealed (encrypted) fields.
+/// Two sets of variables for the templates of a collect rule. The set `opened` includes the
+/// export's sealed (encrypted) fields, and the set `open` does not.
 pub(super) struct TemplateValues<'a> {
     pub(super) open: Vars<'a>,
     /// The template variables including the decrypted data, or `None` if nothing was decrypted.
@@ -104,9 +104,7 @@ impl OfferedExport<'_> {
                 ReasonCode::Xc13,
                 "it is encrypted, and this host cannot decrypt it".to_owned(),
             )),
-            Content::Unknown(what) => {
-                Err((ReasonCode::Xc12, format!("this agent cannot read {}", shown(what))))
-            }
+            Content::Unknown(why) => Err((ReasonCode::Xc12, shown(why))),
             Content::Broken(why) => {
                 Err((ReasonCode::Xc07, format!("the export is unusable ({why})")))
             }

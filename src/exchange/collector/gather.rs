@@ -137,15 +137,8 @@ fn make(
             };
             match cause(exports, &text, render) {
                 Some(Export { address, .. }) => {
-                    let export =
-                        format!("the export {} from {}", subject(&address.id()), address.from);
-                    let text = match text.strip_suffix(" is undefined") {
-                        Some(variable) => {
-                            format!("the template uses `{variable}`, which {export} lacks")
-                        }
-                        None => format!("{text} for {export}"),
-                    };
-                    (code, text)
+                    let (host, export) = (&address.from, subject(&address.id()));
+                    (code, format!("{text} for {export}, which {host} exports"))
                 }
                 None => (code, text),
             }
@@ -164,14 +157,15 @@ fn make(
 
 /// Finds the first export that makes a template fail with `error`. The closure `render` tries the
 /// template on a list of exports, and returns the error, if any. This function does a binary
-/// search, and calls `render` with prefixes of `exports`. A prefix can be empty.
+/// search: it calls `render` with the first n exports, for different values of n. The list that
+/// `render` receives can be empty.
 fn cause<'a>(
     exports: &[&'a Export],
     error: &str,
     render: impl Fn(&[&Export]) -> Option<String>,
 ) -> Option<&'a Export> {
-    // Blame an export only for an error about an undefined variable. Variables with the `me.`
-    // prefix describe this host, so an error about them is never an export's fault.
+    // Look for a faulty export only if the template failed on an undefined variable. Variables that
+    // start with `me.` describe this host, so no export is at fault if one of them is undefined.
     let is_about_export = error.contains(" is undefined") && !error.starts_with("me.");
     if !is_about_export || render(&[]).is_some() {
         return None;

@@ -182,8 +182,8 @@ impl Holds {
             let label = declared.mention();
             let kept = match holding {
                 0 => "it applies nothing".to_owned(),
-                1 => "it keeps the export that it collected earlier".to_owned(),
-                _ => format!("it keeps the {holding} exports that it collected earlier"),
+                1 => "it keeps applying the export that it collected earlier".to_owned(),
+                _ => format!("it keeps applying the {holding} exports that it collected earlier"),
             };
             messages.push(format!("{} {label} {problem}; {kept}", ReasonCode::Xc08));
         }
@@ -204,8 +204,8 @@ impl SuddenDrop {
             return None;
         }
         self.until.get_or_insert(now.saturating_add(hold));
-        let (lost, before) = (self.good.saturating_sub(count), counted(self.good, "export"));
-        Some(format!("has lost {lost} of {before}, more than `max_drop` allows"))
+        let (found, before) = (counted(count, "export"), self.good);
+        Some(format!("found {found} instead of {before}, and this drop exceeds `max_drop`"))
     }
 }
 
@@ -253,9 +253,9 @@ fn violated(expect: Expect, count: usize) -> Option<String> {
     Some(format!("expects {wanted}, but finds {count}"))
 }
 
-/// Returns the rule's resources from the running graph. This lets a rule keep them in the next
-/// graph, for example after their exports have disappeared. The result omits a resource if the
-/// agent is removing it, or if it is no longer permitted.
+/// Returns the resources in the running graph that this rule has collected. The caller can then
+/// keep these resources in the next graph, for example after their exports have disappeared. The
+/// result omits resources that are being removed or are no longer permitted.
 pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<Candidate> {
     let its = |one: &&Collected| !one.gone && one.rule.as_ref() == Some(&rule.declared.id);
     let again = |one: &Collected| {
@@ -279,9 +279,9 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
     context.applied.iter().filter(its).filter_map(again).collect()
 }
 
-/// Whether the resource was built only from exports that must now be ignored. One resource can come
-/// from the exports of several hosts. An export must be ignored if its host is decommissioned, or
-/// if the export policy denies the export.
+/// Whether this host must now ignore every export that the resource was built from. (One resource
+/// can come from the exports of several hosts.) An export must be ignored if its host is
+/// decommissioned, or if the export policy denies the export.
 ///
 /// The policy check needs the export's original name. If the rule renames or gathers exports, the
 /// resource may have a different name. So the policy check is skipped for such rules.

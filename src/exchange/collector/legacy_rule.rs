@@ -1,7 +1,8 @@
-//! Legacy rules are `collect` rules in mgmt's format. All legacy rules for one resource kind are
-//! merged into one rule. The merged rule uses the last non-empty `pattern` as its directory, and
-//! rejects paths outside that directory. Some kinds, such as `exec`, run programs or change the
-//! system. Unlike in mgmt, a legacy rule cannot collect those kinds.
+//! Legacy rules are `collect` rules in the format of the configuration tool mgmt. All legacy rules
+//! for one resource kind are merged into one rule. The merged rule uses the last non-empty
+//! `pattern` as its directory, and rejects paths outside that directory. Some kinds, such as
+//! `exec`, run programs or change the system. Unlike in mgmt, a legacy rule cannot collect those
+//! kinds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,8 +63,8 @@ pub(super) fn one_per_kind<'a>(
         if let Some(MergedRule { pattern: Some(pattern), .. }) = merged.get(kind) {
             let code = ReasonCode::Xc11;
             messages.push(format!(
-                "{code} several rules collect kind `{kind}` with different patterns; only the last \
-                 pattern is used: {pattern}"
+                "{code} the mgmt-style rules for `{kind}` have different `pattern` values; only \
+                 the last value is used: {pattern}"
             ));
         }
     }
@@ -97,8 +98,8 @@ fn cannot_allow(what: &str, consent: Consent) -> (ReasonCode, String) {
     (
         ReasonCode::Xc06,
         format!(
-            "{what}. To accept the export, use a collect rule that has `allow: [{word}]` and no \
-             `pattern`"
+            "{what}. To accept it, replace the mgmt-style collect rule with a rule that has \
+             `allow: [{word}]`"
         ),
     )
 }

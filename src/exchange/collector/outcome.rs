@@ -80,7 +80,8 @@ impl ReasonCode {
             (true, None) => "not applied",
         };
         let by = rule.map(|rule| format!(" by {}", rule.mention())).unwrap_or_default();
-        format!("{self} {subject} is {result}{by}: {cause}")
+        let source = if self == ReasonCode::Xc05 { "template error: " } else { "" };
+        format!("{self} {subject} is {result}{by}: {source}{cause}")
     }
 
     /// Whether this code means that an expected resource is missing. The agent then reports its

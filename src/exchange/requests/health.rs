@@ -72,13 +72,13 @@ collect:
     fn held_or_unpublished_exports_degrade_health() {
         for (message, wanted) in [
             (
-                "XC01 file[motd] is left unchanged: the exports from web1 and web2 differ in \
-                 content",
+                "XC01 file[motd] is left unchanged, because the exports from web1 and web2 differ \
+                 in content",
                 true,
             ),
             (
-                "XC08 rule `r` expects at least 2 exports, but finds 1; it keeps the 2 exports \
-                 that it collected earlier",
+                "XC08 rule `r` expects at least 2 exports, but finds 1; it keeps applying the 2 \
+                 exports that it collected earlier",
                 true,
             ),
             (
@@ -87,16 +87,23 @@ collect:
                 true,
             ),
             (
-                "XE05 host name web1 is already used by instance I. This agent publishes no \
-                 exports. Start one of the two with another `--hostname`",
+                "XE05 host name web1 is already used by another agent (ID I), so this agent \
+                 publishes no exports. Give one of the agents a different `--hostname`",
                 true,
             ),
-            ("XC02 file[motd] from web1 is ignored: a local resource has the same name", false),
+            (
+                "XC02 file[motd] from web1 is ignored, because a local resource has the same name",
+                false,
+            ),
             (
                 "XC14 file[a] from web1 is ignored: the export's `to` list does not include lb1",
                 false,
             ),
-            ("XC13 file[a] from web1 is ignored: it is encrypted only for 2 other hosts", false),
+            (
+                "XC13 file[a] from web1 is ignored: it is encrypted for 2 other hosts, but not for \
+                this host",
+                false,
+            ),
             ("would withdraw 2 exports", false),
             ("XCUSE me", false),
             ("", false),

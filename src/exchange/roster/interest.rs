@@ -117,7 +117,7 @@ mod tests {
             from: host("web1"),
             name: name.into(),
         };
-        let content = Content::Unknown("a body".into());
+        let content = Content::Unknown("its content is not loaded".into());
         Export { address, content, revision: 1, labels: Default::default(), to }
     }
 

@@ -22,7 +22,7 @@ use super::records::record::{
     About, HOSTS_MAX, SEALED, Seal, Sealed, digest_of, fields_json, fields_of, shown,
 };
 use super::{Address, Export, ReasonCode};
-use crate::ident::HostName;
+use crate::ident::{HostName, counted};
 use crate::kind;
 use crate::matching::ThisHost;
 use crate::seal::{PrivateKey, PublicKey, SealedData};
@@ -97,8 +97,8 @@ impl Keys {
     }
 
     /// The public key of a host. The parameter `since` is the store revision at which etcd
-    /// authentication was enabled, or `None` if authentication is off. Before that revision, any
-    /// client could write a host's public key, so older keys are ignored.
+    /// authentication was enabled, or `None` if authentication is off. A key that was written
+    /// before that revision is ignored, because any client could have written it.
     pub fn get(&self, host: &HostName, since: Option<i64>) -> Option<&PublicKey> {
         let (key, revision) = self.0.get(host)?;
         since.is_none_or(|since| *revision >= since).then_some(key)
@@ -243,8 +243,8 @@ pub fn open(
     }
     let ignored = |why: String| (ReasonCode::Xc13, why);
     let Some(lock) = seal.keys.get(me.host.as_str()) else {
-        let hosts = if seal.keys.len() == 1 { "host" } else { "hosts" };
-        return Err(ignored(format!("it is encrypted only for {} other {hosts}", seal.keys.len())));
+        let others = counted(seal.keys.len(), "other host");
+        return Err(ignored(format!("it is encrypted for {others}, but not for this host")));
     };
     let Some(key) = &me.key else {
         return Err(ignored("this host has no key to decrypt it".to_owned()));

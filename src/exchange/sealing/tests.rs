@@ -112,7 +112,7 @@ fn sealed_export_is_collected_only_by_named_hosts() {
     }
     let lead = "XC13 file[app] from web1 is ignored: ";
     for (me, wanted) in [
-        (me("lb3", Some(3)), "it is encrypted only for 2 other hosts"),
+        (me("lb3", Some(3)), "it is encrypted for 2 other hosts, but not for this host"),
         (me("lb1", None), "this host has no key to decrypt it"),
         (me("lb1", Some(2)), "the key of lb1 cannot decrypt it"),
     ] {
@@ -231,8 +231,8 @@ fn copied_seal_does_not_open() {
     fails(Export { labels, ..whole.clone() }, "another label");
 }
 
-/// Builds a forged export. A hostile host could write such an export. The sealed data decrypts to
-/// `plain`.
+/// Builds a forged export, as a hostile host could. The export claims that the fields in `names`
+/// are sealed, but its ciphertext decrypts to the arbitrary bytes in `plain`.
 fn forged(names: &[&str], plain: &[u8]) -> Export {
     let export = sealed(&wanted(&["lb1"]));
     let names: BTreeSet<String> = names.iter().map(|name| (*name).to_owned()).collect();
@@ -272,7 +272,8 @@ fn reason_for_bad_sealed_value_does_not_quote_it() {
         ),
     ] {
         let message = refused(&me("lb1", Some(1)), forged(names, plain));
-        // The rule checks the types of the fields, after they were decrypted.
+        // Only a type error mentions the rule, because the rule checks the field types after
+        // decryption.
         let result =
             if wanted.contains("must be text") { "rejected by rule `r`" } else { "not applied" };
         let lead = format!("XC07 file[app] from web1 is {result}: ");
@@ -361,12 +362,12 @@ fn sealed_record_is_read_as_written() {
     assert!(bytes.starts_with(r#"{"v":4,"#) && !bytes.contains(SECRET), "older agents refuse it");
     assert!(matches!(decode("file", &good).content, Content::Sealed(_)));
     let changes: [(&str, Change<'_>); 6] = [
-        ("both encrypted and in plain text", &|one| {
+        ("once encrypted, and once in plain text", &|one| {
             drop(one.fields.insert("content", Value::Bool(true)))
         }),
-        ("fields of the record are missing", &|one| drop(one.fields.remove(SEALED))),
-        ("a host that is missing from its `to` list", &|one| one.to = HostSelector::everybody()),
-        ("a host that is missing from its `to` list", &|one| {
+        ("its encrypted data is missing", &|one| drop(one.fields.remove(SEALED))),
+        ("do not match the hosts in its `to` list", &|one| one.to = HostSelector::everybody()),
+        ("do not match the hosts in its `to` list", &|one| {
             one.to = HostSelector::Names(vec!["lb1".into()])
         }),
         ("is not valid", &|one| one.seal.as_mut().unwrap().fields.clear()),

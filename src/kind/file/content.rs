@@ -115,12 +115,14 @@ impl<'a> Material<'a> {
 fn copy(path: &Path) -> Result<Material<'static>, Trouble> {
     let (file, found) = open_source(path).map_err(|error| lacking("source", path, &error))?;
     if !found.is_file() {
-        let what = if found.is_dir() { "a directory" } else { "not a regular file" };
-        return Err(Trouble::Failed(format!(
-            "the source {} is {what}; name a file, or end both paths with a slash and add \
-             `recurse: true`",
-            path.display()
-        )));
+        let what = match found.is_dir() {
+            true => {
+                "a directory. To copy it, end `source` and the resource's path with a slash, and \
+                 add `recurse: true`"
+            }
+            false => "not a regular file; set `source` to a regular file",
+        };
+        return Err(Trouble::Failed(format!("the source {} is {what}", path.display())));
     }
     let (bytes, mode) = (found.len(), found.mode());
     if bytes > 0 {
@@ -251,7 +253,8 @@ fn append(
     file.take(left + 1).read_to_end(content).map_err(|error| lacking("fragment", path, &error))?;
     if content.len() > CONTENT_MAX {
         return Err(Trouble::Failed(format!(
-            "the fragments exceed the limit of {CONTENT_MAX} bytes at {shown}; make them smaller"
+            "the fragment {shown} takes the total size over the limit of {CONTENT_MAX} bytes; \
+             make the fragments smaller"
         )));
     }
     Ok(found.mode())

@@ -83,8 +83,8 @@ pub(in crate::kind) enum Filling<'a> {
 /// for example, if the file changes while it is copied.
 #[derive(Debug, Error)]
 #[error(
-    "the source does not have the expected size. It may still be changing, so try again. To copy \
-     from /proc or /sys, use `exec`"
+    "the source is longer or shorter than its reported size. If it is still changing, try again. \
+     For a source in /proc or /sys, use `exec` instead"
 )]
 pub(in crate::kind) struct Unsteady;
 
@@ -298,7 +298,7 @@ impl<'a> DirEntry<'a> {
         fchownat(self.dir, self.name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         let found = fstatat(self.dir, self.name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         let same = |wanted: Option<u32>, found| wanted.is_none_or(|wanted| wanted == found);
-        stuck("owner", same(ids.uid, found.st_uid) && same(ids.gid, found.st_gid))
+        stuck("owner or group", same(ids.uid, found.st_uid) && same(ids.gid, found.st_gid))
     }
 
     /// Sets the mode of this entry, which must not be a link. The entry is opened with `O_PATH`,
@@ -355,8 +355,8 @@ fn stuck(what: &str, same: bool) -> io::Result<()> {
         return Ok(());
     }
     Err(io::Error::other(format!(
-        "the file system accepted the {what}, but did not store it; declare a value that the file \
-         system supports, or remove the field"
+        "the file system ignored the new {what}; choose a value that this file system supports, \
+         or do not set the {what}"
     )))
 }
 
@@ -424,9 +424,10 @@ fn ends(file: &mut File) -> io::Result<()> {
 }
 
 /// The mode to pass to `open` when creating a file. If the resource wants a specific mode, the file
-/// starts as 0600. It stays private until [`finish`] sets the owner and mode.
+/// normally starts as 0600. The file then stays private until [`finish`] sets the owner and mode.
 ///
-/// To save a system call, the file starts with the wanted mode if all of these conditions hold:
+/// There is one exception, which saves a system call. The file starts with the wanted mode if all
+/// of these conditions hold:
 ///
 /// - The file does not replace an existing file.
 /// - No particular owner or group is wanted.

@@ -105,7 +105,8 @@ fn check_path(id: &ResourceId, fields: &Fields, errors: &mut Vec<FieldError>) ->
             help: Some("set `path` or the resource name to a path that starts with a slash".into()),
         });
     }
-    // Do not repeat an error that `no_nul` has reported for a field.
+    // Report a NUL byte here only if it comes from the resource's name. If the byte comes from a
+    // field, `no_nul` reports it.
     let in_field = |name: &str| text(fields, name).is_some_and(|part| part.contains('\0'));
     if path.contains('\0') && !["path", "dirname", "basename"].into_iter().any(in_field) {
         errors.push(FieldError {
@@ -237,20 +238,20 @@ fn check_source(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>) 
     let clean = clean_path(source);
     match (spot.directory, source.ends_with('/')) {
         (true, false) => refuse(
-            format!("the path is a directory, but `source` is the file `{source}`"),
+            format!("this resource is a directory, but its `source` is a file (`{source}`)"),
             &format!(
                 "write `{source}/` if it is a directory, or remove the slash at the end of the path"
             ),
         ),
         (false, true) => refuse(
-            format!("`source` is the directory `{source}`, but the path is a file"),
-            "end the path with a slash, and add `recurse: true`",
+            format!("this resource is a file, but its `source` is a directory (`{source}`)"),
+            "to copy a directory, end the resource's path with a slash, and add `recurse: true`",
         ),
         (true, true) if !flag(fields, "recurse") => {
             refuse("copying a directory needs `recurse`".to_owned(), "add `recurse: true`")
         }
         (true, true) if clean.starts_with(spot.path) || spot.path.starts_with(&clean) => refuse(
-            format!("the source `{source}` and the resource's directory overlap"),
+            format!("the source `{source}` overlaps with the target directory"),
             "change `source` or the path",
         ),
         (false, false) if clean == spot.path => refuse(

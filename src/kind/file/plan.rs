@@ -158,7 +158,8 @@ pub(super) enum Observed {
     /// The path and its parent directory are both missing. The resource is configured to create
     /// missing parent directories.
     Orphan,
-    /// A regular file. `same` is true if it has the wanted content, or if no content is declared.
+    /// A regular file. `same` is true if the file has the wanted content, or if the resource
+    /// declares no content.
     File {
         attributes: Attributes,
         same: bool,
@@ -368,10 +369,11 @@ fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
     ids.map(Action::SetOwner).into_iter().chain(mode).collect()
 }
 
-/// Returns the owner and the mode that must be set. Each result is `None` if it does not need to be
-/// set. The caller must set the owner first, because a change of owner clears the set-id bits. If
-/// the wanted mode has set-id bits, the caller must restore them after that change. In that case,
-/// this function returns the mode even if the file already has it.
+/// Returns the owner and the mode that must be set. `None` means that there is nothing to set.
+///
+/// A change of owner clears the set-id bits, so the caller must set the owner before the mode.
+/// Suppose the owner changes, and the wanted mode has set-id bits. This function then returns the
+/// mode even if the file already has that mode, so that the caller restores the bits.
 pub(super) fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
     let Rights { ids, mode } = rights;
     let change = Ids {
@@ -402,12 +404,13 @@ pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Actio
 /// Describes the steps for the user, for example `content written, mode set to 0644 (was 0600)`.
 pub(super) fn describe(actions: &[Action], wanted: &Wanted) -> String {
     let words = actions.iter().map(|action| match action {
-        // If this is not the first action, say `file created` instead of `created`. For example,
-        // when a file replaces a directory, the message is `removed, file created`. The user can
-        // then see what was created.
+        // If there are several steps, each step names its object. For example, when a file replaces
+        // a directory, the message is `empty directory removed, file created`.
         Action::MakeFile(_) | Action::Write { new: true, .. } if actions[0] != *action => {
             "file created".to_owned()
         }
+        Action::RemoveFile if actions.len() > 1 => "old file removed".to_owned(),
+        Action::RemoveDirectory if actions.len() > 1 => "empty directory removed".to_owned(),
         Action::RemoveTree if actions.len() > 1 => "old directory tree removed".to_owned(),
         _ => describe_one(action, wanted),
     });

@@ -57,8 +57,8 @@ impl Spared {
             write_state(&self.note, &render(&found)).map_err(failed)?;
             if !found.is_empty() {
                 tracing::warn!(
-                    "file[{}/]: `purge` does not remove {} yet. They may belong to exports that \
-                     have not arrived. If they are obsolete, delete them by hand",
+                    "file[{}/]: `purge` keeps these files for now, because other hosts may still \
+                     export them: {}. If you know that a file is obsolete, delete it by hand",
                     self.directory.display(),
                     shown(&found)
                 );

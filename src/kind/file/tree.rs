@@ -44,7 +44,7 @@ pub(super) enum Thing {
         /// Whether this is a mount point.
         mount: bool,
     },
-    /// A regular file. `same` is true if it has the wanted content.
+    /// A regular file. `same` is true if the file has the wanted content.
     File {
         same: bool,
     },
@@ -140,7 +140,7 @@ pub(super) enum Problem {
     NotDirectory(PathBuf),
     #[error("is a device, socket or pipe; remove it, or add `force: true` to replace it")]
     IsSpecial(PathBuf),
-    #[error("cannot be replaced, because another resource manages something in it")]
+    #[error("cannot be replaced, because another resource manages a path inside this directory")]
     Managed(PathBuf),
     #[error("cannot be replaced, because it is a mount point; unmount it")]
     Mounted(PathBuf),

@@ -64,7 +64,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     let mut reader = Reader::new(fields);
     let body = reader.owned("body").unwrap_or_default();
     if body.is_empty() {
-        reader.refuse("body", "a `msg` resource needs `body`".to_owned(), "add the message");
+        reader.refuse("body", "`body` is missing or empty".to_owned(), "set `body` to the message");
     }
     let priority = reader.choice("priority", &PRIORITIES, INFO);
     let more = reader.map("fields");

@@ -44,6 +44,9 @@ pub(super) fn send(socket: &Path, bytes: &[u8], what: &str) -> Result<(), String
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
             Err(format!("{shown} is too busy to accept the message; try again"))
         }
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            Err(format!("cannot write to {shown}: permission denied; give the agent's user access"))
+        }
         Err(error) => Err(format!("cannot write to {shown}: {}; try again", reason(&error))),
     }
 }

@@ -247,8 +247,8 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
              full path"
         ),
         ErrorKind::PermissionDenied if line.user.is_some() && line.cwd.is_some() => format!(
-            "the configured `user` has no permission to execute `{program}` or to enter {}; \
-             change the permissions, or name another directory",
+            "permission denied for the configured `user`; check that this user can execute \
+             `{program}` and can enter {}",
             line.cwd.as_deref().unwrap_or(Path::new("/")).display()
         ),
         ErrorKind::PermissionDenied => format!(
@@ -366,8 +366,8 @@ impl Group {
     }
 
     /// Makes later calls to `signal` do nothing. Call this after reaping the child process. The
-    /// child's PID is also the group ID, and the kernel may now reuse it. A signal could then hit
-    /// an unrelated group.
+    /// group ID is the child's PID, and the kernel may reuse the PID of a reaped process. A later
+    /// signal could then hit an unrelated group.
     fn disarm(&mut self) {
         self.leader = None;
     }

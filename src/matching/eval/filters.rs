@@ -159,7 +159,7 @@ fn end<'v>(
 ) -> Found<'v> {
     let items = run.items(of)?;
     let found = get(&items).cloned();
-    found.ok_or_else(|| TemplateError::Undefined(format!("the {name} item of an empty list")))
+    found.ok_or_else(|| TemplateError::Undefined(format!("the list is empty, so its {name} item")))
 }
 
 /// Looks up an attribute of an item. The name can be a path with dots. Without a name, returns the
@@ -206,13 +206,11 @@ fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     let name = text(&given[0])?;
     let filter = PIPES.iter().find(|one| Some(one.name) == name.as_deref() && one.needs == 0);
     if filter.is_none() && name.is_some() {
-        return Err(wrong(
-            "the template filter `map` can only apply filters that need no arguments",
-        ));
+        return Err(wrong("the filter that you passed to `map` is unknown, or needs arguments"));
     }
-    // The argument `default` replaces each missing attribute, and must be a single text or number.
-    // A list as the default would allow exponential growth: each call of `map` could turn every
-    // item into a whole list.
+    // The argument `default` replaces each missing attribute. Reject a list or map as the default.
+    // Otherwise each call of `map` could turn every item into a whole list, and repeated calls
+    // would make the data grow exponentially.
     given[2].as_ref().map(scalar).transpose()?;
     let mut made = Vec::new();
     for item in run.items(of)?.iter() {
@@ -232,14 +230,16 @@ fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
 fn select<'v>(run: &mut Run<'v>, of: &Val<'v>, by: Given<'_, 'v>, wanted: bool) -> Found<'v> {
     let test = text(&by[1])?;
     let op = test.as_deref().and_then(Op::test);
-    if op.is_some() != by[2].is_some()
-        || op.is_none() && !matches!(test.as_deref(), None | Some("defined"))
-    {
-        return Err(wrong(
-            "`selectattr` or `rejectattr` has wrong arguments; these filters support only the \
-             tests `defined`, \
-            `startingwith`, `endingwith` and `in`",
-        ));
+    let name = || short(test.as_deref().unwrap_or("defined"));
+    if op.is_none() && !matches!(test.as_deref(), None | Some("defined")) {
+        return Err(wrong(format!(
+            "the test `{}` is not supported; use `defined`, `startingwith`, `endingwith` or `in`",
+            name()
+        )));
+    }
+    if op.is_some() != by[2].is_some() {
+        let needs = if op.is_some() { "needs an" } else { "takes no" };
+        return Err(wrong(format!("the test `{}` {needs} argument", name())));
     }
     let mut kept = Vec::new();
     for item in run.items(of)?.iter() {

@@ -5,9 +5,9 @@
 //! and the evaluation fails if the budget is used up. The budget is sized to keep any evaluation
 //! within 64 MiB and 50 ms, whatever the input.
 //!
-//! Existing values are never copied. Expressions cannot compare or concatenate lists and maps. List
-//! and map literals cannot contain variables. If variables were allowed there, a template could
-//! repeat `set x = [x, x]` and double the size of `x` each time.
+//! Existing values are never copied. Expressions cannot compare or concatenate lists and maps. A
+//! list or map literal cannot contain variables, so `[x, x]` is an error. Otherwise a template
+//! could repeat `set x = [x, x]` and double the size of `x` each time.
 
 mod filters;
 pub(crate) mod parse;
@@ -36,7 +36,7 @@ pub(super) const RESULT_BYTES_MAX: usize = 1 << 20;
 /// The approximate memory overhead of each item in a list or map, in bytes. These bytes count
 /// towards the size limit of a result.
 const ITEM_BYTES: usize = 64;
-const TOO_MUCH: &str = "the result is larger than 1 MiB";
+const TOO_MUCH: &str = "the output is larger than 1 MiB";
 
 /// The value of an expression, or the reason why it has none.
 pub(super) type Found<'v> = Result<Val<'v>, TemplateError>;
@@ -274,7 +274,11 @@ impl<'v> Run<'v> {
             (Op::Times, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_mul(b)),
             (Op::Over, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_div_euclid(b)),
             (Op::Rest, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_rem_euclid(b)),
-            _ => Err(wrong(format!("an operator cannot combine {} and {}", a.named(), b.named()))),
+            _ => Err(wrong(format!(
+                "cannot compare or calculate with {} and {}",
+                a.named(),
+                b.named()
+            ))),
         }
     }
 

@@ -102,17 +102,21 @@ impl Op {
     }
 }
 
-/// Prints a variable name or a lookup (`a.b`) in template syntax. Prints `(..)` for any other
-/// expression.
+/// Prints a variable name or a lookup (`a.b`, `a[0]`) in template syntax. For a lookup such as
+/// `(a | first).b`, prints only the key `b`. Prints `…` for any other expression.
 impl fmt::Display for Expr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Expr::Name(name) => f.write_str(name),
             Expr::Item(of) => match &**of {
-                [of, Expr::Is(Value::Str(key))] => write!(f, "{of}.{key}"),
-                [of, _] => write!(f, "{of}[..]"),
+                [of @ (Expr::Name(_) | Expr::Item(_)), Expr::Is(Value::Str(key))] => {
+                    write!(f, "{of}.{key}")
+                }
+                [_, Expr::Is(Value::Str(key))] => f.write_str(key),
+                [of, Expr::Is(Value::Int(index))] => write!(f, "{of}[{index}]"),
+                [of, index] => write!(f, "{of}[{index}]"),
             },
-            _ => f.write_str("(..)"),
+            _ => f.write_str("…"),
         }
     }
 }

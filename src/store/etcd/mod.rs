@@ -33,15 +33,15 @@ pub(crate) use endpoints::{read_cluster_key, requires_root};
 const FIRST_PAGE: i64 = 60;
 /// The maximum number of entries per page, so that no single answer takes too long.
 const MAX_PAGE: i64 = 4_000;
-/// The maximum number of entries per prefix when several prefixes are read in one request. In most
-/// clusters, that is enough for a prefix with one record per host. Even if all records have the
-/// maximum size, the answer holds only 16 MiB per prefix.
+/// The maximum number of entries per prefix when several prefixes are read in one request. Most
+/// clusters have no more hosts than this limit, so a prefix with one record per host usually fits.
+/// Even if all records have the maximum size, the answer holds only 16 MiB per prefix.
 const SHARED_PAGE: i64 = 256;
 /// For etcd, a limit of 0 means all entries.
 const NO_LIMIT: i64 = 0;
-/// Large ranges of keys are read in pages. This is the target size of a page in bytes. An etcd
-/// request can only limit the number of entries. So the client uses the entry sizes on the previous
-/// page to estimate how many entries fit.
+/// The target size of a page, in bytes. Large ranges of keys are read in pages. An etcd request can
+/// limit the number of entries, but not the number of bytes. So the client uses the entry sizes on
+/// the previous page to estimate how many entries fit.
 const PAGE_BYTES: usize = 2 << 20;
 /// How long a call may take before it fails. This is longer than the time needed to detect a failed
 /// leader and elect a new one.
@@ -54,8 +54,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// attempts take about as long as a leader election. So the call reaches a new leader quickly. For
 /// each later attempt, the time limit doubles, in case the store is just slow.
 const SHORT_ATTEMPTS: u32 = 4;
-/// The maximum size of an answer from etcd. Large ranges of keys are read in pages. A single page
-/// can exceed the client library's default limit of 4 MiB.
+/// The maximum size of an answer from etcd. The client library's default limit of 4 MiB is too low:
+/// although large ranges of keys are read in pages, even a single page can exceed 4 MiB.
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
 /// The delay after an attempt that failed.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -246,7 +246,7 @@ impl EtcdStore {
             let failure = match timeout_at(until, request(bound.client())).await {
                 Ok(Ok((header, value))) if bound.owns(header.as_ref()) => return Ok(value),
                 Ok(Ok(_)) => {
-                    Failure::Switch("the endpoint now belongs to another cluster or member".into())
+                    Failure::Switch("a different etcd server now answers at this address".into())
                 }
                 Ok(Err(error)) => classify(&error),
                 Err(_) => Failure::Switch("the request timed out".into()),
@@ -254,14 +254,18 @@ impl EtcdStore {
             match failure {
                 Failure::Final(error) => return Err(error),
                 Failure::Switch(why) => {
-                    tracing::debug!(endpoint = bound.url(), why, "switching store endpoint");
+                    tracing::debug!(
+                        endpoint = bound.url(),
+                        why,
+                        "a store endpoint failed, trying the next one"
+                    );
                     last = Some((why, bound.url().to_owned()));
                     self.endpoints.fail(&bound);
                     tries += 1;
                     if tries >= SHORT_ATTEMPTS {
-                        // Double the time limit for the next attempt. A call can make about 200
-                        // attempts if each one fails immediately. Without the `min`, the limit
-                        // would then overflow.
+                        // Double the time limit for the next attempt. The `min` prevents an
+                        // overflow: if every attempt fails immediately, one call doubles the limit
+                        // about 200 times.
                         limit = (limit * 2).min(CALL_TIMEOUT);
                     }
                     // Without this delay, the loop would spin if the only remaining endpoint

@@ -18,9 +18,11 @@ use crate::store::{Batch, Change, StoreError, WATCH_QUEUE, WatchReceiver};
 /// How long etcd may take to confirm a watch.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this time without events, the watch sends a progress request to check that etcd still
-/// answers. The response contains a revision. In etcd 3.4.24 and older, the response can arrive
-/// before the events of that revision (etcd-io/etcd#15220). The caller could then wrongly assume
-/// that it has seen those events. So the watch does not pass the response on to the caller.
+/// answers.
+///
+/// The watch does not pass etcd's response on to the caller. The response contains a revision, so
+/// the caller could assume that it has seen all events of that revision. But in etcd 3.4.24 and
+/// older, the response can arrive before those events (etcd-io/etcd#15220).
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Opens a watch and forwards its events to a bounded queue.
@@ -49,9 +51,7 @@ pub(super) async fn open(
         Err(_) => return Err(Failure::Switch("the watch was not confirmed in time".into())),
     };
     if !bound.owns(first.header()) {
-        return Err(Failure::Switch(
-            "the endpoint now belongs to another cluster or member".into(),
-        ));
+        return Err(Failure::Switch("a different etcd server now answers at this address".into()));
     }
     if first.canceled() {
         return Err(end_reason(&first));
@@ -89,7 +89,7 @@ async fn forward(
         if let Some(response) = next.take() {
             if !bound.owns(response.header()) {
                 return Failure::Switch(
-                    "the endpoint now belongs to another cluster or member".into(),
+                    "a different etcd server now answers at this address".into(),
                 );
             }
             if response.canceled() {

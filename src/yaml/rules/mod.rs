@@ -118,8 +118,8 @@ fn superseded(rules: &[CollectRule], sink: &mut Findings) {
         let (wins, at) = *last.entry(kind).or_insert((pattern, *span));
         if wins != pattern {
             let message = format!(
-                "XC11 several rules collect kind `{kind}` with different patterns; only the last \
-                 pattern is used: {wins}"
+                "XC11 the mgmt-style rules for `{kind}` have different `pattern` values; only \
+                 the last value is used: {wins}"
             );
             let found = Diagnostic::warning(*span, message).with_related(at, "this rule");
             sink.add(found.with_help(

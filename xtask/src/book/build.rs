@@ -1,6 +1,7 @@
-//! Implements `book build`, `book serve` and `book preprocess`. mdBook is compiled only with the
-//! feature `book`. If this program was built without that feature, it runs cargo to build a copy
-//! that has the feature.
+//! Implements `book build`, `book serve` and `book preprocess`.
+//!
+//! The xtask binary contains mdBook only if it was built with the cargo feature `book`. Otherwise,
+//! xtask runs cargo to build a copy of itself with that feature.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,8 +21,8 @@ pub(crate) struct Build {
     /// commit
     #[arg(long)]
     require_provenance: bool,
-    /// Write the pages to this directory [default: target/book/html; with --book, a directory under
-    /// target/books]
+    /// Write the pages to this directory [default: target/book/html]. With --book, the default is a
+    /// directory under target/books
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Check the layout and content of every page in Chromium
@@ -34,7 +35,7 @@ pub(crate) struct Build {
     /// Take four screenshots of each page and save them in this directory; implies --browser
     #[arg(long, value_name = "DIR")]
     pictures: Option<PathBuf>,
-    /// Check that a plain `mdbook build` produces the same files as this command
+    /// Also run `mdbook build` directly, and check that it produces the same files
     #[arg(long)]
     plain: bool,
 }
@@ -58,8 +59,8 @@ pub(crate) fn run(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     }
     let out = args.folder(library)?;
     // The build deletes the contents of `out`, so reject a folder that may hold the user's files.
-    // Skip this check for the default folder, because only xtask writes there. An interrupted build
-    // can leave files in that folder, and the check could mistake them for the user's files.
+    // Skip this check for the default folder, because only xtask writes there. The check could
+    // wrongly reject the default folder if an interrupted build has left files in it.
     if out != library.work().join("html") && !replaceable(&out) {
         let text = format!(
             "{} contains files other than built pages, and the build would delete them. Choose a \

@@ -70,7 +70,7 @@ enum Verb {
         /// Address to listen on
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3000")]
         addr: String,
-        /// After each edit, run the chapter's commands again, starting at the first changed code
+        /// When you edit a chapter, run its commands again, starting at the first changed code
         /// block. If the chapter passes, save its output and update the page in the browser
         #[arg(long)]
         live: bool,
@@ -83,8 +83,8 @@ enum Verb {
     },
     /// Run as an mdBook preprocessor: read standard input, write standard output
     Preprocess {
-        /// mdBook passes these arguments to ask whether a renderer is supported, as in
-        /// `preprocess supports html`. Exit code 0 means yes
+        /// mdBook runs `preprocess supports html` to ask whether this preprocessor supports HTML
+        /// output. Exit code 0 means yes
         #[arg(num_args = 0..=2, value_names = ["supports", "RENDERER"])]
         words: Vec<String>,
     },
@@ -102,7 +102,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             let full = options.chapter.is_empty();
             let chosen = verify::chosen(&pages, &options)?;
             // Check the prose only if this is quorate's own book. Other books may describe programs
-            // that the toolkit does not know.
+            // whose commands and flags xtask does not know.
             if library.is_own() {
                 prose(&chosen, program)?;
             }

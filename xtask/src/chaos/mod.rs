@@ -324,8 +324,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     let after = directory(&text, last, args)?;
     let site = after.as_ref().map(|(_, site)| site.as_str());
     attempts.push(Attempt { number: last, on: None });
-    // Restore the cluster with `cluster up`. With TLS, `up` also deploys a new graph. The deploy
-    // needs a healthy cluster, so `up` must wait for one (`--wait`).
+    // Restore the cluster with `cluster up`. With TLS, `up` also deploys a new graph. Before that
+    // deploy, `up` must wait until the cluster is healthy (`--wait`).
     let wait: &[&str] = if args.tls { &["--wait", REPAIR] } else { &["--no-wait"] };
     let deploy = site.iter().flat_map(|site| ["--deploy", site]);
     let repair = up.iter().chain(wait).copied().chain(deploy);

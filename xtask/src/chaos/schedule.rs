@@ -14,8 +14,8 @@ use crate::random::Dice;
 
 /// The shortest and the longest time between two events, in milliseconds.
 const GAP_MS: (u64, u64) = (700, 3500);
-/// The average number of events from one power failure of all nodes to the next. The schedule keeps
-/// power failures rare, because no node answers for a while afterwards.
+/// In a blackout, all nodes lose power at once. This is the average number of events between two
+/// blackouts. Blackouts are kept rare, because no node answers for a while afterwards.
 const BLACKOUT: u64 = 24;
 /// A node may leave the cluster only if at least this many nodes are running.
 const LEAST: usize = 4;
@@ -214,8 +214,8 @@ struct World {
     bad: bool,
     /// Whether the cluster might have a single voter. This field becomes true when the schedule
     /// resizes the cluster to one voter. The field stays true even if the schedule later asks for
-    /// more voters. That request might fail, and the schedule is planned before the result is
-    /// known.
+    /// more voters. The schedule is planned in advance, so the planner cannot know whether the
+    /// request for more voters will succeed.
     alone: bool,
     /// Whether the cluster uses TLS and join tokens (`--tls`). If so, the schedule can contain
     /// deploys and rollbacks. Creating a join token needs a quorum. With TLS, a node therefore
@@ -248,11 +248,12 @@ impl World {
     }
 
     /// Lists the actions that can come next. Too many faults at once would stop the cluster, and
-    /// the test would have no responses to check. So while two or more faults are active, there is
-    /// a 75% chance that the list has no single-node faults and no network faults.
+    /// the test would have no responses to check. So if two or more faults are already active,
+    /// three calls out of four (chosen at random) leave out all single-node faults and network
+    /// faults.
     ///
     /// A power failure of all nodes is meant to stop the cluster. It is chosen separately, so the
-    /// 75% rule does not apply to it.
+    /// rule above does not apply to it.
     fn choices(&self, dice: &mut Dice, kinds: &[Kind]) -> Vec<Action> {
         let mut choices = Vec::new();
         let (up, down) = (self.of(Fate::Up), self.of(Fate::Down));

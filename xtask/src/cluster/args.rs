@@ -124,7 +124,7 @@ pub(crate) enum Verb {
     Ls,
     /// Remove old images, and any clusters that were left behind when a command was killed
     Gc {
-        /// How old a cluster must be before `gc` assumes that it was left behind
+        /// The minimum age at which `gc` treats a cluster as abandoned
         ///
         /// Normally, `gc` removes a temporary or unfinished cluster if the command that created it
         /// has ended. Sometimes `gc` cannot find out whether that command has ended. This happens
@@ -138,7 +138,7 @@ pub(crate) enum Verb {
     },
     /// Print the JSON Schema of a command's --json output
     Schema {
-        /// Print only the schema of the given command [default: all commands]
+        /// Print the schema for this command only [default: all commands]
         verb: Option<String>,
         /// Check the JSON on standard input against the schema, instead of printing the schema
         #[arg(long, requires = "verb")]
@@ -149,7 +149,7 @@ pub(crate) enum Verb {
         /// Change nothing; fail if a file is out of date
         #[arg(long)]
         check: bool,
-        /// Write only .env and the Compose file of this sample cluster
+        /// Write the files for only this sample cluster: its Compose file and `.env`
         #[arg(long, value_parser = compose::presets())]
         preset: Option<String>,
     },
@@ -375,7 +375,7 @@ pub(crate) enum CutVerb {
     Partition(Partition),
     /// Cut each given node off from all other nodes
     Isolate(Isolate),
-    /// Let each node reach its two neighbours only
+    /// Connect the nodes in a ring, so that each node reaches only its two neighbours
     Ring(CutArgs),
     /// Split the cluster into two halves, but let one node reach both
     Bridge {
@@ -387,7 +387,8 @@ pub(crate) enum CutVerb {
     },
     /// Drop some packets that a node receives from other nodes
     Loss {
-        /// One or more nodes and then the packet loss, such as `h3 20%` or `h2,h3 20%`
+        /// The nodes, followed by the percentage of packets to drop, such as `h3 20%` or
+        /// `h2,h3 20%`
         #[arg(value_name = "H", required = true)]
         nodes: Vec<String>,
         /// Percentage of packets to drop
@@ -411,7 +412,7 @@ pub(crate) enum CutVerb {
         #[arg(long, value_name = "MS", default_value_t = 0)]
         #[arg(value_parser = clap::value_parser!(u32).range(0..=5_000))]
         jitter: u32,
-        /// Add latency only between the node and these other nodes
+        /// Delay only the packets that arrive from these nodes
         #[arg(long, value_name = "H")]
         to: Vec<String>,
         #[command(flatten)]
@@ -419,7 +420,7 @@ pub(crate) enum CutVerb {
     },
     /// Limit how fast a node can send
     Rate {
-        /// One or more nodes and then the rate, such as `h1 500kbit` or `h1,h2 500kbit`
+        /// The nodes, followed by the rate, such as `h1 500kbit` or `h1,h2 500kbit`
         #[arg(value_name = "H", required = true)]
         nodes: Vec<String>,
         /// Limit in kbit/s
@@ -464,7 +465,7 @@ pub(crate) enum NodeVerb {
         #[arg(long, default_value_t = 1, conflicts_with = "nodes")]
         #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(names::MOST_NODES)))]
         count: u8,
-        /// Also raise the desired cluster size, so that each new node becomes a voter
+        /// Make each new node a voter, by raising the desired cluster size
         #[arg(long)]
         voter: bool,
         #[command(flatten)]
@@ -475,7 +476,7 @@ pub(crate) enum NodeVerb {
         /// The nodes
         #[arg(value_name = "H", required = true)]
         nodes: Vec<String>,
-        /// Remove the nodes without waiting for them to leave the cluster
+        /// Delete the nodes immediately, without waiting for them to leave the cluster
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -520,7 +521,7 @@ pub(crate) struct Partition {
     /// Nodes on the other side [default: all other nodes]
     #[arg(long, value_name = "B")]
     pub(crate) from: Option<String>,
-    /// Block only the packets from the first side (argument A) to the other side (`--from`)
+    /// Block only one direction: the nodes in A cannot send packets to the nodes in B
     #[arg(long)]
     pub(crate) one_way: bool,
     #[command(flatten)]

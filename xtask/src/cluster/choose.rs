@@ -89,8 +89,8 @@ pub(super) fn warn() {
 /// this function.
 ///
 /// # Errors
-/// Fails if the chosen engine is unavailable. With [`Choice::Auto`], fails if no container engine
-/// answers, unless the local engine (plain processes) already has a cluster or an image.
+/// Fails if the chosen engine is unavailable. [`Choice::Auto`] fails if both of these are true:
+/// no container engine answers, and the local engine (plain processes) has no cluster or image.
 pub(super) async fn all(choice: Choice) -> anyhow::Result<Vec<Engine>> {
     match choice {
         Choice::Docker => return Ok(vec![Engine::connect().await?]),

@@ -195,7 +195,7 @@ pub(crate) async fn prepare(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::
 /// out of date.
 ///
 /// # Errors
-/// The agent does not build.
+/// Fails if the agent cannot be built.
 pub(crate) async fn agent_program(given: &Given) -> anyhow::Result<PathBuf> {
     match agent::fresh(given) {
         Some(path) => Ok(path),
@@ -206,7 +206,7 @@ pub(crate) async fn agent_program(given: &Given) -> anyhow::Result<PathBuf> {
 /// Like [`optimised_agent`], for callers without an async runtime.
 ///
 /// # Errors
-/// The agent does not build.
+/// Fails if the agent cannot be built.
 pub(crate) fn wait_for_optimised_agent() -> anyhow::Result<PathBuf> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(optimised_agent())
@@ -216,7 +216,7 @@ pub(crate) fn wait_for_optimised_agent() -> anyhow::Result<PathBuf> {
 /// the binary if it is missing.
 ///
 /// # Errors
-/// There is no etcd, and none can be fetched. The error says what to install.
+/// Fails if etcd is missing and cannot be fetched. The error says what to install.
 pub(crate) async fn etcd(ui: &Ui) -> anyhow::Result<PathBuf> {
     etcd_of(&Given::from_environment(), ui).await
 }

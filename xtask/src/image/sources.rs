@@ -92,7 +92,7 @@ pub(crate) fn fetched() -> PathBuf {
 /// downloads. Skips programs in `PATH` that nodes cannot run.
 ///
 /// # Errors
-/// The user named a program that nodes cannot run.
+/// Fails if `given` names a program that nodes cannot run.
 pub(crate) fn find(given: &Given, arch: &str) -> anyhow::Result<Found> {
     let look = |named: &Option<PathBuf>, program: &str| -> anyhow::Result<Option<PathBuf>> {
         if let Some(path) = named {

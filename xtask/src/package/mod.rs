@@ -21,7 +21,7 @@ use crate::ui::Ui;
   sudo apt install ./target/package/quorate_*.deb
 
 The agent is built with all optimisations, which takes 5 to 10 minutes. The package's version \
-number includes the time of the last commit, so apt treats the package of a later commit as an \
+number includes the time of the last commit. So apt treats a package from newer code as an \
 upgrade.")]
 pub(crate) struct Args {
     /// Directory for the packages [default: target/package]

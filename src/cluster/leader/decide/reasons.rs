@@ -17,8 +17,8 @@ pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String
     }
     let acts_on = |member: u64| match action {
         Some(Action::Promote { id } | Action::Remove { id, .. }) => *id == member,
-        // The controller moves the leadership so that it can remove the current leader. This action
-        // therefore concerns the current leader, not its successor.
+        // The controller moves the leadership so that it can remove the current leader. So
+        // `MoveLeader` counts as an action on the current leader, not on the next leader.
         Some(Action::MoveLeader { .. }) => member == seen.leader,
         _ => false,
     };
@@ -107,11 +107,13 @@ fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
 /// of voters even.
 fn odd_one(n: usize, desired: usize) -> String {
     let gain = match desired > n + 1 {
-        true => format!("; with one more host, the cluster grows to {} voters", n + 2),
+        true => format!(". If you add another host, the cluster grows to {} voters", n + 2),
         false => String::new(),
     };
     let (even, odd) = (n + 1, counted(n, "voter"));
-    format!("stays a spare: {even} voters are no safer than {odd}{gain}")
+    format!(
+        "stays a spare: {even} voters would tolerate no more failures than the current {odd}{gain}"
+    )
 }
 
 fn of_barred(barred: &UnusableReason) -> String {
@@ -160,7 +162,7 @@ fn of_voter(seen: &DecisionInput, voter: &Voter) -> Option<String> {
     let n = seen.voters.len();
     let wish = match voter {
         Voter { leaving: true, .. } => "cannot leave",
-        Voter { stranger: true, .. } => "was not added by quorate and should leave, but cannot",
+        Voter { stranger: true, .. } => "is a voter that quorate did not add. It cannot be removed",
         Voter { dead: true, .. } => return Some(of_dead(seen, voter)),
         Voter { up: false, .. } => return Some("does not answer".into()),
         _ => return None,

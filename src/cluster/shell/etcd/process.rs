@@ -255,8 +255,9 @@ impl Running {
     /// Sends a signal to the child, if it still runs.
     pub(crate) fn signal(&self, signal: Signal) {
         // `try_send` fails if the channel is closed or full, and both cases are harmless. A closed
-        // channel means that the child has exited. A full channel means that the agent has repeated
-        // a signal: there are four slots, but only two signals (SIGTERM and SIGKILL).
+        // channel means that the child has exited. The channel has room for four signals, and the
+        // agent sends only SIGTERM and SIGKILL. So if the channel is full, it already contains
+        // duplicates.
         self.orders.try_send(signal).ok();
     }
 
@@ -264,7 +265,7 @@ impl Running {
     pub(crate) async fn ended(&self) -> Exit {
         let mut exit = self.exit.clone();
         let ended = exit.wait_for(Option::is_some).await.ok().and_then(|e| e.clone());
-        ended.unwrap_or(Exit { how: "unknown".into(), by_signal: false, line: None })
+        ended.unwrap_or(Exit { how: "cause unknown".into(), by_signal: false, line: None })
     }
 }
 

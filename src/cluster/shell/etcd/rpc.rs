@@ -79,10 +79,12 @@ impl Rpc {
         }))
     }
 
-    /// A fallback for members that accept status requests only from `root`. The function instead
-    /// sends three reads of a key that every host may read. The first response gives the IDs and
-    /// the Raft term. The second read succeeds only if there is a leader. The third read fails with
-    /// a specific error if the member is a learner.
+    /// Works out a member's status without a status request, because some members accept that
+    /// request only from `root`.
+    ///
+    /// Every host may read the key `cluster`, so the function reads that key three times. The first
+    /// read gives the cluster ID, the member ID and the Raft term. The second read succeeds only if
+    /// there is a leader. The third read fails with a specific error if the member is a learner.
     async fn probe_as_host(
         &self,
         url: &str,
@@ -164,40 +166,43 @@ impl Rpc {
         url: &str,
         peer: &[String],
     ) -> Result<(u64, Vec<Member>), String> {
-        let mut client = self.client(url).await.ok_or("no connection")?;
+        let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         let options = MemberAddOptions::new().with_is_learner();
         let answer = self.order(url, client.member_add(peer, Some(options))).await?;
-        let id = answer.member().map(etcd_client::Member::id).ok_or("no member in the answer")?;
+        let id = answer
+            .member()
+            .map(etcd_client::Member::id)
+            .ok_or("etcd's response does not include the new member")?;
         Ok((id, answer.member_list().iter().map(member).collect()))
     }
 
     /// Makes a learner a voter.
     pub(crate) async fn promote(&self, url: &str, id: u64) -> Result<(), String> {
-        let mut client = self.client(url).await.ok_or("no connection")?;
+        let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         self.order(url, client.member_promote(id)).await.map(drop)
     }
 
     /// Removes a member.
     pub(crate) async fn remove(&self, url: &str, id: u64) -> Result<(), String> {
-        let mut client = self.client(url).await.ok_or("no connection")?;
+        let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         self.order(url, client.member_remove(id)).await.map(drop)
     }
 
     /// Changes the peer URLs of a member.
     pub(crate) async fn update(&self, url: &str, id: u64, peer: &[String]) -> Result<(), String> {
-        let mut client = self.client(url).await.ok_or("no connection")?;
+        let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         self.order(url, client.member_update(id, peer)).await.map(drop)
     }
 
     /// Moves the leadership to another member. `url` must be the URL of the current leader.
     pub(crate) async fn move_leader(&self, url: &str, to: u64) -> Result<(), String> {
-        let mut client = self.client(url).await.ok_or("no connection")?;
+        let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         self.order(url, client.move_leader(to)).await.map(drop)
     }
 
     /// Returns the members that have raised etcd's `NOSPACE` alarm (the store is full).
     pub(crate) async fn full_members(&self, url: &str) -> Result<Vec<u64>, String> {
-        let mut client = self.client(url).await.ok_or("no connection")?;
+        let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         let (get, any) = (AlarmAction::Get, AlarmType::None);
         let answer = self.order(url, client.alarm(get, any, None)).await?;
         let full = answer.alarms().iter().filter(|a| a.alarm() == AlarmType::Nospace);
@@ -206,7 +211,7 @@ impl Rpc {
 
     /// Clears one member's `NOSPACE` alarm.
     pub(crate) async fn disarm(&self, url: &str, id: u64) -> Result<(), String> {
-        let mut client = self.client(url).await.ok_or("no connection")?;
+        let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         let mut options = AlarmOptions::new();
         options.with_member(id);
         let (end, full) = (AlarmAction::Deactivate, AlarmType::Nospace);
@@ -216,7 +221,7 @@ impl Rpc {
     /// Compacts the history before `revision`. When this function returns, the space used by that
     /// history is free.
     pub(crate) async fn compact(&self, url: &str, revision: i64) -> Result<(), String> {
-        let mut client = self.client(url).await.ok_or("no connection")?;
+        let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         let options = CompactionOptions::new().with_physical();
         match self.order(url, client.compact(revision, Some(options))).await {
             // Somebody else has compacted the store already, which counts as success.
@@ -228,7 +233,7 @@ impl Rpc {
     /// Defragments a member's database, which frees disk space. The member does not answer during
     /// that time.
     pub(crate) async fn defragment(&self, url: &str) -> Result<(), String> {
-        let mut client = self.client(url).await.ok_or("no connection")?;
+        let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         match timeout(DEFRAGMENT, client.defragment()).await {
             Ok(answer) => answer.map(drop).map_err(|error| error.to_string()),
             Err(_) => Err("the request timed out".into()),
@@ -242,7 +247,7 @@ impl Rpc {
         url: &str,
         mut take: impl FnMut(&[u8]) -> std::io::Result<()>,
     ) -> Result<(), String> {
-        let mut client = self.client(url).await.ok_or("no connection")?;
+        let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         let mut stream = self.order(url, client.snapshot()).await?;
         while let Some(piece) = self.order(url, stream.message()).await? {
             take(piece.blob()).map_err(|why| why.to_string())?;

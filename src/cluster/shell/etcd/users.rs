@@ -228,8 +228,8 @@ fn obstacle(agent: &Context) -> Option<String> {
     match agent.tls.holds_key() {
         true => None,
         false => Some(
-            "this host does not have the CA key; run this command on a voter (see `quorate \
-             cluster status`)"
+            "only a voter can do this, because it needs the CA key; `quorate cluster \
+             status` lists the voters"
                 .to_owned(),
         ),
     }

@@ -128,8 +128,8 @@ fn settings(agent: &Context) -> clocks::Settings {
 }
 
 /// Asks the local etcd for the state of the cluster, and builds the input for a membership
-/// decision. Like a newly elected controller, this function does not know how long a member has
-/// been unreachable or ready. These durations start at zero.
+/// decision. That input includes how long each member has been unreachable or ready. This function
+/// does not know these durations, so it sets them to zero, as a newly elected controller does.
 pub(super) async fn observation(agent: &Context) -> Option<DecisionInput> {
     let own = agent.rpc.probe(&agent.own_url).await?;
     let records = records(&agent.store).await.ok()?;
@@ -248,8 +248,8 @@ async fn look(
     let asked = agent.rpc.probe(&agent.own_url);
     let (own, found) = match memory.decides {
         // Only the leader needs the cluster's records from the store. This member was the leader at
-        // the last check, and probably still is. So read the records in parallel with the member's
-        // status.
+        // the last check, and probably still is. So read the records now, without waiting for the
+        // status to confirm that this member still leads.
         true => tokio::join!(asked, async { Some(records(store).await) }),
         false => {
             let own = asked.await;
@@ -490,10 +490,10 @@ async fn order_one(
         return Ok(None);
     }
     let (rpc, url, id) = (&look.agent.rpc, &look.agent.own_url, ticket.member);
-    // The log line already names the host, so write "h3: it does not catch up" instead of "h3: the
-    // new member does not catch up". Leave `ticket.why` unchanged, because controllers recognise a
-    // failed join by that exact text.
+    // The log line already names the host, so write "it" instead of "the new member". Leave
+    // `ticket.why` unchanged, because controllers recognise a failed join by that exact text.
     let why = ticket.why.replacen("the new member", "it", 1);
+    let why = why.replacen("does not catch up", "did not catch up with the leader", 1);
     tracing::info!("{} {}: {why}", ticket.kind.doing(), ticket.host);
     let outcome = match ticket.kind {
         ChangeKind::Add => rpc
@@ -515,7 +515,7 @@ async fn order_one(
             close(look, ticket, revision, change::DONE, closing).await
         }
         Err(why) => {
-            tracing::debug!(why, "a request to change the members returned an error");
+            tracing::debug!(why, "a membership change failed");
             let pause = if why.contains("not found") { SAME_SECOND } else { FORMING };
             tokio::time::sleep(pause).await;
             Ok(None)

@@ -149,7 +149,12 @@ impl<'a> MembershipRunner<'a> {
             }
             Command::UseOwn => return etcd::use_own(agent),
             Command::Found => return self.stored(steps::found(agent)),
-            Command::Follow => return self.stored(steps::follow(agent, self.nomination.as_ref())),
+            Command::Follow => match &self.nomination {
+                Some(order) => return self.stored(steps::follow(agent, order)),
+                None => {
+                    Box::pin(async { internal_error("the controller's invitation is missing") })
+                }
+            },
             Command::Clear(reason) => return self.stored(agent.folder.archive(reason)),
             Command::Archive(reason) => return self.stored(steps::abandon(agent, reason)),
             Command::Seek => {
@@ -187,11 +192,12 @@ impl<'a> MembershipRunner<'a> {
             Command::Accept { mode, votes } => {
                 let probe = self.probe.clone();
                 Box::pin(async move {
-                    let accepted = match probe {
-                        Some(probe) => etcd::accept(agent, mode, votes, &probe).await,
-                        None => Err(io::Error::other("internal error (the member ID is unknown)")),
-                    };
-                    outcome(agent, accepted)
+                    match probe {
+                        Some(probe) => {
+                            outcome(agent, etcd::accept(agent, mode, votes, &probe).await)
+                        }
+                        None => internal_error("the member ID is unknown"),
+                    }
                 })
             }
             Command::Correct => Box::pin(async move {
@@ -315,6 +321,12 @@ fn outcome(agent: &Context, result: io::Result<()>) -> EventWithWords {
     }
 }
 
+/// Returns the event that reports a bug: a step needs a value, but no earlier step has stored it.
+fn internal_error(what: &str) -> EventWithWords {
+    let words = format!("cannot join: {what}; this is a bug in quorate, please report it");
+    EventWithWords::with(Event::Refused, words)
+}
+
 /// Returns a message that explains this host's role. `why` selects the message.
 fn words(agent: &Context, why: Wording, heard: Option<&str>) -> Option<String> {
     match why {
@@ -346,7 +358,9 @@ fn tell(why: &str, follows: Follows) {
         }
         Follows::AskAgain => tracing::warn!("this host failed to join and will try again: {why}"),
         Follows::Volunteer => {
-            tracing::warn!("this host cannot join now, because its member list is outdated: {why}");
+            tracing::warn!(
+                "this host cannot join now, because its list of members is outdated: {why}"
+            );
         }
         Follows::GiveUp => {
             tracing::error!("this host will try to rejoin as a new member, because {why}");

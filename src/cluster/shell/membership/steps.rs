@@ -32,9 +32,11 @@ pub(crate) const AGAIN: Duration = Duration::from_millis(500);
 /// The agent reports a delay if it needs longer than this to reserve its host name in the store.
 const NAMED: Duration = Duration::from_secs(5);
 
-/// Creates a cluster. etcd derives the cluster ID from the peer URLs and the cluster token. A host
-/// that loses its state directory may create a second cluster with the same URLs. The token is
-/// random, so the two clusters still get different IDs.
+/// Creates a cluster with a random cluster token.
+///
+/// etcd derives the cluster ID from the peer URLs and that token. A host that loses its state
+/// directory may create a second cluster with the same URLs. The random token ensures that the two
+/// clusters still get different IDs.
 pub(crate) fn found(agent: &Context) -> io::Result<()> {
     agent.folder.archive("found")?;
     agent.folder.update(|i| {
@@ -208,9 +210,7 @@ fn ordered(key: &str, batch: &Batch) -> Option<NominateRecord> {
 
 /// Prepares the state directory so that this host can join as a member. Call this after the
 /// controller has selected this host.
-pub(crate) fn follow(agent: &Context, order: Option<&NominateRecord>) -> io::Result<()> {
-    let order = order
-        .ok_or_else(|| io::Error::other("internal error (the invitation to join is missing)"))?;
+pub(crate) fn follow(agent: &Context, order: &NominateRecord) -> io::Result<()> {
     fault::point("nominated");
     agent.folder.archive("stale")?;
     fault::point("archived");
@@ -271,12 +271,12 @@ pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
         };
         let why = match answer {
             Ok(true) => return,
-            Ok(false) => "it must first register its name in the cluster".to_owned(),
+            Ok(false) => "the agent is still registering with the cluster".to_owned(),
             Err(error) => error.to_string(),
         };
         let what = match identity.phase {
-            Phase::Joining => "this host failed to join, and cannot notify the cluster yet",
-            _ => "this host has lost its etcd data, and cannot ask to rejoin yet",
+            Phase::Joining => "the join failed, and this host cannot tell the cluster yet",
+            _ => "this host has lost its etcd data, and is waiting to rejoin",
         };
         tell.silent(format!("{what}: {why}"));
         tokio::time::sleep(AGAIN).await;

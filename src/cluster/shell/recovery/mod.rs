@@ -160,8 +160,8 @@ async fn survey(
     let secured = others.clone().flat_map(|one| &one.client).any(|url| url.starts_with("https"));
     if secured && from.is_none() && !super::tls::given(folder.path()).cert.exists() {
         return Err(Failure::Failed(format!(
-            "this host has no certificate in {}, so it cannot check whether the other voters still \
-             answer. To recover without this check, pass `--from {}`.",
+            "this host has no certificate in {}, so it cannot check whether the other voters are \
+             down. If you know that they are, pass `--from {}` to use this host's data.",
             folder.path().display(),
             identity.hostname
         )));

@@ -29,7 +29,8 @@ pub(super) async fn run(
     let own = folder.identity().cluster_uuid;
     let Created { uuid, former } = found(folder, etcd, (file, &[]), &[]).await?;
     // A snapshot does not contain the CA, so this host keeps its own CA. If the snapshot comes from
-    // another cluster, that cluster's hosts may need new certificates.
+    // another cluster, that cluster's hosts may have certificates from a different CA. Those hosts
+    // then need new certificates.
     let other_ca = own != Some(former) && tls::given(folder.path()).authority.exists();
     let next = if other_ca { RESET } else { REJOIN };
     let at = file.file_name().and_then(|name| name.to_str());
@@ -141,8 +142,8 @@ async fn alive(folder: &StateFolder) -> Result<(), Failure> {
             && ours.is_none_or(|ours| ours == probe.cluster)
         {
             return Err(Failure::Refused(format!(
-                "{url} of the old cluster still answers; restoring would create a second cluster; \
-                 first stop the agents of the old cluster"
+                "the old cluster still answers at {url}. Stop its agents first, or the restore \
+                 would create a second cluster"
             )));
         }
     }

@@ -25,8 +25,8 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             // recovery would fail on that host.
             //
             // With `--from HOST`, the recovery uses the data of HOST and needs no answers from the
-            // voters. So if the agent uses `--cert-file`, `--from` defaults to this host. The
-            // default applies only if `lost()` has confirmed that the quorum is lost.
+            // voters. So on a host that uses `--cert-file`, act as if the user had passed `--from`
+            // with this host's name. Do so only if `lost()` has confirmed that the quorum is lost.
             let known = agent.tls.by_authority() || agent.tls.certificates.is_none();
             let named = (judged && !known).then(|| agent.host.clone());
             let from = from.clone().or(named);
@@ -44,8 +44,8 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             }
             if let Some(host) = others_lead(agent).await {
                 return Err(Answer::Refused(format!(
-                    "{host} of the old cluster still answers; restoring would create a second \
-                     cluster; first stop the agents of the old cluster"
+                    "the old cluster still answers on {host}. Stop its agents first, or the \
+                     restore would create a second cluster"
                 )));
             }
             recovery.clone()

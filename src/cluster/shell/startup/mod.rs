@@ -98,7 +98,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         (server, listen) = (Server::TooNew(why), Listen::default());
         first = startup::decide(StartFacts { server: startup::Server::Nowhere, ..facts });
     }
-    tracing::debug!(first = first.describe(), %facts, "agent startup: decided what to do first");
+    tracing::debug!(%facts, "checked the state of this host at startup");
+    tracing::debug!(first = first.describe(), "chose the startup action");
     judge_seeds(first, &config, mistaken.first())?;
     refuse(first, (&server, facts.data), &folder, &contact)?;
     match first {
@@ -188,8 +189,8 @@ impl Server {
         let newer = (program.version.major, program.version.minor) > (last.major, last.minor);
         let first = program.version.step_before(last).filter(|_| newer)?;
         Some(format!(
-            "{} (version {}) is too new for this host's data, which etcd {last} wrote. First run \
-             this host with etcd {first}",
+            "{} (version {}) cannot use data from etcd {last}. Upgrade in steps, starting with \
+             etcd {first}",
             program.path.display(),
             program.version
         ))
@@ -411,7 +412,7 @@ async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<
         tracing::error!("{lost}; this is a bug in quorate, please report it");
         let order = if began.elapsed() > SETTLED { AgentOrder::Restart } else { AgentOrder::Fail };
         if agent.orders.try_send(order).is_err() {
-            tracing::info!("the agent is already stopping");
+            tracing::info!("the agent is already stopping, so it will not restart itself");
         }
         // The error can be ignored. It means that the `ClusterHandle` was dropped, which also
         // aborts this task.

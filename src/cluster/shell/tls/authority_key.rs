@@ -46,13 +46,13 @@ pub(super) async fn hold(agent: &Arc<Context>) {
 async fn take(agent: &Context) {
     while agent.tls.key().is_none() && is_member(agent.status.borrow().role) {
         if let Err(why) = fetch_key(agent).await {
-            tracing::debug!(why, "cannot get the CA key yet");
+            tracing::debug!(why, "this host has no usable CA key yet");
             tokio::time::sleep(AGAIN).await;
         }
     }
     // An etcd member needs a certificate that contains the name `names::MEMBER`. Older quorate
-    // versions issue certificates without that name. If this host got such a certificate, it can
-    // now use the CA's key to issue itself a new one.
+    // versions issue certificates without that name. If the name is missing from this host's
+    // certificate, the host can now use the CA's key to issue itself a new certificate.
     if is_member(agent.status.borrow().role) {
         renewal::become_member(agent).await;
     }
@@ -116,9 +116,7 @@ fn prove(material: &Material, key: &Secret, host: &str) -> Result<(), String> {
     let held = trial.check(&names::identity(host), now);
     held.map_err(|fault| match fault {
         Fault::Issuer => "the key does not belong to the CA certificate".to_owned(),
-        other => format!(
-            "the key failed a test: a new certificate signed with it is not usable ({other})"
-        ),
+        other => format!("the received key produces an invalid certificate: {other}"),
     })
 }
 

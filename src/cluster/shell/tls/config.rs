@@ -20,7 +20,7 @@ pub(super) fn client(material: &Material) -> Result<ClientConfig, String> {
     let Some((cert, key)) = &material.own else { return Ok(builder.with_no_client_auth()) };
     let chain = check::certificates(cert.as_bytes())?;
     let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes())
-        .map_err(|_| "there is no private key")?;
+        .map_err(|_| "this host's private key is missing or damaged")?;
     builder.with_client_auth_cert(chain, key).map_err(|why| why.to_string())
 }
 
@@ -35,7 +35,7 @@ pub(super) fn server(material: &Material) -> Result<ServerConfig, String> {
     let mut chain = check::certificates(cert.as_bytes())?;
     chain.extend(authority);
     let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes())
-        .map_err(|_| "there is no private key")?;
+        .map_err(|_| "this host's private key is missing or damaged")?;
     ServerConfig::builder_with_provider(check::provider())
         .with_safe_default_protocol_versions()
         .map_err(|why| why.to_string())?

@@ -52,9 +52,9 @@ impl Asker {
     /// issuer.
     pub(super) fn is(&self, agent: &Context, host: &str) -> Result<(), Denied> {
         if names::of_deployer(host).is_some() {
-            // The check below accepts only server certificates, but a deployer has a client
-            // certificate. For a deployer, check that the certificate contains the deployer's name
-            // and no other name.
+            // A deployer needs its own check: it has a client certificate, and `self.holds` below
+            // accepts only server certificates. The deployer's certificate must contain the
+            // deployer's name and no other name.
             //
             // With older quorate versions, a host could add a deployer's name to its own
             // certificate. Such a certificate contains several names. Accepting it would let the
@@ -185,7 +185,9 @@ pub(super) async fn is_member(agent: &Context, host: &str, key: &str) -> Result<
     let claim = one(agent, &PerHost::Host.of(host)).await?;
     let claim: Option<HostRecord> = claim.and_then(|entry| keys::read(&entry.value));
     if claim.is_some_and(|claim| !claim.key.is_empty()) {
-        return Err(unable("the cluster has not recorded the key of the requesting member yet"));
+        return Err(unable(
+            "the cluster has not recorded the public key of the requesting member yet",
+        ));
     }
     // The store has no public key for this host. That is normal if the host runs an older quorate
     // version. Accept the host only if its etcd member is running.
@@ -207,7 +209,7 @@ pub(super) async fn enter(agent: &Context, host: &str, key: &str) -> Result<(), 
             keys::read::<IssuedRecord>(&entry.value).is_some_and(|one| one.keys.contains(key))
         };
         // Reject a key that is recorded for another host. Two hosts never generate the same key, so
-        // it must have been copied.
+        // one of the two hosts must have copied the key.
         if issued.iter().any(|entry| entry.key != place && has(entry)) {
             return Err(JoinRefusal::KeyOfOther.into());
         }

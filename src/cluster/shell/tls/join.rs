@@ -60,13 +60,13 @@ impl Credentials {
     pub(super) fn accept(&self, grant: Grant) -> Result<(), String> {
         let Some(asking) = &self.asking else { return Ok(()) };
         let own = Some((grant.certificate, asking.key.clone()));
-        // Keep the list of trusted CAs if the new certificate is valid under that list. Otherwise,
-        // replace the list with the CA that the voter sent.
+        // If the new certificate can be verified with the CAs that this host already trusts, keep
+        // these CAs. Otherwise, trust only the CA that the voter sent.
         let known = self.material().map(|known| Material { own: own.clone(), ..known });
         let holds = |one: &Material| one.check(&names::identity(&self.host), now_seconds()).is_ok();
         let material = known.filter(holds).unwrap_or(Material { authority: grant.authority, own });
         let held = material.check(&names::identity(&self.host), now_seconds());
-        held.map_err(|fault| format!("the issued certificate is not usable: {fault}"))?;
+        held.map_err(|fault| format!("the received certificate is not usable: {fault}"))?;
         self.take(material);
         Ok(())
     }

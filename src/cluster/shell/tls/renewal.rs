@@ -145,9 +145,9 @@ pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
 /// member certificate proves that its owner is an etcd member. The setting takes effect when etcd
 /// next starts.
 ///
-/// The setting would lock out members with an older quorate version, because they have no member
-/// certificate. Only newer versions write their host's public key to the store. So this function
-/// first waits until the store has the public key of every member.
+/// Members with an older quorate version have no member certificate, so the setting would lock them
+/// out. This function therefore waits until every member runs a newer version. It recognizes a
+/// newer version by the host's public key in the store: older versions do not write that key.
 pub(super) async fn learn_members(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     let member = |role| matches!(role, Role::Learner | Role::Voter);
@@ -176,8 +176,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
                 tracing::warn!(
-                    "cannot save the setting that lets only members connect to etcd's peer port: \
-                     {why}"
+                    "hosts that are not members can still connect to etcd's peer port, because the \
+                     agent cannot save its settings: {why}"
                 );
             }
         }

@@ -92,11 +92,11 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
         trusted.sort_by_key(|one| one.0 != new);
         tls.note_replaced(&trusted[1..])?;
         tls.trust(&trusted)?;
-        if issuer(&tls.material().ok_or("there is no certificate")?)? != new {
+        if issuer(&tls.material().ok_or("this host has no certificate")?)? != new {
             renewal::renewed(agent).await?;
             tls.save().map_err(|why| why.to_string())?;
         }
-        if issuer(&tls.material().ok_or("there is no certificate")?)? != new {
+        if issuer(&tls.material().ok_or("this host has no certificate")?)? != new {
             return Err("the other hosts still issue certificates with the old CA".into());
         }
     }
@@ -128,7 +128,7 @@ async fn use_key(agent: &Context, record: &AuthorityRecord) -> Result<(), String
         return Ok(());
     }
     tls.set_key(key);
-    tls.take(tls.material().ok_or("there is no certificate")?);
+    tls.take(tls.material().ok_or("this host has no certificate")?);
     agent.rpc.renew();
     agent.endpoints.reconnect();
     tls.save().map_err(|why| why.to_string())
@@ -158,7 +158,8 @@ fn digest_of(pem: &str) -> Result<String, String> {
 }
 
 fn key_digest(pem: &str) -> Result<String, String> {
-    check::key_digest(&first(pem)?).ok_or_else(|| "the certificate has no key".to_owned())
+    check::key_digest(&first(pem)?)
+        .ok_or_else(|| "cannot read the public key in a CA certificate".to_owned())
 }
 
 /// Splits `pem` into CA certificates. Returns the SHA-256 and the PEM text of each certificate.
@@ -181,7 +182,9 @@ pub(super) fn issuer(material: &Material) -> Result<String, String> {
     };
     let all = trusted(&material.authority)?;
     let found = all.into_iter().find(issued);
-    found.map(|one| one.0).ok_or_else(|| "no trusted CA issued the certificate".to_owned())
+    found
+        .map(|one| one.0)
+        .ok_or_else(|| "this host's certificate was not issued by a trusted CA".to_owned())
 }
 
 impl Credentials {
@@ -197,9 +200,9 @@ impl Credentials {
     /// Adds these CAs to the file that lists the replaced CAs.
     ///
     /// The list lets a restarting agent recognize an outdated join token. Suppose the token names
-    /// one CA, but another CA issued the host's certificate. Normally, the agent concludes that the
-    /// certificate is outdated, and joins again. But if the token's CA is on the list, the agent
-    /// treats the token as outdated and keeps the certificate.
+    /// CA A, but the host's certificate comes from CA B. If A is on the list, the token is
+    /// outdated, and the agent keeps the certificate. Otherwise, the agent treats the certificate
+    /// as outdated, and joins again.
     fn note_replaced(&self, authorities: &[(String, String)]) -> Result<(), String> {
         let file = self.folder.join(REPLACED);
         let noted = std::fs::read_to_string(&file).unwrap_or_default();
@@ -216,7 +219,7 @@ impl Credentials {
 
     /// Trusts these CAs from now on.
     fn trust(&self, authorities: &[(String, String)]) -> Result<(), String> {
-        let material = self.material().ok_or("there is no certificate")?;
+        let material = self.material().ok_or("this host has no certificate")?;
         let authority: String = authorities.iter().map(|one| one.1.as_str()).collect();
         if material.authority != authority {
             self.take(Material { authority, ..material });
@@ -239,9 +242,9 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
     let found = record(agent).await?;
     let next = match (step, found) {
         (Step::Show, found) => return view(agent, found).await,
-        // Resume an unfinished replacement if some member can supply the new CA's key. The key can
-        // be lost if the host that created it fails. Without the key, the call to `begun` below
-        // restarts the replacement with another CA.
+        // Resume an unfinished replacement if some member can supply the new CA's key. The key may
+        // be lost if the host that created it has failed. If no member can supply the key, the next
+        // match arm starts over with another new CA.
         (Step::Begin, Some(found))
             if found.stage < Stage::Done && key_of(agent, &found).await.is_ok() =>
         {

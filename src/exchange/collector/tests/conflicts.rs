@@ -13,8 +13,8 @@ fn content(found: &Collection) -> Vec<&str> {
     found.resources.iter().map(|it| one(&it.fields)).collect()
 }
 
-const WANTED: &str = "XC01 file[motd] is left unchanged by rule `motd`: the exports from web1 and \
-    web2 differ in content";
+const WANTED: &str = "XC01 file[motd] is left unchanged, because the exports from web1 and web2 \
+    differ in content (rule `motd`)";
 
 #[test]
 fn equal_exports_become_one_resource() {
@@ -68,7 +68,8 @@ fn local_resource_wins_over_export() {
         with_local("{name: motd, path: /etc/motd, content: local}", vec![motd("web1", "1", 1)]);
     assert_eq!(
         found.messages,
-        ["XC02 file[motd] from web1 is ignored by rule `r`: a local resource has the same name"]
+        ["XC02 file[motd] from web1 is ignored, because a local resource has the same name (rule \
+          `r`)"]
     );
     assert!(found.resources.is_empty());
     let same =
@@ -82,7 +83,8 @@ fn two_exports_of_one_path_are_both_held() {
     let found = files(exports, &["rule: r"]).run();
     assert_eq!(
         found.messages,
-        ["XC03 file[a] and file[b] manage the same path /srv/x; no change is applied"]
+        ["XC03 file[a] and file[b] would write to the same path /srv/x, so their changes are not \
+          applied"]
     );
     assert!(found.resources.is_empty());
 }
@@ -100,7 +102,9 @@ fn export_with_path_of_local_resource_is_held() {
 #[test]
 fn unknown_record_holds_only_itself() {
     let mut newer = file("web1", "n", "/etc/n");
-    newer.content = Content::Unknown("record version 9".to_owned());
+    newer.content = Content::Unknown(
+        "it uses version 9 of the export format; upgrade quorate on this host".to_owned(),
+    );
     let exports = vec![
         export("web1", "file[a]", &[], &[("path", "/a"), ("colour", "red")]),
         export("web1", "warp[w]", &[], &[]),
@@ -110,7 +114,8 @@ fn unknown_record_holds_only_itself() {
     let found = files(exports, &["rule: r"]).run();
     let wanted = [
         "XC07 file[a] from web1 is rejected by rule `r`: unknown field `colour`",
-        "XC12 file[n] from web1 is ignored by rule `r`: this agent cannot read record version 9",
+        "XC12 file[n] from web1 is ignored by rule `r`: it uses version 9 of the export format; \
+         upgrade quorate on this host",
         "XC12 warp[w] from web1 is ignored: this version of quorate does not know its kind",
     ];
     assert_eq!(found.messages, wanted);

@@ -210,8 +210,8 @@ fn invalid_pattern_takes_nothing_and_is_reported() {
 fn last_pattern_of_a_kind_wins_with_warning() {
     let exports = [export("h1", "a", &[("path", "/tmp/f")])];
     let warned = [
-        "XC11 several rules collect kind `file` with different patterns; only the last pattern is \
-            used: /y/",
+        "XC11 the mgmt-style rules for `file` have different `pattern` values; only the last value \
+         is used: /y/",
     ];
     let (x, y) = (rule("file", "/x/"), rule("file", "/y/"));
     let cases: [(Vec<CollectRule>, &[&str]); 5] = [
@@ -235,8 +235,8 @@ fn legacy_rule_refuses_powerful_kinds() {
         let collection =
             collect(&[exec(from), export("h1", "/tmp/x", &[])], &[plain("exec"), plain("file")]);
         let wanted = format!(
-            "XC06 exec[x] from {from} is not applied: `exec` is a dangerous kind. To accept the \
-             export, use a collect rule that has `allow: [power]` and no `pattern`"
+            "XC06 exec[x] from {from} is not applied: `exec` is a dangerous kind. To accept it, \
+             replace the mgmt-style collect rule with a rule that has `allow: [power]`"
         );
         assert_eq!(collection.messages, [wanted]);
         assert_eq!(ids(&collection), ["file[/tmp/x]"]);
@@ -274,7 +274,8 @@ fn legacy_rule_holds_conflicting_exports() {
         [motd("web2", "two"), motd("web1", "one"), export("web1", "/tmp/x", &[("content", "")])];
     let collection = collect(&exports, &[plain("file")]);
     let wanted =
-        ["XC01 file[motd] is left unchanged: the exports from web1 and web2 differ in content"];
+        ["XC01 file[motd] is left unchanged, because the exports from web1 and web2 differ in \
+          content"];
     assert_eq!(ids(&collection), ["file[/tmp/x]"]);
     assert_eq!(collection.messages, wanted);
     assert!(collection.held[0].code.degrades());
@@ -302,7 +303,7 @@ fn legacy_rule_lets_local_resource_win() {
     assert!(collection.resources.is_empty());
     assert_eq!(
         collection.messages,
-        ["XC02 file[motd] from web1 is ignored: a local resource has the same name"]
+        ["XC02 file[motd] from web1 is ignored, because a local resource has the same name"]
     );
     let equal = run(&exports[1..], &[plain("file")], &me, &local, &[]);
     assert_eq!(
@@ -320,7 +321,8 @@ fn legacy_rule_holds_two_exports_of_one_path() {
     assert!(collection.resources.is_empty());
     assert_eq!(
         collection.messages,
-        ["XC03 file[a] and file[b] manage the same path /srv/x; no change is applied"]
+        ["XC03 file[a] and file[b] would write to the same path /srv/x, so their changes are not \
+          applied"]
     );
     assert_eq!(collection.held.len(), 2);
 
@@ -345,16 +347,24 @@ fn unknown_kind_field_or_record_holds_only_itself() {
         export("h1", "a", &[("path", "/a"), ("colour", "red")]),
         with_content("h1", "file", "b", Content::Fields(typed)),
         with_content("h1", "warp", "c", Content::Fields(Fields::new())),
-        with_content("h1", "file", "d", Content::Unknown("record version 9".into())),
-        with_content("h1", "file", "e", Content::Broken("the record has no fields".into())),
+        with_content(
+            "h1",
+            "file",
+            "d",
+            Content::Unknown(
+                "it uses version 9 of the export format; upgrade quorate on this host".into(),
+            ),
+        ),
+        with_content("h1", "file", "e", Content::Broken("its fields are missing".into())),
     ];
     let collection = collect(&exports, &[plain("file")]);
     assert_eq!(ids(&collection), ["file[/tmp/x]"]);
     let wanted = [
         "XC07 file[a] from h1 is not applied: unknown field `colour`",
         "XC07 file[b] from h1 is not applied: the field `content` must be text, not a list",
-        "XC07 file[e] from h1 is not applied: the export is unusable (the record has no fields)",
-        "XC12 file[d] from h1 is ignored: this agent cannot read record version 9",
+        "XC07 file[e] from h1 is not applied: the export is unusable (its fields are missing)",
+        "XC12 file[d] from h1 is ignored: it uses version 9 of the export format; upgrade quorate \
+         on this host",
         "XC12 warp[c] from h1 is ignored: this version of quorate does not know its kind",
     ];
     assert_eq!(collection.messages, wanted);
@@ -364,6 +374,13 @@ fn unknown_kind_field_or_record_holds_only_itself() {
 fn export_with_invalid_fields_is_held_with_reason() {
     let collection = collect(&[export("h1", "a", &[("path", "relative")])], &[plain("file")]);
     assert_eq!(collection.held[0].code, ReasonCode::Xc07);
+    assert!(collection.messages[0].contains("is not absolute"), "{:?}", collection.messages);
+}
+
+#[test]
+fn long_value_does_not_hide_the_cause() {
+    let path = "relative/".repeat(10) + "file";
+    let collection = collect(&[export("h1", "a", &[("path", &path)])], &[plain("file")]);
     assert!(collection.messages[0].contains("is not absolute"), "{:?}", collection.messages);
 }
 
@@ -469,9 +486,9 @@ fn legacy_rule_refuses_reading_or_removing_local_files() {
         collection.messages,
         [
             "XC06 file[/x/d/] from h1 is not applied: `recurse` can remove files on this host. To \
-             accept the export, use a collect rule that has `allow: [remove]` and no `pattern`",
+             accept it, replace the mgmt-style collect rule with a rule that has `allow: [remove]`",
             "XC06 file[/x/f] from h1 is not applied: `source` reads files on this host. To accept \
-             the export, use a collect rule that has `allow: [local-source]` and no `pattern`",
+             it, replace the mgmt-style collect rule with a rule that has `allow: [local-source]`",
         ]
     );
 }

@@ -87,8 +87,8 @@ fn too_few_exports_keep_last_set() {
     assert_eq!(kept.resources, good.resources);
     assert_eq!(
         kept.messages,
-        ["XC08 rule `r` expects at least 2 exports, but finds 1; it keeps the 2 exports that it \
-          collected earlier"]
+        ["XC08 rule `r` expects at least 2 exports, but finds 1; it keeps applying the 2 exports \
+          that it collected earlier"]
     );
     site.exports.push(lost);
     assert_eq!(site.run(), good, "the message ends when the export returns");
@@ -111,8 +111,8 @@ fn too_many_exports_keep_last_set() {
     assert_eq!(ids(&found), ["file[a]"]);
     assert_eq!(
         found.messages,
-        ["XC08 rule `r` expects at most 1 export, but finds 2; it keeps the export that it \
-          collected earlier"]
+        ["XC08 rule `r` expects at most 1 export, but finds 2; it keeps applying the export that \
+          it collected earlier"]
     );
 }
 
@@ -127,7 +127,8 @@ fn frozen_resource_stays_after_withdrawal() {
     assert_eq!(ids(&found), ["file[a]"], "a frozen resource keeps its target");
     assert_eq!(
         found.messages,
-        ["XC03 file[a] and file[other] manage the same path /etc/a; no change is applied"]
+        ["XC03 file[a] and file[other] would write to the same path /etc/a, so their changes are \
+          not applied"]
     );
     let mut site = files(vec![file("web1", "a", "/etc/a")], &["rule: r"]);
     site.previous = site.run().resources;
@@ -177,15 +178,15 @@ fn bad_path_holds_only_the_gathered_resource() {
     let found = site(exports.clone(), &rule).run();
     assert_eq!(
         found.messages,
-        ["XC04 file[up] is rejected by rule `r`: \"../etc\" is not a plain file or \
-             directory name"]
+        ["XC04 file[up] is rejected by rule `r`: the template cannot insert \"../etc\" into a \
+          path: the names `.` and `..` are not allowed"]
     );
     assert_eq!(ids(&found), ["noop[n]"]);
     exports[0].labels.clear();
     let found = site(exports, &rule).run();
     assert_eq!(found.messages.len(), 1);
     assert!(
-        found.messages[0].starts_with("XC05 file[up] is rejected by rule `r`: "),
+        found.messages[0].starts_with("XC05 file[up] is rejected by rule `r`: template error: "),
         "{:?}",
         found.messages
     );
@@ -236,7 +237,7 @@ fn gathered_resource_keeps_last_value_on_template_error() {
     let held = site.run();
     assert_eq!(held.resources, first.resources, "its last good value");
     assert!(
-        held.messages[0].starts_with("XC05 file[up] is rejected by rule `r`: "),
+        held.messages[0].starts_with("XC05 file[up] is rejected by rule `r`: template error: "),
         "{:?}",
         held.messages
     );
@@ -260,8 +261,8 @@ fn gather_error_names_the_first_export_that_causes_it() {
     let template = "{% for e in exports %}{{ e.labels.role }}{% endfor %}";
     for unlabelled in [&[1][..], &[2, 4], &[3], &[4, 5], &[5]] {
         let wanted = format!(
-            "XC05 file[up] is rejected by rule `r`: the template uses `e.labels.role`, which the \
-             export kv[up] from web{} lacks",
+            "XC05 file[up] is rejected by rule `r`: template error: e.labels.role is undefined for \
+             kv[up], which web{} exports",
             unlabelled[0]
         );
         assert_eq!(messages_of_gather(template, unlabelled), [wanted]);
@@ -270,7 +271,7 @@ fn gather_error_names_the_first_export_that_causes_it() {
 
 #[test]
 fn gather_error_blames_no_export_for_a_label_of_this_host() {
-    let wanted = "XC05 file[up] is rejected by rule `r`: me.labels.dc is undefined";
+    let wanted = "XC05 file[up] is rejected by rule `r`: template error: me.labels.dc is undefined";
     assert_eq!(messages_of_gather("{{ me.labels.dc }}", &[]), [wanted]);
     let in_loop = "{% for e in exports %}{{ me.labels.dc }}{% endfor %}";
     assert_eq!(messages_of_gather(in_loop, &[]), [wanted]);
@@ -294,8 +295,8 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
     };
     assert_eq!(step(10, 0, &[]), (10, vec![], None, false));
     assert_eq!(step(5, 1, &[]), (5, vec![], None, false), "a drop by half is allowed");
-    let wanted = "XC08 rule `r` has lost 4 of 5 exports, more than `max_drop` allows; it keeps \
-        the 5 exports that it collected earlier";
+    let wanted = "XC08 rule `r` found 1 export instead of 5, and this drop exceeds `max_drop`; it \
+        keeps applying the 5 exports that it collected earlier";
     assert_eq!(step(1, 2, &[]), (5, vec![wanted.to_owned()], Some(62), true));
     assert_eq!(step(1, 61, &[]).0, 5);
     assert_eq!(step(1, 62, &[]), (1, vec![], None, false), "the set was kept for a minute");

@@ -402,8 +402,8 @@ fn removal_continues_while_rule_keeps_its_last_set() {
     agent.hears(&[]);
     let found = agent.at(2);
     assert_eq!(found.resources, before.resources);
-    let held = "XC08 rule `r` expects at least 1 export, but finds 0; it keeps the export that it \
-        collected earlier";
+    let held = "XC08 rule `r` expects at least 1 export, but finds 0; it keeps applying the export \
+        that it collected earlier";
     assert_eq!(found.messages, [held]);
 }
 

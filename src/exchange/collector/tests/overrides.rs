@@ -29,8 +29,8 @@ fn templates_make_name_and_path() {
 #[test]
 fn template_with_slash_in_path_segment_is_refused() {
     let found = with(VHOSTS, vec![vhost("../x"), vhost("good")]).run();
-    let wanted = "XC04 file[web1-../x] from web1 is rejected by rule `r`: \"../x\" is not a \
-        plain file or directory name";
+    let wanted = "XC04 file[web1-../x] from web1 is rejected by rule `r`: the template cannot \
+        insert \"../x\" into a path: the names `.` and `..` are not allowed";
     assert_eq!(found.messages, [wanted]);
     assert_eq!(ids(&found), ["file[web1-good]"]);
 }
@@ -55,8 +55,8 @@ fn first_matching_rule_takes_export_unless_not_last() {
     assert_eq!(ids(&files(a(), &both).run()), ["file[a]", "file[second]"]);
     let same = ["rule: r1, final: false", "rule: r2, set: {content: B}"];
     let found = files(a(), &same).run();
-    let wanted = "XC01 file[a] is left unchanged by rules `r1` and `r2`: the exports from web1 \
-        differ in content";
+    let wanted = "XC01 file[a] is left unchanged, because the exports from web1 differ in content \
+        (rules `r1` and `r2`)";
     assert_eq!(found.messages, [wanted]);
     assert!(found.resources.is_empty());
 }
@@ -118,7 +118,8 @@ fn missing_label_holds_only_its_export() {
     assert_eq!(ids(&found), ["file[a]"]);
     assert_eq!(
         found.messages,
-        ["XC05 file[b] from web2 is rejected by rule `r`: labels.mode is undefined"]
+        ["XC05 file[b] from web2 is rejected by rule `r`: template error: labels.mode is \
+             undefined"]
     );
     assert!(found.held[0].code.degrades());
 }

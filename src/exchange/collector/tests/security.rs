@@ -84,8 +84,9 @@ fn rule_for_powerful_kind_needs_host_filter() {
 fn powerful_kind_needs_authenticated_exporter() {
     let mut site = site(vec![exec()], EXEC);
     let refused =
-        ["XC06 exec[x] from deploy1 is rejected by rule `r`: deploy1 is not authenticated; see \
-         `quorate cluster auth enable`"];
+        ["XC06 exec[x] from deploy1 is rejected by rule `r`: this kind of resource is accepted \
+          only from authenticated hosts, and deploy1 is not authenticated. To turn on \
+          authentication, run `quorate cluster auth enable`"];
     assert_eq!(site.run().messages, refused);
     let info = HostInfo { authenticated: true, ..HostInfo::default() };
     site.hosts.insert(host("deploy1"), info);
@@ -226,7 +227,7 @@ fn uncompilable_host_pattern_affects_only_its_export() {
         assert_eq!(ids(&super::site(exports, rules).run()), ["file[a]"], "{rules}");
     }
     let found = mistakes(&format!("resources: {{noop: [{{name: n, hosts: [\"{deep}\"]}}]}}\n"));
-    assert!(found[0].contains("is too large or has too many braces"), "{found:?}");
+    assert!(found[0].contains("is too complex"), "{found:?}");
 }
 
 #[test]
@@ -237,7 +238,9 @@ fn gathered_resource_needs_same_consents() {
         format!("collect:\n- {{{head}, {gather}}}\n")
     };
     let exports = || vec![export("h9", "kv[k]", &[("m", "4755")], &[("value", "; evil")])];
-    let refused = ["XC06 exec[up] is rejected by rule `r`: h9 is not authenticated; see \
+    let refused =
+        ["XC06 exec[up] is rejected by rule `r`: this kind of resource is accepted only \
+        from authenticated hosts, and h9 is not authenticated. To turn on authentication, run \
         `quorate cluster auth enable`"];
     assert_eq!(super::site(exports(), &rule("power")).run().messages, refused);
     assert_eq!(ids(&super::site(exports(), &rule("power, unauthenticated")).run()), ["exec[up]"]);

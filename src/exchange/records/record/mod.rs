@@ -24,8 +24,9 @@ use crate::spec::{Fields, HostSelector, Value};
 /// this version.
 ///
 /// If an export record uses a newer feature, the record gets a higher version. Older agents then
-/// skip the record. For example, an old agent does not know about recipient lists. Without the
-/// higher version, that agent would apply exports that are meant for other hosts.
+/// skip the record. For example, a record can list the hosts that may collect the export, but an
+/// old agent does not know this feature. Without the higher version, the old agent would apply
+/// exports that are meant for other hosts.
 pub(super) const VERSION: u64 = 1;
 /// The format version of records that have labels or are restricted to certain hosts.
 const VERSION_WITH_TERMS: u64 = 2;
@@ -213,7 +214,7 @@ fn written_at(session: &str) -> Option<u64> {
 pub fn decode(kind: &str, bytes: &[u8]) -> Decoded {
     if bytes.len() > RECORD_BYTES_MAX {
         let (bytes, most) = (bytes.len(), RECORD_BYTES_MAX);
-        let why = format!("the record has {bytes} bytes; the limit is {most}");
+        let why = format!("it has {bytes} bytes; the limit is {most}");
         return unreadable(broken(why));
     }
     decode_any(kind, bytes)
@@ -246,9 +247,13 @@ fn read(kind: &str, bytes: &[u8]) -> Result<Decoded, Content> {
     let form = match &version {
         Some(Json::Number(version)) => match version.as_u64() {
             Some(form @ VERSION..=VERSION_WITH_SEAL) => form,
-            _ => return Err(Content::Unknown(format!("record version {version}"))),
+            _ => {
+                return Err(Content::Unknown(format!(
+                    "it uses version {version} of the export format; upgrade quorate on this host"
+                )));
+            }
         },
-        _ => return Err(broken("the record has no version")),
+        _ => return Err(broken("its format version is missing")),
     };
     let schema = text(&mut map, "schema")?;
     let life = life(form, &text(&mut map, "life")?)?;
@@ -269,7 +274,7 @@ fn read(kind: &str, bytes: &[u8]) -> Result<Decoded, Content> {
         _ => None,
     };
     if let Some(key) = map.keys().next() {
-        return Err(broken(format!("the record has the unknown key `{}`", shown(key))));
+        return Err(broken(format!("it has the unknown key `{}`", shown(key))));
     }
     let about = About { labels: &labels, to: &to, seal: seal.as_ref() };
     let checked = check_schema(kind, &schema).and_then(|()| said.check(&declared, about));
@@ -290,7 +295,7 @@ impl StoredFields {
     fn of(map: &mut serde_json::Map<String, Json>) -> Result<Self, Content> {
         match map.remove("fields") {
             Some(Json::Object(fields)) => Ok(StoredFields::Inline(fields)),
-            _ => Err(broken("the record has no fields")),
+            _ => Err(broken("its fields are missing")),
         }
     }
 
@@ -326,8 +331,13 @@ fn check_schema(kind: &str, schema: &str) -> Result<(), Content> {
     let version = schema.strip_prefix(kind).and_then(|rest| rest.strip_prefix('@'));
     match version.map(str::parse::<u64>) {
         Some(Ok(SCHEMA)) => Ok(()),
-        Some(Ok(version)) => Err(Content::Unknown(format!("schema {kind}@{version}"))),
-        _ => Err(broken(format!("its schema is `{}`, but its kind is `{kind}`", shown(schema)))),
+        Some(Ok(version)) => Err(Content::Unknown(format!(
+            "it uses version {version} of the `{kind}` format; upgrade quorate on this host"
+        ))),
+        _ => Err(broken(format!(
+            "it has the format `{}`, which does not fit a `{kind}` resource",
+            shown(schema)
+        ))),
     }
 }
 
@@ -337,20 +347,20 @@ fn life(form: u64, text: &str) -> Result<Life, Content> {
         Some(life) => return Ok(life),
         None => {}
     }
-    Err(broken(format!("`{}` is not a valid lifetime", shown(text))))
+    Err(broken(format!("its `lifetime` has the invalid value `{}`", shown(text))))
 }
 
 fn generation(map: &mut serde_json::Map<String, Json>) -> Result<u64, Content> {
     let value = map.remove("gen").as_ref().and_then(Json::as_u64);
     value
         .filter(|value| *value <= GENERATION_MAX)
-        .ok_or_else(|| broken("the record has no generation number"))
+        .ok_or_else(|| broken("its generation number is missing"))
 }
 
 pub(super) fn text(map: &mut serde_json::Map<String, Json>, key: &str) -> Result<String, Content> {
     match map.remove(key) {
         Some(Json::String(text)) => Ok(text),
-        _ => Err(broken(format!("the record has no string field `{key}`"))),
+        _ => Err(broken(format!("the key `{key}` is missing or is not text"))),
     }
 }
 
@@ -453,7 +463,10 @@ impl Body {
     /// Returns a placeholder that stands in for the export's fields until this host has fetched
     /// them.
     pub fn unread(&self) -> Content {
-        Content::Unknown(format!("the content ({} bytes), which is not downloaded yet", self.size))
+        Content::Unknown(format!(
+            "this host has not downloaded its content yet ({} bytes)",
+            self.size
+        ))
     }
 }
 
@@ -484,7 +497,7 @@ pub(crate) fn named_body(map: &mut serde_json::Map<String, Json>) -> Result<Body
         return Err(broken("the checksum of its content is not valid"));
     }
     let size = map.remove("size").as_ref().and_then(Json::as_u64);
-    let size = size.ok_or_else(|| broken("the record does not state the size of its content"))?;
+    let size = size.ok_or_else(|| broken("the size of its content is missing"))?;
     match usize::try_from(size) {
         Ok(size) if (1..=BODY_BYTES_MAX).contains(&size) => Ok(Body { digest, size }),
         _ => Err(broken(format!(
@@ -553,16 +566,16 @@ impl Seal {
         let hosts = self.keys.keys().all(|host| HostName::parse(host).is_ok() && named(host));
         hosts
             .then_some(())
-            .ok_or_else(|| broken("it is encrypted for a host that is missing from its `to` list"))
+            .ok_or_else(|| broken("its encryption keys do not match the hosts in its `to` list"))
     }
 
     /// Splits stored fields into the readable fields and the ciphertext.
     pub(in crate::exchange) fn content(&self, mut fields: Fields) -> Content {
         let Some(Value::Str(bytes)) = fields.remove(SEALED) else {
-            return broken("the encrypted fields of the record are missing");
+            return broken("its encrypted data is missing");
         };
         if fields.keys().any(|name| self.fields.contains(name)) {
-            return broken("a field of the record is both encrypted and in plain text");
+            return broken("it contains one field twice: once encrypted, and once in plain text");
         }
         Content::Sealed(Arc::new(Sealed { open: fields, seal: self.clone(), bytes }))
     }
@@ -583,7 +596,8 @@ pub(crate) fn named_seal(
     map: &mut serde_json::Map<String, Json>,
     to: &HostSelector,
 ) -> Result<Seal, Content> {
-    let seal = map.remove("seal").ok_or_else(|| broken("the record has no `seal`"))?;
+    let seal =
+        map.remove("seal").ok_or_else(|| broken("the list of its encrypted fields is missing"))?;
     let seal: Seal = serde_json::from_value(seal)
         .map_err(|_| broken("the list of encrypted fields and their recipients is not valid"))?;
     seal.check(to)?;
@@ -687,9 +701,7 @@ pub(crate) fn of_wire(to: To) -> Result<HostSelector, Content> {
 fn matcher(label: Label) -> Result<Matcher, Content> {
     Ok(match label {
         Label::Exists(_) => {
-            return Err(broken(
-                "its `to` list combines `exists` with another condition on the same label",
-            ));
+            return Err(broken("its `to` setting has an invalid condition on a label"));
         }
         Label::Is(text) => Matcher::Is(text),
         Label::Glob(text) => Matcher::Glob(text),
@@ -712,7 +724,7 @@ pub(crate) type Terms = (BTreeMap<String, String>, HostSelector);
 /// Reads the export's labels and recipients from a record.
 pub(crate) fn terms(map: &mut serde_json::Map<String, Json>) -> Result<Terms, Content> {
     let mut part =
-        |key: &str| map.remove(key).ok_or_else(|| broken(format!("the record has no `{key}`")));
+        |key: &str| map.remove(key).ok_or_else(|| broken(format!("the key `{key}` is missing")));
     let labels =
         serde_json::from_value(part("labels")?).map_err(|_| broken("its labels are not text"))?;
     let to: To =

@@ -98,9 +98,19 @@ fn record_has_one_form() {
 
 #[test]
 fn newer_record_version_is_unknown_and_not_invalid() {
-    assert_eq!(decode("file", b"{\"v\":9}").content, Content::Unknown("record version 9".into()));
+    assert_eq!(
+        decode("file", b"{\"v\":9}").content,
+        Content::Unknown(
+            "it uses version 9 of the export format; upgrade quorate on this host".into()
+        )
+    );
     let newer = edited(|map| drop(map.insert("schema".into(), "file@3".into())));
-    assert_eq!(newer.content, Content::Unknown("schema file@3".into()));
+    assert_eq!(
+        newer.content,
+        Content::Unknown(
+            "it uses version 3 of the `file` format; upgrade quorate on this host".into()
+        )
+    );
     assert_eq!(newer.generation, 17, "the generation is read even if the fields are unreadable");
 }
 
@@ -109,20 +119,26 @@ fn invalid_record_says_why() {
     let cases: [(&str, Decoded); 12] = [
         ("not a JSON object", decode("file", b"")),
         ("not a JSON object", decode("file", b"[1]")),
-        ("no version", decode("file", b"{}")),
-        ("no version", edited(|map| drop(map.insert("v".into(), "1".into())))),
+        ("format version is missing", decode("file", b"{}")),
+        ("format version is missing", edited(|map| drop(map.insert("v".into(), "1".into())))),
         ("the limit is 65536", decode("file", &vec![b' '; RECORD_BYTES_MAX + 1])),
         ("unknown key `to`", edited(|map| drop(map.insert("to".into(), "h2".into())))),
-        ("no string field `session`", edited(|map| drop(map.remove("session")))),
-        ("no generation", edited(|map| drop(map.insert("gen".into(), u64::MAX.into())))),
-        ("not a valid lifetime", edited(|map| drop(map.insert("life".into(), "10m".into())))),
-        ("no fields", edited(|map| drop(map.insert("fields".into(), Json::Null)))),
+        ("`session` is missing or is not text", edited(|map| drop(map.remove("session")))),
+        (
+            "generation number is missing",
+            edited(|map| drop(map.insert("gen".into(), u64::MAX.into()))),
+        ),
+        (
+            "`lifetime` has the invalid value",
+            edited(|map| drop(map.insert("life".into(), "10m".into()))),
+        ),
+        ("its fields are missing", edited(|map| drop(map.insert("fields".into(), Json::Null)))),
         (
             "checksum does not match",
             edited(|map| drop(map.insert("digest".into(), "sha256:00".into()))),
         ),
         (
-            "its schema is `exec@1`, but its kind is `file`",
+            "it has the format `exec@1`, which does not fit a `file` resource",
             edited(|map| drop(map.insert("schema".into(), "exec@1".into()))),
         ),
     ];

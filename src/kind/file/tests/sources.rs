@@ -164,7 +164,7 @@ async fn file_and_directory_replace_each_other_only_with_force() {
     let directory = [("state", "exists")];
     assert!(scene.go("d/", &directory).await.unwrap_err().contains("add `force: true`"));
     let forced = [("state", "exists"), ("force", "true")];
-    assert_eq!(changed(scene.go("d/", &forced).await), "removed, directory created");
+    assert_eq!(changed(scene.go("d/", &forced).await), "old file removed, directory created");
     assert!(scene.path("d").is_dir());
 }
 
@@ -177,7 +177,10 @@ async fn directory_stays_until_its_replacement_is_written() {
     let forced = [("source", source), ("force", "true"), ("recurse", "true")];
     if Path::new(source).exists() {
         let error = scene.go("d", &forced).await.unwrap_err();
-        assert!(error.contains("the source does not have the expected size"), "{error}");
+        assert!(
+            error.contains("the source is longer or shorter than its reported size"),
+            "{error}"
+        );
         assert_eq!(scene.read("d/in/it"), "kept");
     }
     scene.manage(&["d", "d/in/it"]);
@@ -190,7 +193,11 @@ async fn directory_stays_until_its_replacement_is_written() {
     fs::remove_file(scene.path("d")).unwrap();
     fs::create_dir(scene.path("d")).unwrap();
     let forced = [("content", "x"), ("force", "true")];
-    assert_eq!(changed(scene.go("d", &forced).await), "removed, file created", "empty directory");
+    assert_eq!(
+        changed(scene.go("d", &forced).await),
+        "empty directory removed, file created",
+        "empty directory"
+    );
 }
 
 #[tokio::test]
@@ -291,7 +298,10 @@ async fn source_with_a_wrong_size_is_copied_once_or_rejected() {
     let page = Path::new("/sys/kernel/mm/transparent_hugepage/enabled");
     if page.exists() {
         let error = scene.go("s", &[("source", page.to_str().unwrap())]).await.unwrap_err();
-        assert!(error.contains("the source does not have the expected size"), "{error}");
+        assert!(
+            error.contains("the source is longer or shorter than its reported size"),
+            "{error}"
+        );
         assert!(!scene.path("s").exists());
     }
 }

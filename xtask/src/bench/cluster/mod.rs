@@ -49,23 +49,23 @@ pub(super) struct Options {
     ///   A26         soak test (optional)
     ///   A27         a deploy reaches all hosts (optional)
     ///   A28         memory use after many deploys (optional)
-    ///   G16         time to form a cluster, add voters and replace
-    ///               the leader, with short etcd timeouts
+    ///   G16         a cluster forms, grows and loses its leader (short etcd timeouts)
     ///
     /// Measurements of `bench collect`:
-    ///   S11          time for an export to reach other hosts
+    ///   S11          an export reaches other hosts
     ///   S12          one host has many exports
     ///   G14          a single change among ten thousand exports
-    ///   containers   time for an export to reach another container (optional)
+    ///   containers   an export reaches another container (optional)
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "ROWS")]
     pub(super) rows: Vec<String>,
-    /// With `cluster`: measure without TLS
+    /// For `bench cluster`: measure without TLS
     #[arg(long)]
     plain: bool,
-    /// With `cluster`: random seed of the first round; each further round adds 1
+    /// For `bench cluster`: the random seed of the first round. The seed increases by 1 in each
+    /// round
     #[arg(long, default_value = "1", value_name = "N")]
     seed: u64,
-    /// Number of agents, including the voters, in the test with many agents (`--rows A25`)
+    /// Total number of agents in measurement A25, including the voters
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(4..=1_000))]
     agents: u16,
     /// Duration of the soak test, which you select with `--rows A26`
@@ -175,7 +175,7 @@ impl Bench {
         Ok(tempfile::Builder::new().prefix("run-").tempdir_in(&self.folder)?.keep())
     }
 
-    /// Repeats a measurement for each round.
+    /// Calls the given closure once per round, and returns the results of all rounds.
     fn times<T>(&self, mut once: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<Vec<T>> {
         (0..self.rounds).map(|_| once()).collect()
     }

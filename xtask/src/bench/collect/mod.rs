@@ -27,17 +27,16 @@ use crate::processes::agent::Agent;
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Options {
-    /// With `collect`: how many hosts collect the exports, as a list such as `1,10`
+    /// For `bench collect`: the numbers of collecting hosts to test, such as `1,10`
     ///
     /// Benchmark S11 runs once for each number in the list. It measures how fast an export reaches
     /// that many hosts. Benchmark G14 uses only the largest number.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 3, 10, 30, 100])]
     #[arg(value_name = "NUMBERS", value_parser = clap::value_parser!(u16).range(1..=200))]
     collectors: Vec<u16>,
-    /// With `collect`: how many exports a single host publishes, as a list such as `10,100`
+    /// For `bench collect`: the numbers of exports per host to test, such as `10,100`
     ///
-    /// Benchmark S12 (one host has many exports) runs once for each number in the list. Other
-    /// benchmarks ignore this option.
+    /// Benchmark S12 runs once for each number in the list. Other benchmarks ignore this option.
     #[arg(long, value_delimiter = ',', default_values_t = [10, 100, 1_000, 10_000])]
     #[arg(value_name = "NUMBERS")]
     exports: Vec<usize>,
@@ -152,9 +151,9 @@ impl Bench {
     /// rounds. If there are several hosts (`n` > 1), there is a third row. That row uses only the
     /// slowest host of each round, and shows the median time.
     ///
-    /// The parameter `limit` holds the times of the baseline measurement. That measurement replaces
-    /// each agent with an etcd client. The client only watches a key and writes each change to a
-    /// file.
+    /// `ours` holds the times of the agents, and `limit` holds the times of the baseline. In the
+    /// baseline, each agent is replaced by an etcd client that only watches a key and writes each
+    /// change to a file.
     fn add_times(
         &mut self,
         names: [&'static str; 3],

@@ -26,10 +26,10 @@ use super::table::{self, Row};
 /// The options of `cargo xtask bench engine`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Options {
-    /// With `engine`: finish sooner by using smaller graphs and fewer rounds
+    /// For `bench engine`: use smaller graphs and fewer rounds, to finish sooner
     #[arg(long)]
     quick: bool,
-    /// With `engine`: run only these scenarios, for example `S1,S7`
+    /// For `bench engine`: run only these scenarios, for example `S1,S7`
     ///
     /// Scenarios:
     ///   S1  first apply
@@ -43,11 +43,11 @@ pub(super) struct Options {
     ///   S9  idle agent
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "NAMES")]
     only: Vec<String>,
-    /// With `engine`: graph sizes to measure, as numbers of resources [default:
+    /// For `bench engine`: graph sizes to measure, as numbers of resources [default:
     /// 100,1000,10000]
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS")]
     sizes: Vec<usize>,
-    /// In `bench engine`, include CFEngine, Puppet and Salt even for large graphs. This takes
+    /// For `bench engine`: measure CFEngine, Puppet and Salt on the large graphs too. This takes
     /// minutes
     #[arg(long)]
     all_peers: bool,

@@ -11,10 +11,10 @@ use crate::book::chapter::block::{Action, Chapter};
 use crate::book::problem::{At, Problem};
 use crate::project::AGENT;
 
-/// The command that starts the toolkit.
+/// The command that starts the toolkit, which is this program (xtask).
 const TOOLKIT: &str = "cargo xtask";
 
-/// The commands and flags of the toolkit and the agent.
+/// The subcommands and flags of `cargo xtask` (the toolkit) and of `quorate` (the agent).
 #[derive(Clone, Debug)]
 pub(crate) struct Programs {
     toolkit: Verbs,
@@ -73,8 +73,8 @@ impl Programs {
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
             // The flag exists, but only for commands that the page does not mention. Report an
-            // error, because the page may be outdated. For example, the page may use the old name
-            // of a renamed flag. An unrelated command may still have a flag with that name.
+            // error, because the page may be outdated. For example, the flag that the page means
+            // may have been renamed, while an unrelated command still has a flag with the old name.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"
@@ -88,9 +88,9 @@ impl Programs {
     /// Detects a command that lacks the program name, such as `cluster size 3`. Returns the full
     /// form for the error message, here `quorate cluster size 3`.
     ///
-    /// Chapters must include the program name, because this module recognises commands by that
-    /// name. If the name is missing, the command is not checked. Nobody would then notice an
-    /// outdated command.
+    /// This module recognises a command by its program name. A command without the program name
+    /// would escape the check, and could become outdated unnoticed. So chapters must always include
+    /// the program name.
     fn shortened(&self, code: &str) -> Option<String> {
         let mut words = code.split_whitespace();
         let (verb, next) = (words.next()?, words.next()?);

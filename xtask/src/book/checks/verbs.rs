@@ -1,5 +1,5 @@
-//! The commands and flags of a program as a tree. The toolkit's tree comes from its clap
-//! definition. The agent's tree comes from its shell completions.
+//! Represents the subcommands and flags of a program as a tree. The tree for `cargo xtask` is built
+//! from its clap definition. The tree for `quorate` is built from its shell completion script.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +36,7 @@ struct Options<'a> {
 }
 
 impl Verbs {
-    /// Builds the tree from the toolkit's clap definition.
+    /// Builds the tree from the clap definition of `cargo xtask`.
     pub(crate) fn of_command(command: &clap::Command) -> Verbs {
         let mut verbs = Verbs::default();
         verbs.add(command, &BTreeMap::new());

@@ -34,31 +34,32 @@ use crate::paths::{self, Exit};
 /// Which chapters to run, and how to report the results.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Options {
-    /// Run only this page; may be given several times
+    /// Run only this chapter or example; may be given several times
     #[arg(long, value_name = "NAME")]
     pub(crate) chapter: Vec<String>,
-    /// Run only the page that contains this code block, and stop after the block; `cargo xtask
-    /// book list` shows the IDs
+    /// Run a chapter or example up to and including this code block. `cargo xtask book list` shows
+    /// the IDs of the blocks
     #[arg(long, value_name = "ID")]
     pub(crate) block: Option<String>,
-    /// Run only the page that contains this code block. Earlier blocks run too, but their output is
-    /// not checked
+    /// Check a chapter or example from this code block onwards. Earlier blocks run too, but their
+    /// output is not checked
     #[arg(long, value_name = "ID")]
     pub(crate) from_block: Option<String>,
-    /// Continue even if a block has unexpected output or a page cannot run
+    /// Continue even if a command prints unexpected output, or a chapter or example cannot run
     #[arg(long)]
     pub(crate) keep_going: bool,
-    /// At the end, retry the failed pages one at a time; a page passes if its retry passes
+    /// At the end, run each failed chapter or example once more, on its own. Only this second
+    /// result counts
     #[arg(long)]
     pub(crate) again: bool,
-    /// Run the selected pages N times
+    /// Run the selected chapters or examples N times
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) repeat: u32,
-    /// Also run pages that have not changed since they last passed
+    /// Run everything, even chapters and examples that have passed and are unchanged
     #[arg(long)]
     pub(crate) no_cache: bool,
-    /// How many pages to run at the same time
+    /// How many chapters or examples to run at the same time
     #[arg(long, value_name = "N", default_value_t = parallel::JOBS,
         value_parser = clap::value_parser!(u8).range(1..=8))]
     pub(crate) jobs: u8,
@@ -90,7 +91,8 @@ pub(crate) struct Played {
     pub(crate) drifts: Vec<Drift>,
     /// Whether the chapter was skipped because it passed before and has not changed.
     pub(crate) known: bool,
-    /// The requirement that this machine does not meet. `None` if the chapter can run here.
+    /// Why the chapter cannot run on this machine: the requirement that the machine does not meet.
+    /// `None` if the chapter can run.
     pub(crate) lacking: Option<String>,
 }
 
@@ -509,9 +511,8 @@ pub(crate) fn bless(
 /// Makes the output of a run the new expected output. Writes that output into the chapter's text
 /// and into the chapter's record file. Returns whether all of the output was written.
 ///
-/// Before the run, the caller must read each file that the chapter displays or copies to a node.
-/// The parameter `files` holds the contents that the caller read. This function can then detect
-/// whether a file was edited during the run.
+/// `files` holds the files that the chapter displays or copies to a node. The caller must read them
+/// before the run, so that this function can detect whether a file was edited during the run.
 pub(crate) fn accept(
     library: &Library,
     played: &mut Played,

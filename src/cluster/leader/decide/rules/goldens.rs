@@ -95,8 +95,8 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         (outcome(seen(1), waits), "add s"),
         (
             outcome(DecisionInput { desired: 5, ..seen(3) }, waits),
-            "s stays a spare: 4 voters are no safer than 3 voters; with one more host, the cluster \
-             grows to 5 voters",
+            "s stays a spare: 4 voters would tolerate no more failures than the current 3 voters. \
+             If you add another host, the cluster grows to 5 voters",
         ),
         (outcome(seen(3), busy), "s waiting for another membership change to finish (removing h9)"),
         (
@@ -162,7 +162,10 @@ fn learner_gets_a_reason_for_its_missing_vote() {
             "h9 must run stably for 10 s before it becomes a voter, because another voter is \
              unhealthy",
         ),
-        (outcome(seen(3), joins(learner(9))), "remove 9: the cluster already has enough voters"),
+        (
+            outcome(seen(3), joins(learner(9))),
+            "remove 9: it is a learner, and the cluster already has enough voters",
+        ),
         (
             outcome(seen(2), |s| {
                 s.learners = vec![learner(9)];
@@ -285,8 +288,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
                 s.voters[2].stranger = true;
                 s.floor = 3;
             }),
-            "h3 was not added by quorate and should leave, but cannot yet: the cluster must keep \
-             at least 3 voters",
+            "h3 is a voter that quorate did not add. It cannot be removed yet: the cluster must \
+             keep at least 3 voters",
         ),
         (
             outcome(seen(3), |s| {

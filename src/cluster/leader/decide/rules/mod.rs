@@ -55,10 +55,10 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
 /// Rule 3: replace a dead voter. The dead voter is normally removed before its replacement gets a
 /// vote, so that the number of voters does not grow.
 ///
-/// Sometimes no host can replace the dead voter. The voter is then removed only if its removal
-/// raises the failure tolerance. For example, a cluster with three live voters and a dead one has a
-/// quorum of three, and tolerates no failure. Without the dead voter, the quorum is two, and one
-/// voter may fail.
+/// Sometimes no host can replace the dead voter. The voter is then removed only if the removal of
+/// all dead voters would raise the failure tolerance. For example, a cluster with three live voters
+/// and a dead one has a quorum of three, and tolerates no failure. Without the dead voter, the
+/// quorum is two, and one voter may fail.
 fn dead(seen: &DecisionInput) -> Option<Action> {
     let voter = seen.voters.iter().filter(|v| v.dead).min_by_key(|v| v.id)?;
     let votes = seen.votes();
@@ -143,7 +143,7 @@ fn standby(seen: &DecisionInput) -> Option<Action> {
         let learner = seen.learners.first().filter(|_| !replaces)?;
         return Some(Action::Remove {
             id: learner.id,
-            why: "the cluster already has enough voters",
+            why: "it is a learner, and the cluster already has enough voters",
         });
     }
     (n == 1 && seen.learners.is_empty()).then(|| add(seen)).flatten()

@@ -94,7 +94,8 @@ impl Cut {
         labels
     }
 
-    /// Describes the cut. The caller prints the node's name before this text.
+    /// Describes the cut, for example "does not reach h2". The caller prints the sending node's
+    /// name before this text.
     pub(crate) fn phrase(&self) -> String {
         let peer = names::node(self.peer);
         match self.mode {
