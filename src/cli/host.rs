@@ -20,8 +20,9 @@ Examples:
   quorate host decommission web9 --undo
                                         put web9 back into service
 
-By default, any host can change any label. After `quorate cluster auth enable`, you can change \
-labels only from a host that is an etcd member.
+A standalone agent loses its labels when it restarts. In a cluster, any host can change any \
+label by default. After `quorate cluster auth enable`, you can change labels only from a host that \
+is an etcd member.
 
 Labels in a graph file:
   hosts: {labels: {role: web}}       apply a resource only on web hosts
