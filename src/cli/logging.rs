@@ -124,6 +124,12 @@ impl QuotingVisitor<'_> {
 
 impl Visit for QuotingVisitor<'_> {
     fn record_str(&mut self, field: &Field, value: &str) {
+        // A message may end with a phrase that is also a field. JSON logs need that field, but a
+        // text line would show the phrase twice.
+        let repeats = self.message.as_ref().is_some_and(|(_, text)| text.ends_with(value));
+        if repeats && value.contains(' ') {
+            return;
+        }
         self.write_message(" |");
         // `DefaultVisitor` puts quotes around the string.
         self.line.record_str(field, value);
@@ -177,6 +183,15 @@ mod tests {
         let name = "a\nINFO forged\rERROR forged";
         let log = logged(|| tracing::warn!("{name} removed"));
         assert_eq!(log, " WARN a\\nINFO forged\\rERROR forged removed\n");
+    }
+
+    #[test]
+    fn phrase_at_the_end_of_the_message_is_not_repeated() {
+        let log = logged(|| {
+            tracing::warn!(step = "create a cluster", "will create a cluster");
+            tracing::warn!(to = "h2", "moved to h2");
+        });
+        assert_eq!(log, " WARN will create a cluster\n WARN moved to h2 | to=\"h2\"\n");
     }
 
     #[test]

@@ -224,7 +224,7 @@ impl GraphFile {
         if self.error.as_ref() != Some(&refused.summary) {
             warn_each(&refused.report);
             tracing::error!(
-                "the previous graph keeps running, because loading the new one failed: {}",
+                "the reload failed, so the previous graph keeps running. Cause: {}",
                 refused.summary
             );
         }

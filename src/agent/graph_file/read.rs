@@ -262,14 +262,15 @@ fn beside(path: &Path, relative: &str) -> Result<String, String> {
     let devices = ["/dev", "/proc"].iter().any(|folder| path.starts_with(folder));
     if is_stream(path) || devices {
         return Err(format!(
-            "use an absolute path instead of {relative}, because the graph comes from standard \
-             input, /dev or /proc"
+            "{relative} is a relative path. Use an absolute path if the graph comes from \
+             standard input, /dev or /proc"
         ));
     }
     let place = std::path::absolute(path).map_err(|why| why.to_string())?;
     let folder = place.parent().unwrap_or(Path::new("/")).to_str();
     let folder = folder.ok_or(
-        "use an absolute path, because the graph file's directory has a name that is not UTF-8",
+        "this path is relative to the graph file's directory, but the name of that directory is \
+         not valid UTF-8",
     )?;
     Ok(format!("{}/{relative}", folder.trim_end_matches('/')))
 }

@@ -338,7 +338,7 @@ fn value(expr: &ast::Expr<'_>) -> Result<Value, String> {
             ValueKind::Bool => Value::Bool(of.value.is_true()),
             ValueKind::String => Value::Str(of.value.as_str().unwrap_or_default().to_owned()),
             _ => {
-                let why = "a constant must be text, a whole number, true or false";
+                let why = "a constant must be text, a whole number or a boolean";
                 Value::Int(of.value.as_i64().ok_or(why)?)
             }
         },

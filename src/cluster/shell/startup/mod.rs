@@ -99,7 +99,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         first = startup::decide(StartFacts { server: startup::Server::Nowhere, ..facts });
     }
     tracing::debug!(%facts, "checked the state of this host at startup");
-    tracing::debug!(first = first.describe(), "chose the startup action");
+    tracing::debug!(first = first.describe(), "the agent will {}", first.describe());
     judge_seeds(first, &config, mistaken.first())?;
     refuse(first, (&server, facts.data), &folder, &contact)?;
     match first {

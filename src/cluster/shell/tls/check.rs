@@ -58,7 +58,7 @@ pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, S
     match found {
         Ok(found) if found.is_empty() => Err("it contains no certificate in PEM format".into()),
         Ok(found) => Ok(found),
-        Err(why) => Err(format!("it is not a PEM file ({why})")),
+        Err(why) => Err(format!("it is not a valid PEM file ({why})")),
     }
 }
 

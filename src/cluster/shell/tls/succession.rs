@@ -80,7 +80,10 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
             tls.set_next(key).map_err(|why| why.to_string())?;
         }
         trusted.push((new.clone(), record.certificate.clone()));
-        tracing::warn!(requested_by = %record.by, "this host now also trusts the cluster's new CA");
+        tracing::warn!(
+            requested_by = %record.by,
+            "the cluster's CA is being replaced; this host now trusts both the old and the new CA"
+        );
         tls.trust(&trusted)?;
     }
     if record.stage >= Stage::Issue {

@@ -64,9 +64,9 @@ pub(crate) async fn worsen(
         let seen = match scene.wear(&new, &tools, stop).await {
             Ok(seen) => seen,
             Err(failure) => {
-                // Undo the new fault on all nodes, and restore their older faults. An older fault
-                // may have expired in the meantime. `take_back` uses `scene.now` to skip expired
-                // faults, so update that time first.
+                // Undo the new fault on all nodes, and apply their older faults again. An older
+                // fault may have expired in the meantime. `take_back` uses `scene.now` to skip
+                // expired faults, so update that time first.
                 scene.now = lock::now();
                 for new in &made {
                     scene.take_back(new, &tools).await?;
