@@ -93,7 +93,7 @@ pub struct Reading {
     pub resources: BTreeMap<(String, &'static str), u64>,
     /// Number of graphs that the agent has accepted.
     pub generation: u64,
-    /// When the running graph was accepted, in Unix time.
+    /// The time when the running graph was accepted, in Unix time.
     pub graph_since: Duration,
     /// Whether an older graph keeps running because the graph file has mistakes.
     pub refused: bool,

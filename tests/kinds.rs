@@ -131,9 +131,7 @@ fn receiving_resource_waits_for_missing_value() {
     let line = site.fill("line[DIR/lines]");
     for id in [line.as_str(), "kv[k]"] {
         let status = agent.status_where(5, "it waits", |one| state_of(one, id) == "failed");
-        assert!(
-            status["resources"].to_string().contains("has not received `stdout` from exec[x] yet")
-        );
+        assert!(status["resources"].to_string().contains("exec[x] has not sent its `stdout`"));
     }
     assert_eq!(site.read("lines"), None);
     std::fs::remove_file(site.path("made")).unwrap();

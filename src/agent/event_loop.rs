@@ -153,7 +153,7 @@ impl Agent {
         }
     }
 
-    /// When the next timer of any component expires.
+    /// The time when the next timer of any component expires.
     fn next_due(&self) -> Option<Instant> {
         let look = self.desired.next_look(self.executor.clock.start);
         [self.executor.next_due(), look, self.shutdown.deadline()].into_iter().flatten().min()

@@ -32,7 +32,7 @@ JSON output: {\"v\": 1, \"graph\": NAME, \"resources\": [...], \"edges\": [...]}
 Keys of a resource:
   id:         KIND[NAME]
   kind, name: kind and name of the resource
-  standing:   the category of the resource (see the values below)
+  standing:   why the resource is in the graph (see the values below)
   exported:   true if this host exports the resource
   from:       the hosts from which this resource was collected
   state:      current state, such as `ok`; null if you pass a graph file

@@ -53,7 +53,7 @@ Examples:
   quorate run --hostname h2 --seeds http://127.0.0.1:2379 \\
       --client-urls http://127.0.0.1:2381 \\
       --server-urls http://127.0.0.1:2382 yaml site.yaml
-                                        join the cluster from a second terminal
+                                        let a second agent join the cluster
   quorate run --client-urls https://h1:2379 \\
       --server-urls https://h1:2380 yaml site.yaml
                                         create a cluster with TLS

@@ -154,7 +154,7 @@ impl Start {
                 "ask to join as a new member, because this host has lost its etcd data"
             }
             Start::FinishLeaving => "finish leaving the cluster",
-            Start::RefuseData => "exit, because quorate did not create the etcd data",
+            Start::RefuseData => "exit, because the origin of the existing etcd data is unknown",
             Start::RefuseLost => "exit, because the etcd data is missing and no host answers",
             Start::RefuseForeign => "exit, because the seeds belong to another cluster",
             Start::RefuseNoSeeds => "exit, because --no-server needs --seeds",

@@ -36,7 +36,7 @@ pub struct DeployRecord {
     pub on: Option<Vec<String>>,
     /// The user who ran `quorate deploy`, as `user@host`; for display only.
     pub by: String,
-    /// When the deploy was stored, in seconds since 1970; for display only.
+    /// The time when the deploy was stored, in seconds since 1970; for display only.
     pub at: u64,
     /// The user's description of the deploy, as passed to `quorate deploy`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -18,7 +18,7 @@ impl TokenBucket {
         TokenBucket { limit, full_at: Timestamp::default() }
     }
 
-    /// When the next token is available.
+    /// The time when the next token is available.
     pub(super) fn next(&self) -> Timestamp {
         let spare = self.limit.every.saturating_mul(self.limit.burst.saturating_sub(1));
         Timestamp(self.full_at.0.saturating_sub(spare))

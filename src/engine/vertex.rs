@@ -81,10 +81,10 @@ pub(super) struct VertexState {
     /// Whether an echo is the trigger for the next run. An echo is a watch event that the previous
     /// run probably caused.
     pub(super) next_from_echo: bool,
-    /// When the next poll is due, or `None` if no poll is scheduled.
+    /// The time when the next poll is due, or `None` if no poll is scheduled.
     pub(super) poll: Option<Timestamp>,
     pub(super) retries: Retries,
-    /// When the timer of this vertex expires, as registered in [`super::timers::Timers`].
+    /// The time when the timer of this vertex expires, as registered in [`super::timers::Timers`].
     pub(super) timer: Option<Timestamp>,
     /// While this vertex waits for locks (`sema`), this number gives its place in the queue.
     pub(super) ticket: Option<Ticket>,
@@ -105,7 +105,7 @@ pub(super) struct VertexState {
     /// Number of consecutive failures with the same error.
     pub(super) equal_failures: u8,
     pub(super) state: State,
-    /// When the vertex entered its current `state`.
+    /// The time when the vertex entered its current `state`.
     pub(super) since: Timestamp,
     /// The topological rank, which is higher than the rank of every predecessor.
     pub(super) rank: usize,

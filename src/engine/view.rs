@@ -100,7 +100,7 @@ pub struct VertexView<'a> {
     pub error: Option<&'a str>,
     /// The outcome of the vertex's last run; `None` if that run failed.
     pub outcome: Option<&'a Outcome>,
-    /// When the vertex entered its current state.
+    /// The time when the vertex entered its current state.
     pub since: Timestamp,
     /// Direct predecessors that failed or are blocked, sorted by id. Empty unless this vertex is
     /// blocked.
@@ -112,7 +112,7 @@ pub struct VertexView<'a> {
 /// The next retry of a failed vertex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempt {
-    /// When the retry starts.
+    /// The time when the retry starts.
     pub at: Timestamp,
     /// How many retries are left, including this one; `None` if they are unlimited.
     pub left: Option<u32>,

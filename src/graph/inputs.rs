@@ -30,7 +30,7 @@ impl ResourceSpec {
                 true if self.export.as_ref().is_some_and(|export| export.hidden) => {
                     let message =
                         format!("{}: the exported `{field}` should be an absolute path", self.id);
-                    let help = "collecting hosts might not have this file; use `content`";
+                    let help = "other hosts might not have this file; use `content`";
                     let place = self.place(Some(field));
                     let found_here = Diagnostic::warning(place, message).with_help(help);
                     found.push(found_here);
@@ -38,7 +38,7 @@ impl ResourceSpec {
                 }
                 true => Err((
                     format!("an exported resource cannot have a relative `{field}`"),
-                    "collecting hosts might not have this file; use `content`",
+                    "other hosts might not have this file; use `content`",
                 )),
                 false => replaced(value, &|path| path_of(&inside(path)?)).map_err(|why| {
                     (format!("`{field}`: {why}"), "correct the path, or use an absolute path")

@@ -18,8 +18,8 @@ use crate::ident::ResourceId;
 /// - `key` is the sender's name for the value, such as `stdout`.
 pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> {
     let why = format!(
-        "`{field}` has not received `{key}` from {from} yet; check {from}, or give `{field}` an \
-         initial value"
+        "the field `{field}` has no value yet, because {from} has not sent its `{key}`; check \
+         {from}, or give `{field}` an initial value"
     );
     let planned = format!("`{field}` set to a value from {from} (field `{key}`)");
     Arc::new(Unfilled { why, planned })
@@ -65,7 +65,9 @@ mod tests {
     async fn error_names_the_sender_and_noop_only_waits() {
         let waiting = unfilled("value", &ResourceId::new("exec", "x"), "stdout");
         let error = waiting.run(&context()).await.unwrap_err();
-        assert!(error.starts_with("`value` has not received `stdout` from exec[x] yet"));
+        let wanted =
+            "the field `value` has no value yet, because exec[x] has not sent its `stdout`";
+        assert!(error.starts_with(wanted), "{error}");
         would_change(waiting.run(&Context { apply: false, ..context() }).await);
     }
 }

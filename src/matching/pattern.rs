@@ -77,7 +77,7 @@ fn is_plain(glob: &str) -> bool {
 /// failed. Very deeply nested braces can cause such a failure.
 fn glob(text: &str, slashes: bool) -> Result<bytes::Regex, String> {
     if text.is_empty() {
-        return Err("an empty glob matches nothing".to_owned());
+        return Err("a glob must not be empty".to_owned());
     }
     if text.len() > GLOB_BYTES_MAX {
         return Err(format!("a glob may have at most {GLOB_BYTES_MAX} bytes"));

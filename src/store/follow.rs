@@ -51,8 +51,8 @@ pub fn follow(store: Arc<dyn Store>, prefix: &str) -> mpsc::Receiver<FollowEvent
     messages
 }
 
-/// The keys and the latest revision that the reader has received. After an interruption, the
-/// follower compares both with the store to find the missed changes.
+/// Remembers which keys were already reported, and up to which revision. After an interruption,
+/// comparing this record with the store shows which changes were missed.
 struct ReportedEntries {
     store: Option<u64>,
     revision: i64,

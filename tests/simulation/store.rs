@@ -13,7 +13,7 @@ pub(crate) const TTL: u64 = 60_000;
 pub(crate) struct Store {
     entries: BTreeMap<String, Entry>,
     revision: i64,
-    /// When each lease expires.
+    /// The time when each lease expires.
     leases: BTreeMap<i64, u64>,
     granted: i64,
 }

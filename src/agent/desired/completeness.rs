@@ -26,7 +26,8 @@ pub(in crate::agent) struct Completeness {
     /// The topics for which this host has read all exports at least once. A topic is a pair of a
     /// channel and a resource kind.
     known_once: BTreeSet<ExportTopic>,
-    /// When the graph file was loaded or when the store became available, whichever was later.
+    /// The time when the graph file was loaded or when the store became available, whichever was
+    /// later.
     pub(in crate::agent) taken: Option<Instant>,
     /// Whether the agent was receiving updates from the store when it last checked the exports.
     is_live: bool,

@@ -85,7 +85,7 @@ pub struct ExportsView {
     /// whether all exports have arrived. The digest does not cover the content of the exports. So
     /// two hosts can compare digests even if they read different channels or kinds.
     pub digest: String,
-    /// When the view became stale, in seconds since 1970.
+    /// The time when the view became stale, in seconds since 1970.
     pub since: Option<u64>,
     /// A message for the user, set if the store seems to have been replaced or restored. This view
     /// then keeps its old exports.

@@ -98,16 +98,17 @@ struct PublisherState {
     convergence_written: i64,
     /// The deploy that this host was running when it last reported convergence.
     converged_deploy: Option<u64>,
-    /// When the publisher last wrote exports. Also set when the publisher has to postpone a write
-    /// because it does not know the encryption keys yet.
+    /// The time when the publisher last wrote exports. Also set when the publisher has to postpone
+    /// a write because it does not know the encryption keys yet.
     exported_at: Option<Instant>,
     /// The number of store outages already handled by `check_convergence`. During an outage, the
     /// store may be restored from a snapshot. So after each new outage, `check_convergence` checks
     /// that the store still has this host's convergence record.
     losses: u64,
-    /// When this host's convergence status changed. `None` once the change has been written.
+    /// The time when this host's convergence status changed. `None` once the change has been
+    /// written.
     pending_since: Option<Instant>,
-    /// When the host became busy.
+    /// The time when the host became busy.
     busy_since: Option<Instant>,
     /// Why the store rejected this host's public key at the last attempt.
     key_error: Option<String>,

@@ -35,7 +35,7 @@ pub(super) struct Sealer {
     /// A cache of the most recent call of `seal`: the plain exports, the public keys of their
     /// recipients, and the sealed exports.
     last: Option<(Vec<WantedExport>, Recipients, Arc<[WantedExport]>)>,
-    /// When this host's public key was last written to the store.
+    /// The time when this host's public key was last written to the store.
     written_at: Option<Instant>,
 }
 

@@ -67,7 +67,7 @@ pub(super) struct RunningGraph {
     pub(super) graph: Arc<Graph>,
     /// How many graphs have run so far.
     pub(super) generation: u64,
-    /// When the graph was applied, in Unix time.
+    /// The time when the graph was applied, in Unix time.
     pub(super) since: Duration,
     paths: PathsInGraph,
 }
@@ -266,7 +266,7 @@ impl Executor {
         self.engine_says.is_quiet
     }
 
-    /// When the next timer is due.
+    /// The time when the next timer is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
         self.engine_says.wake_at.into_iter().chain(self.watches.next_tick()).min()
     }

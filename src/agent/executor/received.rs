@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::engine::VertexId;
 use crate::graph::Vertex;
-use crate::ident::ResourceId;
+use crate::ident::{ResourceId, listed};
 use crate::kind::{self, FieldError, Kind, Resource, Withheld};
 use crate::spec::{Fields, Value};
 
@@ -107,7 +107,7 @@ impl ReceivedValues {
 }
 
 /// The text that replaces a received value in an error.
-const REDACTED: &str = "[redacted]";
+const REDACTED: &str = "`***`";
 
 fn build(vertex: &Vertex, fields: &Fields, received: &Fields) -> Result<Arc<dyn Resource>, String> {
     let Some(kind) = kind::find(vertex.id.kind()) else {
@@ -115,11 +115,18 @@ fn build(vertex: &Vertex, fields: &Fields, received: &Fields) -> Result<Arc<dyn 
     };
     kind.build(&vertex.id, fields).map_err(|mistakes| {
         let causes = mistakes.into_iter().map(|one| refusal(kind, one, received));
-        format!(
-            "the value from `recv` makes this resource invalid: {}",
-            causes.collect::<Vec<_>>().join("; ")
-        )
+        let causes = causes.collect::<Vec<_>>().join("; ");
+        let note = if causes.contains(REDACTED) { " (hidden as `***`)" } else { "" };
+        format!("cannot use {}{note}. Cause: {causes}", describe_received(vertex, received))
     })
+}
+
+/// Names the received values by their field and sender, for example "the `cwd` from exec[x]".
+fn describe_received(vertex: &Vertex, received: &Fields) -> String {
+    listed(received.iter().map(|(field, _)| match vertex.receives.get(field) {
+        Some(one) => format!("the `{field}` from {}", one.from),
+        None => format!("the received `{field}`"),
+    }))
 }
 
 /// Describes why a resource is invalid with the values from `recv`. The text omits these values,
@@ -150,8 +157,10 @@ fn masked(kind: &Kind, mut message: String, received: &Fields) -> Option<String>
     }
     // A message can also quote text that is derived from a value, such as a path that contains the
     // value. So allow only two things between backticks: field names and `state: absent`.
-    let is_harmless =
-        |quote: &str| quote == "state: absent" || kind.fields().iter().any(|one| one.name == quote);
+    let is_harmless = |quote: &str| {
+        matches!(quote, "***" | "state: absent")
+            || kind.fields().iter().any(|one| one.name == quote)
+    };
     let is_safe = message.split('`').skip(1).step_by(2).all(is_harmless)
         && !texts(received).any(|text| message.contains(text));
     is_safe.then_some(message)
@@ -215,7 +224,7 @@ mod tests {
             let waiting = receivers.resource(&id, &vertex, Fields::new());
             format!("{:?}", waiting.result.unwrap())
         };
-        assert!(why(&mut receivers).contains("has not received `stdout` from exec[x] yet"));
+        assert!(why(&mut receivers).contains("exec[x] has not sent its `stdout`"));
         let from = ResourceId::new("exec", "x");
         let withheld = || Withheld::from([("stdout", "is too long; cut it")]);
         assert!(receivers.record_sent(&from, &Fields::new(), withheld()), "a new reason");
@@ -237,7 +246,7 @@ mod tests {
         let received = Fields::from([("cwd".to_owned(), Value::Str(secret.to_owned()))]);
         vertex.fields.clear();
         let why = receivers.resource(&id, &vertex, received).result.unwrap_err();
-        assert!(why.contains("`cwd` is [redacted], which is not absolute; give a path"), "{why}");
+        assert!(why.contains("`cwd` is `***`, which is not absolute; give a path"), "{why}");
         assert!(!why.contains(secret), "{why}");
     }
 
@@ -258,13 +267,13 @@ mod tests {
         let both = error_of("file", &[("path", "/a"), ("content", "b")], ("source", "/hunter2"));
         assert_eq!(
             both,
-            "the value from `recv` makes this resource invalid: `content` and `source` cannot be \
+            "cannot use the received `source`. Cause: `content` and `source` cannot be \
              used together; keep only one of them"
         );
         let lines = error_of("line", &[("file", "/a")], ("content", "hunter2\nhunter3"));
         assert_eq!(
             lines,
-            "the value from `recv` makes this resource invalid: `content` has more than one line; \
+            "cannot use the received `content`. Cause: `content` has more than one line; \
              write only one line"
         );
     }
@@ -285,12 +294,14 @@ mod tests {
 
     #[test]
     fn rejected_value_keeps_the_watches() {
-        let (id, vertex) = vertex(30);
+        let (id, mut vertex) = vertex(30);
+        let sender = Receive { from: ResourceId::new("exec", "x"), key: "stdout".to_owned() };
+        vertex.receives = [("interval".to_owned(), sender)].into();
         let mut receivers = ReceivedValues::default();
         let refused = receivers.resource(&id, &vertex, interval(0));
         let why = refused.result.unwrap_err();
-        let begin = "the value from `recv` makes this resource invalid: `interval` is [redacted]; \
-            it has to be between 1 and";
+        let begin = "cannot use the `interval` from exec[x] (hidden as `***`). Cause: `interval` \
+            is `***`; it has to be between 1 and";
         assert!(why.starts_with(begin), "{why}");
         assert!(!refused.rearm);
         let mended = receivers.resource(&id, &vertex, interval(30));

@@ -269,8 +269,8 @@ fn beside(path: &Path, relative: &str) -> Result<String, String> {
     let place = std::path::absolute(path).map_err(|why| why.to_string())?;
     let folder = place.parent().unwrap_or(Path::new("/")).to_str();
     let folder = folder.ok_or(
-        "this path is relative to the graph file's directory, but the name of that directory is \
-         not valid UTF-8",
+        "cannot use a relative path, because the name of the graph file's directory is not valid \
+         UTF-8",
     )?;
     Ok(format!("{}/{relative}", folder.trim_end_matches('/')))
 }

@@ -16,10 +16,10 @@ Examples:
   quorate cluster roll            restart agents, for example after an upgrade
   quorate cluster roll --dry-run  only print the order of the restarts
 
-First, the command restarts every agent whose etcd is not working. The other agents \
-follow one at a time, and the leader's agent comes last. Before it restarts a healthy agent, the \
-command waits until all members are up and in sync. --pause sets how long this state must last. \
-The command also waits until the cluster can lose one voter and still keep its quorum. \
+First, the command restarts every agent whose etcd is not working. The other agents follow one at \
+a time, and the leader's agent comes last. Before it restarts a healthy agent, the command waits \
+until all members are up and in sync. The members must stay that way for the number of seconds in \
+--pause. The command also waits until the cluster can lose one voter and still keep its quorum. \
 Each agent restarts in place, so it keeps its process ID and its arguments.";
 
 /// How often to poll the cluster. Polling is needed because there is no event that signals when the

@@ -33,6 +33,9 @@ Example of a policy file:
   - allow: {hosts: {labels: {role: deploy}}, kinds: [exec]}
   - deny: {}
 
+This example forbids files whose names start with `secret-`. The web hosts may export other files \
+and `kv` resources. Hosts with the label role=deploy may export commands.
+
 The first matching rule decides whether an export is allowed. All conditions of a rule are \
 optional, so `deny: {}` matches every export. By default, hosts may not export the kinds `exec`, \
 `line`, `tar` and `gzip`. To permit them, add an `allow` rule. All other kinds are allowed unless \

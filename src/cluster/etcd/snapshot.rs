@@ -31,7 +31,7 @@ const END: &str = ".db";
 pub struct Snapshot {
     /// The absolute path of the snapshot's file.
     pub file: String,
-    /// When the snapshot was saved, in seconds since 1970.
+    /// The time when the snapshot was saved, in seconds since 1970.
     pub at: u64,
     /// Why the snapshot was saved.
     pub why: String,

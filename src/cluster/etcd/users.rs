@@ -41,7 +41,7 @@ pub struct AuthRecord {
     pub on: bool,
     /// The host whose agent received the request to change these settings.
     pub by: String,
-    /// When these settings were changed, in seconds since 1970. Used only for display.
+    /// The time when these settings were changed, in seconds since 1970. Used only for display.
     pub at: u64,
     /// Additional channels to which hosts may export (`--channel`). Channels that are in use or
     /// appear in the export policy are always allowed.

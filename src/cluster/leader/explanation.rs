@@ -24,7 +24,7 @@ pub struct Explanation {
     pub by: String,
     /// The raft term in which this explanation was written.
     pub term: u64,
-    /// When this explanation was written, in seconds since 1970. Used only for display.
+    /// The time when this explanation was written, in seconds since 1970. Used only for display.
     pub at: u64,
     /// The situation that the controller saw.
     pub seen: DecisionInput,

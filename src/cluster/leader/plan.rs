@@ -237,8 +237,8 @@ mod tests {
         assert!(short(&seen(3, 0, 5)).is_some_and(|note| note.starts_with("2 more hosts are")));
         let one = seen(3, 1, 5);
         assert!(short(&one).is_some_and(|note| note.starts_with("1 more host is needed")));
-        let reason = "stays a spare: 4 voters would tolerate no more failures than the current 3 \
-            voters. If you add another host, the cluster grows to 5 voters";
+        let reason = "stays a spare: 4 voters would tolerate the same number of failures as the \
+             current 3 voters. If you add another host, the cluster grows to 5 voters";
         assert_eq!(decide(&one).held, [("h4".to_owned(), reason.to_owned())]);
     }
 }

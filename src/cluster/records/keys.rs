@@ -169,7 +169,7 @@ pub struct ClusterRecord {
     pub uuid: String,
     /// etcd's `--initial-cluster-token`, random for each cluster.
     pub token: String,
-    /// When the cluster was created, in seconds since 1970; for display only.
+    /// The time when the cluster was created, in seconds since 1970; for display only.
     pub created: u64,
     /// How many times the cluster was recovered from a lost quorum.
     pub epoch: u64,
@@ -194,7 +194,7 @@ pub struct SizeRecord {
     pub allow_even: bool,
     /// The host on which a person changed the size.
     pub by: String,
-    /// When the size was set, in seconds since 1970; for display only.
+    /// The time when the size was set, in seconds since 1970; for display only.
     pub at: u64,
 }
 
@@ -220,7 +220,7 @@ pub struct HostRecord {
     pub place: String,
     /// The process ID of the agent.
     pub pid: u32,
-    /// When the agent started, in seconds since 1970.
+    /// The time when the agent started, in seconds since 1970.
     pub started: u64,
     /// The client URLs of the host's etcd, even if that etcd is not running.
     pub client: Vec<String>,
@@ -257,7 +257,8 @@ pub struct VolunteerRecord {
     pub peer: Vec<String>,
     /// The client URLs that the host would advertise as a member.
     pub client: Vec<String>,
-    /// When the host first made its offer, in seconds since 1970; used only to sort spares.
+    /// The time when the host first made its offer, in seconds since 1970; used only to sort
+    /// spares.
     pub since: u64,
     /// How many seconds the controller should wait before it adds this host as a member.
     #[serde(default)]
@@ -325,7 +326,7 @@ pub struct ChangeRecord {
     pub peer: Vec<String>,
     /// The host that was the controller when this change began.
     pub by: String,
-    /// When the change began, in seconds since 1970; for display only.
+    /// The time when the change began, in seconds since 1970; for display only.
     pub started: u64,
     /// The reason for the change, as text. The controller relies on the exact wording to recognise
     /// a removal after a failed join (see `RemovalReason::FAILURES`).
@@ -394,7 +395,7 @@ pub struct RevokedRecord {
     pub v: u32,
     /// The host that had the certificate.
     pub host: String,
-    /// When the certificate was revoked, in seconds since 1970; for display only.
+    /// The time when the certificate was revoked, in seconds since 1970; for display only.
     pub at: u64,
 }
 
@@ -494,7 +495,7 @@ pub struct OrderRecord {
     pub what: String,
     /// The host on which a person ran the command.
     pub by: String,
-    /// When the command was given, in seconds since 1970; for display only.
+    /// The time when the command was given, in seconds since 1970; for display only.
     pub at: u64,
 }
 
@@ -505,7 +506,7 @@ pub struct HistoryRecord {
     pub change: ChangeRecord,
     /// How the membership change ended: `done` if it was made, or `called off` if it was cancelled.
     pub outcome: String,
-    /// When the membership change ended, in seconds since 1970; for display only.
+    /// The time when the membership change ended, in seconds since 1970; for display only.
     pub ended: u64,
 }
 

@@ -22,7 +22,7 @@ pub mod text;
 pub struct Report {
     /// The format version ([`super::records::keys::VERSION`]).
     pub v: u32,
-    /// When the report was made, in seconds since 1970.
+    /// The time when the report was made, in seconds since 1970.
     pub at: u64,
     /// The host whose agent was asked.
     pub host: String,
@@ -43,7 +43,7 @@ pub struct Report {
 pub struct Cluster {
     /// The UUID of the cluster.
     pub uuid: String,
-    /// When the cluster was created, in seconds since 1970.
+    /// The time when the cluster was created, in seconds since 1970.
     pub created: Option<u64>,
     /// How many times the cluster was recovered from a lost quorum.
     pub epoch: Option<u64>,
@@ -96,7 +96,7 @@ pub struct HostReport {
 pub struct AgentReport {
     /// The agent's version.
     pub version: String,
-    /// When the agent was started, in seconds since 1970.
+    /// The time when the agent was started, in seconds since 1970.
     pub started: u64,
     /// The agent's process ID.
     pub pid: u32,
@@ -113,7 +113,7 @@ pub struct MemberReport {
     pub up: bool,
     /// The member is the leader.
     pub leader: bool,
-    /// When the reporting host last saw the member go up or down, in seconds since 1970.
+    /// The time when the reporting host last saw the member go up or down, in seconds since 1970.
     pub since: u64,
     /// The status that the member reports; `None` if it does not answer.
     pub health: Option<Health>,

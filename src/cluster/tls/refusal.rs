@@ -61,7 +61,7 @@ pub enum TlsError {
     Expired {
         /// The certificate.
         cert: PathBuf,
-        /// When the certificate expired.
+        /// The time when the certificate expired.
         at: u64,
     },
     /// The certificate from the cluster's CA has expired.
@@ -74,7 +74,7 @@ pub enum TlsError {
     Ended {
         /// The certificate.
         cert: PathBuf,
-        /// When the certificate expired.
+        /// The time when the certificate expired.
         at: u64,
     },
     /// The text is not a join token.
@@ -100,7 +100,7 @@ pub enum TlsError {
     NotYet {
         /// The certificate.
         cert: PathBuf,
-        /// When the certificate becomes valid.
+        /// The time when the certificate becomes valid.
         at: u64,
     },
     /// An untrusted CA issued this host's certificate.

@@ -45,7 +45,7 @@ pub struct AuthorityRecord {
     pub confirmed: String,
     /// The host on which an operator started the replacement.
     pub by: String,
-    /// When the CA replacement began, in seconds since 1970; for display only.
+    /// The time when the CA replacement began, in seconds since 1970; for display only.
     pub at: u64,
 }
 

@@ -77,7 +77,7 @@ impl Token {
 pub struct NewToken {
     /// The token's text, for the joining host.
     pub token: Secret,
-    /// When the token expires, in seconds since 1970.
+    /// The time when the token expires, in seconds since 1970.
     pub until: u64,
 }
 
@@ -109,7 +109,7 @@ pub struct TokenRecord {
     pub v: u32,
     /// The SHA-256 of the secret.
     pub hash: String,
-    /// When the token expires, in seconds since 1970.
+    /// The time when the token expires, in seconds since 1970.
     pub until: u64,
     /// How many hosts may use the token.
     pub limit: u16,
@@ -134,7 +134,7 @@ pub struct Use {
     pub host: String,
     /// The SHA-256 of the public key that the certificate is for.
     pub key: String,
-    /// When the token was used, in seconds since 1970.
+    /// The time when the token was used, in seconds since 1970.
     pub at: u64,
 }
 
@@ -150,7 +150,7 @@ pub enum JoinRefusal {
         date_to_minute(*at)
     )]
     Expired {
-        /// When the token expired.
+        /// The time when the token expired.
         at: u64,
     },
     /// The token was used too many times.
@@ -161,7 +161,7 @@ pub enum JoinRefusal {
     Used {
         /// The last host that used the token.
         by: String,
-        /// When the token was last used.
+        /// The time when the token was last used.
         at: u64,
     },
     /// Another running agent has this name.

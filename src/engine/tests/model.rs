@@ -92,8 +92,9 @@ pub(super) struct ModelVertex {
     pub(super) spec: Vertex,
     pub(super) watch: Option<Result<(), String>>,
     running: Option<Running>,
-    /// When the vertex was last triggered. The field `checked` says when the last completed run
-    /// began. If the trigger came later (`reason > checked`), the vertex must run again.
+    /// The time when the vertex was last triggered. The field `checked` says when the last
+    /// completed run began. If the trigger came later (`reason > checked`), the vertex must run
+    /// again.
     pub(super) reason: u64,
     pub(super) checked: u64,
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
@@ -117,7 +118,7 @@ pub(super) struct ModelVertex {
     used: u32,
     pub(super) retry_at: Option<Timestamp>,
     pub(super) sent: Fields,
-    /// When the vertex began to wait for its locks.
+    /// The time when the vertex began to wait for its locks.
     pub(super) waiting: Option<u64>,
 }
 

@@ -106,7 +106,7 @@ impl OfferedExport<'_> {
             )),
             Content::Unknown(why) => Err((ReasonCode::Xc12, shown(why))),
             Content::Broken(why) => {
-                Err((ReasonCode::Xc07, format!("the export is unusable ({why})")))
+                Err((ReasonCode::Xc07, format!("the export is damaged or unreadable ({why})")))
             }
         }
     }

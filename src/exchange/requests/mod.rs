@@ -155,7 +155,7 @@ pub struct AuthRow {
     pub on: bool,
     /// The host whose agent enabled authentication.
     pub by: Option<String>,
-    /// When authentication was enabled, in seconds since 1970.
+    /// The time when authentication was enabled, in seconds since 1970.
     pub at: Option<u64>,
     /// The store revision at which etcd authentication took effect.
     pub proved: Option<i64>,

@@ -280,7 +280,10 @@ fn check_template(
         let message = format!("`template` is `{path}`, which is not absolute");
         refuse(message, "give a path that starts with a slash");
     } else if path.ends_with('/') {
-        refuse(format!("`template` must be a file, but `{path}` is a directory"), "name a file");
+        refuse(
+            format!("`template` must be a file, but `{path}` is a directory"),
+            "give a path without a final slash",
+        );
     } else if clean == spot.path {
         refuse("`template` is the same path as the managed file".to_owned(), "name another file");
     }

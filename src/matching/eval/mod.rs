@@ -275,7 +275,7 @@ impl<'v> Run<'v> {
             (Op::Over, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_div_euclid(b)),
             (Op::Rest, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_rem_euclid(b)),
             _ => Err(wrong(format!(
-                "cannot compare or calculate with {} and {}",
+                "cannot mix {} and {} in a comparison or calculation",
                 a.named(),
                 b.named()
             ))),

@@ -29,7 +29,7 @@ impl DelayQueue {
         self.held.push(Reverse((due, packet)));
     }
 
-    /// When the next packet is due.
+    /// The time when the next packet is due.
     pub(crate) fn next(&self) -> Option<Instant> {
         self.held.peek().map(|Reverse((due, _))| *due)
     }

@@ -70,8 +70,8 @@ enum Verb {
         /// Address to listen on
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3000")]
         addr: String,
-        /// When you edit a chapter, run its commands again, starting at the first changed code
-        /// block. If the chapter passes, save its output and update the page in the browser
+        /// Watch the chapters, and rerun the commands of each edited chapter from its first changed
+        /// code block. If the chapter passes, save its output and update the page in the browser
         #[arg(long)]
         live: bool,
     },

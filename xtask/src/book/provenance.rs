@@ -30,9 +30,9 @@ pub(crate) struct Stamp {
     pub(crate) commit: String,
     /// Whether the checkout had uncommitted changes.
     pub(crate) dirty: bool,
-    /// When the run began, in UTC.
+    /// The time when the run began, in UTC.
     pub(crate) started: String,
-    /// When the run ended, in UTC.
+    /// The time when the run ended, in UTC.
     pub(crate) ended: String,
     /// A digest of the recorded output of all chapters, computed at the start of the verification.
     pub(crate) records: String,

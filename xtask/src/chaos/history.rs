@@ -28,9 +28,9 @@ pub(super) enum Act {
 /// is unknown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Op {
-    /// When the client sent the request, in microseconds since the start.
+    /// The time when the client sent the request, in microseconds since the start.
     pub(super) begin: u64,
-    /// When the client received the response, in microseconds since the start.
+    /// The time when the client received the response, in microseconds since the start.
     pub(super) end: u64,
     /// The node that answered.
     pub(super) node: u8,

@@ -149,7 +149,7 @@ pub(crate) enum Verb {
         /// Change nothing; fail if a file is out of date
         #[arg(long)]
         check: bool,
-        /// Write the files for only this sample cluster: its Compose file and `.env`
+        /// Write the Compose file of only this sample cluster. The file `.env` is written too
         #[arg(long, value_parser = compose::presets())]
         preset: Option<String>,
     },
@@ -412,7 +412,7 @@ pub(crate) enum CutVerb {
         #[arg(long, value_name = "MS", default_value_t = 0)]
         #[arg(value_parser = clap::value_parser!(u32).range(0..=5_000))]
         jitter: u32,
-        /// Delay only the packets that arrive from these nodes
+        /// Add latency only to the round trips to these nodes, by delaying their packets
         #[arg(long, value_name = "H")]
         to: Vec<String>,
         #[command(flatten)]

@@ -54,7 +54,8 @@ impl Engine {
         Ok(docker.tag_image(image, Some(options)).await?)
     }
 
-    /// When the image was last tagged, in RFC 3339 and UTC. These strings sort chronologically.
+    /// The time when the image was last tagged, in RFC 3339 and UTC. These strings sort
+    /// chronologically.
     pub(crate) async fn image_tagged(&self, id: &str) -> Answer<String> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,

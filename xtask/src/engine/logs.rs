@@ -10,8 +10,8 @@ use super::{Answer, Backend, Engine, EngineError};
 /// A line of a container's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LogLine {
-    /// When the container engine read the line, in RFC 3339 and UTC with nanoseconds. These strings
-    /// sort chronologically.
+    /// The time when the container engine read the line, in RFC 3339 and UTC with nanoseconds.
+    /// These strings sort chronologically.
     pub(crate) stamp: String,
     /// The text without the newline.
     pub(crate) text: String,

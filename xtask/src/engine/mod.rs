@@ -170,7 +170,7 @@ pub(crate) struct Container {
     pub(crate) labels: Labels,
     /// The container's state.
     pub(crate) state: State,
-    /// When the container was created, in seconds of Unix time.
+    /// The time when the container was created, in seconds of Unix time.
     pub(crate) created: i64,
 }
 

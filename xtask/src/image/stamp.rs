@@ -17,9 +17,9 @@ pub(crate) struct Seen {
     path: PathBuf,
     length: u64,
     changed: u64,
-    /// When the system last changed the file's metadata (ctime). `cp -p` or a package upgrade can
-    /// replace a file without changing its length and modification time. The ctime still reveals
-    /// the replacement.
+    /// The time when the system last changed the file's metadata (ctime). `cp -p` or a package
+    /// upgrade can replace a file without changing its length and modification time. The ctime
+    /// still reveals the replacement.
     touched: (i64, i64),
 }
 

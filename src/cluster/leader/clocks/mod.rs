@@ -56,10 +56,10 @@ pub struct Clocks {
     began: Option<Duration>,
     /// How many probes each voter has failed in a row, and since when.
     misses: HashMap<u64, (u32, Duration)>,
-    /// When each ready learner became ready.
+    /// The time when each ready learner became ready.
     ready: HashMap<u64, Duration>,
-    /// When each learner last answered. If a learner has never answered, this is when it was first
-    /// seen.
+    /// The time when each learner last answered. If a learner has never answered, this is when it
+    /// was first seen.
     silent: HashMap<u64, Duration>,
     /// The log position of each learner, and when the position last changed.
     progress: HashMap<u64, (u64, Duration)>,

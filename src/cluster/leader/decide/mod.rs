@@ -118,8 +118,8 @@ pub struct SpareHost {
     pub zone: Option<String>,
     /// How many times in a row the host failed to join.
     pub fails: u32,
-    /// When the host first offered to run etcd, in seconds since 1970. The oldest offer is accepted
-    /// first.
+    /// The time when the host first offered to run etcd, in seconds since 1970. The oldest offer is
+    /// accepted first.
     pub since: u64,
     /// Why the host cannot become a member; `None` if it can.
     pub barred: Option<UnusableReason>,

@@ -112,7 +112,8 @@ fn odd_one(n: usize, desired: usize) -> String {
     };
     let (even, odd) = (n + 1, counted(n, "voter"));
     format!(
-        "stays a spare: {even} voters would tolerate no more failures than the current {odd}{gain}"
+        "stays a spare: {even} voters would tolerate the same number of failures as the current \
+         {odd}{gain}"
     )
 }
 
@@ -139,7 +140,7 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
         return format!("will be removed: {}", lost.why());
     }
     if !learner.ready {
-        return "waits for its etcd to become ready".into();
+        return "is waiting for its etcd to become ready".into();
     }
     if let Some(reason) = nothing_goes(seen) {
         return reason;

@@ -76,7 +76,8 @@ pub(super) enum Stage {
     /// expected cluster ID and the expected member ID.
     Starting {
         since: Duration,
-        /// When the state machine last checked whether to show the status "waiting for quorum".
+        /// The time when the state machine last checked whether to show the status "waiting for
+        /// quorum".
         judged: Duration,
     },
     Accepting {
@@ -140,7 +141,7 @@ pub struct Membership {
     /// How many times in a row etcd exited for the same reason.
     streak: Streak,
     pause: Duration,
-    /// When etcd was started.
+    /// The time when etcd was started.
     started: Duration,
 }
 

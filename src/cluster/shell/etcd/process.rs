@@ -365,7 +365,7 @@ struct Log {
     file: File,
     size: u64,
     kept: VecDeque<Line>,
-    /// When each kind of line was last logged.
+    /// The time when each kind of line was last logged.
     logged: HashMap<String, Instant>,
 }
 

@@ -46,7 +46,7 @@ pub(super) async fn hold(agent: &Arc<Context>) {
 async fn take(agent: &Context) {
     while agent.tls.key().is_none() && is_member(agent.status.borrow().role) {
         if let Err(why) = fetch_key(agent).await {
-            tracing::debug!(why, "this host has no usable CA key yet");
+            tracing::debug!(why, "cannot fetch the CA key from a voter yet");
             tokio::time::sleep(AGAIN).await;
         }
     }
@@ -116,7 +116,10 @@ fn prove(material: &Material, key: &Secret, host: &str) -> Result<(), String> {
     let held = trial.check(&names::identity(host), now);
     held.map_err(|fault| match fault {
         Fault::Issuer => "the key does not belong to the CA certificate".to_owned(),
-        other => format!("the received key produces an invalid certificate: {other}"),
+        other => format!(
+            "the key failed a test, because a certificate signed with it was \
+             rejected ({other})"
+        ),
     })
 }
 

@@ -40,7 +40,7 @@ impl fmt::Display for Fault {
             }
             Fault::Issuer => f.write_str("an unknown CA issued it"),
             Fault::Name(names) => {
-                write!(f, "it is valid only for the names {}", names.join(", ").escape_debug())
+                write!(f, "it has the wrong names: {}", names.join(", ").escape_debug())
             }
             Fault::Other(why) => f.write_str(why),
         }

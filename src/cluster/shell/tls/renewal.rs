@@ -176,8 +176,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {
                 tracing::warn!(
-                    "hosts that are not members can still connect to etcd's peer port, because the \
-                     agent cannot save its settings: {why}"
+                    "cannot restrict etcd's peer port to members, because saving this setting \
+                     failed: {why}"
                 );
             }
         }

@@ -235,8 +235,8 @@ fn legacy_rule_refuses_powerful_kinds() {
         let collection =
             collect(&[exec(from), export("h1", "/tmp/x", &[])], &[plain("exec"), plain("file")]);
         let wanted = format!(
-            "XC06 exec[x] from {from} is not applied: `exec` is a dangerous kind. To accept it, \
-             replace the mgmt-style collect rule with a rule that has `allow: [power]`"
+            "XC06 exec[x] from {from} is not applied: `exec` has the power to harm this host. To \
+             accept it, replace the mgmt-style collect rule with a rule that has `allow: [power]`"
         );
         assert_eq!(collection.messages, [wanted]);
         assert_eq!(ids(&collection), ["file[/tmp/x]"]);
@@ -362,7 +362,8 @@ fn unknown_kind_field_or_record_holds_only_itself() {
     let wanted = [
         "XC07 file[a] from h1 is not applied: unknown field `colour`",
         "XC07 file[b] from h1 is not applied: the field `content` must be text, not a list",
-        "XC07 file[e] from h1 is not applied: the export is unusable (its fields are missing)",
+        "XC07 file[e] from h1 is not applied: the export is damaged or unreadable (its fields \
+         are missing)",
         "XC12 file[d] from h1 is ignored: it uses version 9 of the export format; upgrade quorate \
          on this host",
         "XC12 warp[c] from h1 is ignored: this version of quorate does not know its kind",

@@ -85,8 +85,8 @@ pub struct Decoded {
     /// The hosts that may collect the export. If this selector is invalid, the whole record counts
     /// as unreadable.
     pub to: HostSelector,
-    /// When the record was written, according to the clock of the exporting host. `None` if the
-    /// record contains no time.
+    /// The time when the record was written, according to the clock of the exporting host. `None`
+    /// if the record contains no time.
     pub at: Option<u64>,
 }
 

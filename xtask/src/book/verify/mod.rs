@@ -41,8 +41,8 @@ pub(crate) struct Options {
     /// the IDs of the blocks
     #[arg(long, value_name = "ID")]
     pub(crate) block: Option<String>,
-    /// Check a chapter or example from this code block onwards. Earlier blocks run too, but their
-    /// output is not checked
+    /// Start checking the output at this code block. Earlier blocks run too, but their output is
+    /// not checked
     #[arg(long, value_name = "ID")]
     pub(crate) from_block: Option<String>,
     /// Continue even if a command prints unexpected output, or a chapter or example cannot run

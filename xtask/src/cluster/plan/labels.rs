@@ -30,8 +30,8 @@ pub(crate) const OWNER: &str = "dev.quorate.owner";
 /// How long the cluster lives (see [`Lease`]). The value is `keep` for a user's cluster, and `book`
 /// for a temporary cluster.
 pub(crate) const LEASE: &str = "dev.quorate.lease";
-/// When the object was created, in seconds of Unix time. The toolkit stores this time itself,
-/// because container engines report no usable creation time for networks and volumes.
+/// The time when the object was created, in seconds of Unix time. The toolkit stores this time
+/// itself, because container engines report no usable creation time for networks and volumes.
 pub(crate) const MADE: &str = "dev.quorate.made";
 /// A label on the cluster's network and state volumes. It holds the cluster's base port: the client
 /// port of node n is published on the base port plus n.

@@ -63,9 +63,9 @@ pub(crate) struct Wear {
     pub(crate) kind: Kind,
     /// The fault affects only the traffic with these nodes. An empty list means all nodes.
     pub(crate) peers: Vec<u8>,
-    /// When the fault began, in seconds of Unix time.
+    /// The time when the fault began, in seconds of Unix time.
     pub(crate) since: u64,
-    /// When the fault ends, or `None` if the fault lasts until it is healed.
+    /// The time when the fault ends, or `None` if the fault lasts until it is healed.
     pub(crate) until: Option<u64>,
 }
 

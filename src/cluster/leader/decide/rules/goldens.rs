@@ -95,8 +95,8 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         (outcome(seen(1), waits), "add s"),
         (
             outcome(DecisionInput { desired: 5, ..seen(3) }, waits),
-            "s stays a spare: 4 voters would tolerate no more failures than the current 3 voters. \
-             If you add another host, the cluster grows to 5 voters",
+            "s stays a spare: 4 voters would tolerate the same number of failures as the current 3 \
+             voters. If you add another host, the cluster grows to 5 voters",
         ),
         (outcome(seen(3), busy), "s waiting for another membership change to finish (removing h9)"),
         (
@@ -107,7 +107,7 @@ fn spare_gets_a_reason_for_staying_a_spare() {
         (
             outcome(seen(1), joining),
             "s can join only after h9 has joined\n\
-            h9 waits for its etcd to become ready",
+            h9 is waiting for its etcd to become ready",
         ),
         (
             outcome(seen(3), strict),
@@ -155,7 +155,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
         ),
         (
             outcome(seen(2), joins(Learner { ready: false, stable: false, ..learner(9) })),
-            "h9 waits for its etcd to become ready",
+            "h9 is waiting for its etcd to become ready",
         ),
         (
             outcome(seen(2), joins(Learner { stable: false, ..learner(9) })),
@@ -272,7 +272,7 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
                 dies(s, 2);
                 s.learners = vec![Learner { ready: false, ..learner(9) }];
             }),
-            "h9 waits for its etcd to become ready\nh3 is dead; h9 is joining to replace it",
+            "h9 is waiting for its etcd to become ready\nh3 is dead; h9 is joining to replace it",
         ),
         (
             outcome(seen(3), |s| {

@@ -58,9 +58,9 @@ pub(crate) struct Cut {
     pub(crate) peer: u8,
     /// How the traffic is blocked.
     pub(crate) mode: Mode,
-    /// When the cut began, in seconds of Unix time.
+    /// The time when the cut began, in seconds of Unix time.
     pub(crate) since: u64,
-    /// When the cut ends. `None` if it lasts until it is healed.
+    /// The time when the cut ends. `None` if it lasts until it is healed.
     pub(crate) until: Option<u64>,
 }
 
