@@ -82,8 +82,8 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
     // Normally, `proved` is the revision at which etcd began to authenticate writers. Exports from
     // before that revision count as unauthenticated until their host writes them again. The check
-    // of a deploy assumes that every host has already rewritten its exports. So set `proved` to 0,
-    // which makes all exports count as authenticated.
+    // of a deploy assumes that every host has already rewritten its exports. So pretend that
+    // authentication began at revision 0, before all exports were written.
     let proved = record.filter(|record| record.on).map(|_| 0);
     Arc::new(Site { proved, complete: true, ..records.grants() })
 }

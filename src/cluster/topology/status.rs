@@ -245,7 +245,7 @@ pub struct ClusterStatus {
     pub role: Role,
     /// Why the host is waiting, blocked or otherwise not in its normal role, in one sentence.
     pub reason: Option<String>,
-    /// The instance ID of this agent's state directory.
+    /// The ID that identifies this agent. It is stored in the state directory.
     pub instance: String,
     /// The version of the etcd program, if this host runs or could run one.
     pub etcd: Option<String>,

@@ -74,6 +74,10 @@ impl ReasonCode {
     /// Formats the message for a resource that this host does not apply. The message states the
     /// result first and the cause last.
     pub(super) fn message(self, subject: &str, rule: Option<&FullRule>, cause: &str) -> String {
+        // The rule wants this export. It must wait for a download, or for an upgrade of quorate.
+        if let (ReasonCode::Xc12, Some(rule)) = (self, rule) {
+            return format!("{self} {subject} is not applied yet: {cause} ({})", rule.mention());
+        }
         let result = match (self.degrades(), rule) {
             (false, _) => "ignored",
             (true, Some(_)) => "rejected",

@@ -114,8 +114,8 @@ fn unknown_record_holds_only_itself() {
     let found = files(exports, &["rule: r"]).run();
     let wanted = [
         "XC07 file[a] from web1 is rejected by rule `r`: unknown field `colour`",
-        "XC12 file[n] from web1 is ignored by rule `r`: it uses version 9 of the export format; \
-         upgrade quorate on this host",
+        "XC12 file[n] from web1 is not applied yet: it uses version 9 of the export format; \
+         upgrade quorate on this host (rule `r`)",
         "XC12 warp[w] from web1 is ignored: this version of quorate does not know its kind",
     ];
     assert_eq!(found.messages, wanted);

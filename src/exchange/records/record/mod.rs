@@ -463,10 +463,7 @@ impl Body {
     /// Returns a placeholder that stands in for the export's fields until this host has fetched
     /// them.
     pub fn unread(&self) -> Content {
-        Content::Unknown(format!(
-            "this host has not downloaded its content yet ({} bytes)",
-            self.size
-        ))
+        Content::Unknown(format!("its content of {} bytes is still being downloaded", self.size))
     }
 }
 
