@@ -88,8 +88,8 @@ enum Verb {
          its agent is running. The host loses its vote, and its certificate is not renewed. Its \
          agent publishes no exports and does not write `kv` resources to the store. If \
          authentication is enabled (`quorate cluster auth enable`), etcd rejects all writes from \
-         the host. Other hosts delete the resources that they collected from it, but only if \
-         their rule has `gone: remove`. To lock out a stolen host, run `quorate cluster \
+         the host. Other hosts delete the resources that they collected from it, if their rule \
+         has `gone: remove`. To lock out a stolen host, run `quorate cluster \
          expel`.\n\n{EXIT_CODES}"
     ))]
     Decommission {

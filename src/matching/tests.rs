@@ -202,7 +202,11 @@ fn operators_take_texts_and_numbers_and_no_lists() {
         ("'web' in host and host in ['web1', 'web2'] and 'role' in labels", Ok(true)),
         ("1 == '1' or 'b' not in fields.list", Ok(false)),
         ("{'web': true}[labels.role] and labels['role'] == 'web'", Ok(true)),
-        ("host < 1", Err("cannot mix a string and a number in a comparison or calculation")),
+        (
+            "host < 1",
+            Err("this comparison or calculation does not work with a string and a \
+             number"),
+        ),
         ("fields.list == fields.list", Err("expected text or a number, found a list")),
         ("labels ~ '' == ''", Err("expected text or a number, found a map")),
         ("1 // 0 == 1", Err("integer overflow or division by zero")),

@@ -367,7 +367,7 @@ pub struct Terms {
     pub only: Option<Vec<String>>,
     /// The fields to encrypt. Only the recipient hosts (the `to` list) can read them.
     pub seal: BTreeSet<String>,
-    /// The time when the export expires.
+    /// How long the export stays in the store.
     pub lifetime: Lifetime,
     /// Whether the export is published only after the resource's predecessors have succeeded. If
     /// false, the export is published immediately.

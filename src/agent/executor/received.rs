@@ -114,16 +114,21 @@ fn build(vertex: &Vertex, fields: &Fields, received: &Fields) -> Result<Arc<dyn 
         return Err(format!("there is no kind `{}`", vertex.id.kind()));
     };
     kind.build(&vertex.id, fields).map_err(|mistakes| {
+        let blamed = describe_received(vertex, received, &mistakes);
         let causes = mistakes.into_iter().map(|one| refusal(kind, one, received));
         let causes = causes.collect::<Vec<_>>().join("; ");
         let note = if causes.contains(REDACTED) { " (hidden as `***`)" } else { "" };
-        format!("cannot use {}{note}. Cause: {causes}", describe_received(vertex, received))
+        format!("cannot use {blamed}{note}. Cause: {causes}")
     })
 }
 
-/// Names the received values by their field and sender, for example "the `cwd` from exec[x]".
-fn describe_received(vertex: &Vertex, received: &Fields) -> String {
-    listed(received.iter().map(|(field, _)| match vertex.receives.get(field) {
+/// Names the received values by their field and sender, for example "the `cwd` from exec[x]". If
+/// the mistakes are about some of these fields, names only those fields.
+fn describe_received(vertex: &Vertex, received: &Fields, mistakes: &[FieldError]) -> String {
+    let is_wrong = |field: &str| mistakes.iter().any(|one| one.field == Some(field));
+    let is_any_wrong = received.iter().any(|(field, _)| is_wrong(field));
+    let blamed = received.iter().filter(|(field, _)| !is_any_wrong || is_wrong(field));
+    listed(blamed.map(|(field, _)| match vertex.receives.get(field) {
         Some(one) => format!("the `{field}` from {}", one.from),
         None => format!("the received `{field}`"),
     }))
@@ -276,6 +281,16 @@ mod tests {
             "cannot use the received `content`. Cause: `content` has more than one line; \
              write only one line"
         );
+    }
+
+    #[test]
+    fn valid_received_value_is_not_blamed() {
+        let (id, mut vertex) = vertex(30);
+        (vertex.id, vertex.fields) = (ResourceId::new("file", "/a"), Fields::new());
+        let text = |text: &str| Value::Str(text.to_owned());
+        let received = Fields::from([("content", text("hunter2")), ("mode", text("hunter3"))]);
+        let why = ReceivedValues::default().resource(&id, &vertex, received).result.unwrap_err();
+        assert!(why.starts_with("cannot use the received `mode` (hidden as `***`). "), "{why}");
     }
 
     #[test]

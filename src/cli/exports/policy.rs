@@ -34,7 +34,7 @@ Example of a policy file:
   - deny: {}
 
 This example forbids files whose names start with `secret-`. The web hosts may export other files \
-and `kv` resources. Hosts with the label role=deploy may export commands.
+and `kv` resources in the channel `default`. Hosts with the label role=deploy may export commands.
 
 The first matching rule decides whether an export is allowed. All conditions of a rule are \
 optional, so `deny: {}` matches every export. By default, hosts may not export the kinds `exec`, \

@@ -291,7 +291,7 @@ struct Signals {
     reclaim: Notify,
     /// A caller wants a new status of the cluster.
     asked: Notify,
-    /// The time when the members will next be probed to update the cluster status.
+    /// Says how soon the members are probed again to update the cluster status.
     sight: watch::Sender<topology::status::NextLook>,
 }
 

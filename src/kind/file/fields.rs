@@ -282,7 +282,7 @@ fn check_template(
     } else if path.ends_with('/') {
         refuse(
             format!("`template` must be a file, but `{path}` is a directory"),
-            "give a path without a final slash",
+            "name a file, without a final slash",
         );
     } else if clean == spot.path {
         refuse("`template` is the same path as the managed file".to_owned(), "name another file");

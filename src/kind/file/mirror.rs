@@ -37,7 +37,8 @@ impl Source {
                 "the source {shown} does not exist; create it, or name another `source`"
             )),
             ErrorKind::NotADirectory => Trouble::Failed(format!(
-                "the source {shown} is not a directory; to copy a single file, remove the final \
+                "the source {shown} is not a directory; name a directory. To copy a single file, \
+                 remove the final \
                  slash from `source` and from the resource's path"
             )),
             _ => Trouble::Failed(format!("cannot read the source {shown}: {}", os_reason(&error))),

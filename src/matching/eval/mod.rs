@@ -275,7 +275,7 @@ impl<'v> Run<'v> {
             (Op::Over, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_div_euclid(b)),
             (Op::Rest, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_rem_euclid(b)),
             _ => Err(wrong(format!(
-                "cannot mix {} and {} in a comparison or calculation",
+                "this comparison or calculation does not work with {} and {}",
                 a.named(),
                 b.named()
             ))),

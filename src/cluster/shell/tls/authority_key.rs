@@ -46,7 +46,7 @@ pub(super) async fn hold(agent: &Arc<Context>) {
 async fn take(agent: &Context) {
     while agent.tls.key().is_none() && is_member(agent.status.borrow().role) {
         if let Err(why) = fetch_key(agent).await {
-            tracing::debug!(why, "cannot fetch the CA key from a voter yet");
+            tracing::debug!(why, "cannot get a usable CA key from a voter yet");
             tokio::time::sleep(AGAIN).await;
         }
     }

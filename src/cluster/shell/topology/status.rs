@@ -36,7 +36,7 @@ const MOMENT: Duration = Duration::from_millis(200);
 /// many probes in a row. One probe is not enough, because a list may be outdated.
 const UNLISTED: u32 = 3;
 
-/// The time when the members are probed next.
+/// Says how soon the members are probed again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cluster::shell) enum NextLook {
     /// Nothing is scheduled yet, because the first probe has not finished.
