@@ -38,8 +38,7 @@ impl Source {
             )),
             ErrorKind::NotADirectory => Trouble::Failed(format!(
                 "the source {shown} is not a directory; name a directory. To copy a single file, \
-                 remove the final \
-                 slash from `source` and from the resource's path"
+                 remove the final slash from `source` and from the resource's path"
             )),
             _ => Trouble::Failed(format!("cannot read the source {shown}: {}", os_reason(&error))),
         };
