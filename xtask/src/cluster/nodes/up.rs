@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use tokio::sync::OnceCell;
 
 use super::{down, token};
@@ -27,10 +27,17 @@ use crate::ui::{Phase, Ui};
 
 /// How often each node's agent is queried while the cluster forms. The toolkit cannot wait on the
 /// agent's socket, which is inside the node, so it polls. Each query runs one command in the node
-/// and takes about 65 ms. Querying three nodes five times a second needs much less than one core.
+/// and takes about 65 ms on an idle machine. See [`pause_after`] for a busy machine.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// An error message shows this many lines from the end of a node's log.
 const LAST_LINES: usize = 12;
+
+/// Returns how long to wait after a round of queries. Slow answers mean that the machine is busy,
+/// and more queries would take processor time from the nodes. So the pause is at least as long as
+/// the round.
+fn pause_after(round: Duration) -> Duration {
+    ASK_EVERY.saturating_sub(round).max(round)
+}
 
 /// The options of `up`.
 #[derive(Debug, Clone)]
@@ -381,7 +388,7 @@ impl<'a> Run<'a> {
         let start = Instant::now();
         let phase = ui.phase("quorum", 0);
         loop {
-            let round = tokio::time::Instant::now();
+            let round = Instant::now();
             let view = self.stop.race(async { self.view().await }).await?;
             let Some(missing) = view.lacks(goal) else {
                 drop(phase);
@@ -399,7 +406,8 @@ impl<'a> Run<'a> {
                 drop(phase);
                 return Err(self.not_ready(&view, &missing, start.elapsed()).await);
             }
-            tokio::time::sleep_until(round + ASK_EVERY).await;
+            let pause = tokio::time::sleep(pause_after(round.elapsed()));
+            self.stop.race(pause.map(anyhow::Ok)).await?;
         }
     }
 
@@ -553,6 +561,13 @@ mod tests {
     use super::*;
     use crate::cluster::plan::objects::tests::{PLACE, owner, wanted};
     use crate::engine::{Container, State};
+
+    #[test]
+    fn slow_answers_make_queries_less_frequent() {
+        for (round, pause) in [(65, 135), (100, 100), (500, 500), (3000, 3000)] {
+            assert_eq!(pause_after(Duration::from_millis(round)), Duration::from_millis(pause));
+        }
+    }
 
     #[test]
     fn only_the_first_new_node_creates_a_cluster() {
