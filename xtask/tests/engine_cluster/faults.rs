@@ -17,12 +17,15 @@ pub(super) const PUT: &str = "ETCDCTL_API=3 etcdctl --endpoints http://$(hostnam
 pub(super) fn until(demo: &Named, code: i32, within: Duration, arguments: &[&str]) -> String {
     let start = Instant::now();
     loop {
+        let attempt = Instant::now();
         let output = demo.run(arguments);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         if output.status.code() == Some(code) {
             return text;
         }
         assert!(start.elapsed() < within, "{arguments:?}: {} {text}", output.status);
+        // Pause, so that the nodes get processor time for the change that the test waits for.
+        std::thread::sleep(attempt.elapsed().min(Duration::from_secs(2)));
     }
 }
 
@@ -181,15 +184,30 @@ pub(super) fn meddle(demo: &Named, node: &str, script: &str) -> String {
     let mut all = all.filter(|c| c["Names"][0] == name.as_str());
     let own = all.next().unwrap();
     let (_, images) = ask("GET", "/images/json", &Value::Null).unwrap();
-    let tools = (images.as_array().into_iter().flatten())
+    let mut tools = (images.as_array().into_iter().flatten())
         .filter_map(|image| image["RepoTags"][0].as_str())
-        .find(|tag| tag.starts_with("localhost/quorate-tools:"));
+        .filter(|tag| tag.starts_with("localhost/quorate-tools:"));
+    // Other tests build images in which `nft` is really `ls` or `true`. Skip these images.
+    let checked = format!("nft --version | grep -q nftables || exit {FAKE_NFT}; {script}");
+    let run = |image: &str, script: &str| run_beside(own["Id"].as_str().unwrap(), image, script);
+    let (code, said) = tools
+        .find_map(|image| Some(run(image, &checked)).filter(|(code, _)| *code != FAKE_NFT))
+        .unwrap_or_else(|| run(own["Image"].as_str().unwrap(), script));
+    assert_eq!(code, 0, "{said}");
+    said
+}
+
+/// The exit code of a helper whose image has no real `nft`.
+const FAKE_NFT: i64 = 99;
+
+/// Runs a script in a new container that shares the network of the container `id`. Returns the
+/// script's exit code and output.
+fn run_beside(id: &str, image: &str, script: &str) -> (i64, String) {
     let body = serde_json::json!({
-        "Image": tools.map_or(own["Image"].clone(), Into::into),
+        "Image": image,
         "Tty": true,
         "Cmd": ["sh", "-c", script],
-        "HostConfig": {"NetworkMode": format!("container:{}", own["Id"].as_str().unwrap()),
-                       "CapAdd": ["NET_ADMIN"]},
+        "HostConfig": {"NetworkMode": format!("container:{id}"), "CapAdd": ["NET_ADMIN"]},
     });
     let (status, made) = ask("POST", "/containers/create", &body).unwrap();
     assert_eq!(status, 201, "{made}");
@@ -198,8 +216,7 @@ pub(super) fn meddle(demo: &Named, node: &str, script: &str) -> String {
     let (_, ended) = ask("POST", &format!("{helper}/wait"), &Value::Null).unwrap();
     let (_, said) = ask_text("GET", &format!("{helper}/logs?stdout=1"), &Value::Null).unwrap();
     assert_eq!(ask("DELETE", &helper, &Value::Null).unwrap().0, 204);
-    assert_eq!(ended["StatusCode"], 0, "{ended} {said}");
-    said.replace('\r', "")
+    (ended["StatusCode"].as_i64().unwrap(), said.replace('\r', ""))
 }
 
 #[test]

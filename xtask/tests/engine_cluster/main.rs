@@ -433,10 +433,18 @@ fn engine_only_one_command_creates_a_cluster() {
     let networks =
         demo.left().iter().filter(|name| **name == format!("quorate-{}", demo.0)).count();
     assert_eq!(networks, 1);
+}
 
+#[test]
+fn engine_clusters_created_at_once_get_different_addresses() {
+    if !engine_there("two clusters at once") {
+        return;
+    }
     let (one, two) = (Named::new("side"), Named::new("side2"));
-    let mut ups = [&one, &two].map(|named| named.spawn(&["up", "--wait", "60s"]));
-    assert!(ups.iter_mut().all(|up| up.wait().unwrap().success()));
+    let ups = [&one, &two].map(|named| named.spawn(&["up", "--nodes", "1", "--wait", "60s"]));
+    // Wait for both commands before checking either. A cluster cannot be removed while `up` runs.
+    let ended = ups.map(|mut up| up.wait().unwrap());
+    assert!(ended.iter().all(|status| status.success()), "{ended:?}");
     let places = [&one, &two].map(|named| {
         let text = named.expect(0, &["status", "--json"]);
         let status: Value = serde_json::from_str(&text).unwrap();

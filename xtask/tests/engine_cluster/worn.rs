@@ -67,10 +67,9 @@ fn engine_a_bad_network_ends_by_itself() {
     assert!(start.elapsed() > Duration::from_secs(2), "it ended after {:?}", start.elapsed());
 }
 
-/// Returns the median round-trip time in milliseconds from h1 to the node `to`. Also returns the
-/// output of `ping` and `nft list tables` on h1.
-fn trips(demo: &Named, to: &str) -> (f64, String) {
-    let ping = format!("ping -c 21 -i 0.02 {}; nft list tables 2>/dev/null", address(demo, to));
+/// Returns the median round-trip time in milliseconds from h1 to the node `to`.
+fn trips(demo: &Named, to: &str) -> f64 {
+    let ping = format!("ping -c 21 -i 0.02 {}", address(demo, to));
     let text = meddle(demo, "h1", &ping);
     let times = text.lines().filter_map(|line| line.split_once("time=")?.1.split(' ').next());
     let mut times: Vec<f64> = times.map(|time| time.parse().unwrap()).collect();
@@ -78,7 +77,7 @@ fn trips(demo: &Named, to: &str) -> (f64, String) {
     // lost.
     assert!(times.len() >= 18, "{text}");
     times.sort_by(f64::total_cmp);
-    (times[10], text)
+    times[10]
 }
 
 /// The container that delays the packets of h1.
@@ -106,7 +105,7 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
             && text.contains("answers took 5"),
         "{text}"
     );
-    let (late, other) = (trips(&demo, "h2").0, trips(&demo, "h3").0);
+    let (late, other) = (trips(&demo, "h2"), trips(&demo, "h3"));
     eprintln!("50 ms more: {late} ms to h2, {other} ms to h3");
     assert!((47.0..=53.0).contains(&late) && other < 2.0, "{late} {other}");
 
@@ -119,14 +118,14 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
     }
     kill(Pid::from_raw(longer.id() as i32), Signal::SIGINT).unwrap();
     assert_eq!(longer.wait().unwrap().code(), Some(130));
-    let late = trips(&demo, "h2").0;
+    let late = trips(&demo, "h2");
     assert!((47.0..=53.0).contains(&late), "{late}");
 
     let id = holder(&demo).unwrap();
     let start = Instant::now();
     let (status, said) = ask("POST", &format!("/containers/{id}/kill"), &Value::Null).unwrap();
     assert_eq!(status, 204, "{said}");
-    let restored = trips(&demo, "h2").0;
+    let restored = trips(&demo, "h2");
     eprintln!("{restored} ms, {:?} after the kill and with the measurement", start.elapsed());
     assert!(restored < 2.0, "{restored}");
 
@@ -134,7 +133,7 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
     demo.expect(0, &["kill", "h1"]);
     assert_eq!(holder(&demo), None);
     demo.expect(0, &["start", "h1"]);
-    assert!(trips(&demo, "h2").0 > 47.0);
+    assert!(trips(&demo, "h2") > 47.0);
     let id = holder(&demo);
     demo.expect(0, &["kill", "h1"]);
     let begun = Instant::now();
@@ -144,11 +143,11 @@ fn engine_delay_to_one_node_is_exact_and_ends() {
     demo.expect(0, &["start", "h1"]);
 
     assert_eq!(demo.expect(0, &["heal"]).trim(), "healed    delay of h1");
-    let (healed, text) = trips(&demo, "h2");
-    assert!(healed < 2.0 && !text.contains("quorate-late"), "{text}");
+    let (healed, tables) = (trips(&demo, "h2"), meddle(&demo, "h1", "nft list tables"));
+    assert!(healed < 2.0 && !tables.contains("quorate-late"), "{healed} {tables}");
     demo.expect(0, &["delay", "h1", "--ms", "30", "--jitter", "5", "--for", "4s"]);
     let begun = Instant::now();
-    while trips(&demo, "h3").0 > 2.0 {
+    while trips(&demo, "h3") > 2.0 {
         assert!(begun.elapsed() < Duration::from_secs(10), "it does not end");
     }
     assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
