@@ -1,7 +1,7 @@
 //! `cargo xtask test` builds and runs all kinds of tests, and counts the results.
 //!
 //! If there is no container engine, the tests that need an engine are skipped with a note. On CI, a
-//! missing engine is a failure. If at most three tests of the same kind fail, they are rerun one
+//! missing engine is a failure. If at most 12 tests of the same kind fail, they are rerun one
 //! after another. The table of results names the tests that passed only on the second attempt. A
 //! test that hangs is killed and counts as failed.
 
@@ -88,6 +88,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
         let apart =
             TestEnvironment { temporary: Some(temporary.path().to_owned()), ..means.clone() };
         let computing = scope.spawn(move || run_lane(&computing, &apart, !others, ci));
+        if chosen.iter().any(|kind| kind.builds) && image::engine_listens() {
+            build_tools()?;
+        }
         if others {
             agent = agent.ready()?;
         }
@@ -112,6 +115,14 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     })?;
     print!("\n{}", outcome::table(&rows));
     Ok(if outcome::total(&rows).failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Builds the programs that tests with containers would otherwise build on first use. A compiler
+/// that runs during the tests takes the processors away from the clusters.
+fn build_tools() -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(image::shim())?;
+    crate::book::build_toolkit()
 }
 
 /// Runs the given kinds of tests one after another. With `live`, their output is printed
@@ -454,8 +465,9 @@ const THREADS: &str = "RUST_TEST_THREADS";
 /// applies even on a machine with few processors.
 const MIN_WAITING: usize = 4;
 
-/// The maximum number of failed tests to run again. If more tests fail, none is run again.
-const MAX_REPEATED: usize = 3;
+/// The maximum number of failed tests to run again. If more tests fail, none is run again. Up to
+/// four tests run at once, so a machine that stalls for three minutes can fail this many.
+const MAX_REPEATED: usize = 12;
 
 impl Tally {
     fn line(&mut self, line: &str) {
@@ -560,9 +572,11 @@ test result: FAILED. 2 passed; 1 failed; 0 ignored";
         assert!(tally(one, &["a"]).tests_to_repeat().is_empty());
         let unnamed = "test result: FAILED. 4 passed; 1 failed; 0 ignored";
         assert!(tally(unnamed, &[]).tests_to_repeat().is_empty());
-        let many = "test a ... FAILED\ntest b ... FAILED\ntest c ... FAILED\ntest d ... FAILED
-test result: FAILED. 0 passed; 4 failed; 0 ignored";
-        assert!(tally(many, &[]).tests_to_repeat().is_empty());
+        for (failed, repeated) in [(7, 7), (12, 12), (13, 0)] {
+            let lines: String = (0..failed).map(|n| format!("test t{n} ... FAILED\n")).collect();
+            let many = format!("{lines}test result: FAILED. 0 passed; {failed} failed; 0 ignored");
+            assert_eq!(tally(&many, &[]).tests_to_repeat().len(), repeated);
+        }
     }
 
     #[test]

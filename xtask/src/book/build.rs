@@ -99,9 +99,11 @@ fn replaceable(out: &Path) -> bool {
     empty || (has(".nojekyll") && has("toc.html") && !has(".git"))
 }
 
-/// Compiles xtask again with the feature `book`, which includes mdBook. Then runs `book build` with
-/// the new binary.
-fn again(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
+/// Compiles xtask with the feature `book`, which includes mdBook.
+///
+/// # Errors
+/// Fails if cargo is missing or exits with an error.
+pub(crate) fn build_toolkit() -> anyhow::Result<()> {
     // Pass `--workspace`, as xtask does in its other builds. The dependencies then get the same
     // features, so cargo does not have to compile them again.
     let mut cargo = paths::cargo();
@@ -114,6 +116,12 @@ fn again(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     if !built {
         return Err(Exit::error(Exit::FAILED, "the toolkit does not build with mdBook"));
     }
+    Ok(())
+}
+
+/// Compiles xtask with mdBook, and runs `book build` with the new binary.
+fn again(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
+    build_toolkit()?;
     let mut command = std::process::Command::new(paths::target().join("debug/xtask"));
     command.current_dir(paths::root()).arg("book");
     command.arg("--book").arg(library.folder()).arg("build");

@@ -32,6 +32,7 @@ mod runner;
 mod serve;
 pub(crate) mod verify;
 
+pub(crate) use self::build::build_toolkit;
 pub(crate) use self::records::cache::TEST_RUN;
 
 /// The arguments of `cargo xtask book`.

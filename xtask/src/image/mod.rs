@@ -29,7 +29,7 @@ mod sources;
 mod stamp;
 mod tools;
 
-pub(crate) use agent::optimised as optimised_agent;
+pub(crate) use agent::{optimised as optimised_agent, shim};
 pub(crate) use archive::{IMAGE_KEY, LABELS};
 pub(crate) use elf::{c_library, cut};
 pub(crate) use fetch::{SUITES, arch, etcd_of_release};

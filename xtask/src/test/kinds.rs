@@ -19,6 +19,8 @@ pub(super) struct Kind {
     /// Whether the tests spend most of their time waiting for a cluster. If so, they may run on
     /// more threads than the machine has processors.
     pub(super) waits: bool,
+    /// Whether the tests need `netshim` and the toolkit with mdBook. Both are built in advance.
+    pub(super) builds: bool,
     /// The queue in which these tests run. Different queues run in parallel.
     pub(super) lane: Lane,
     /// Whether the property tests get their own row in the table of results.
@@ -68,6 +70,16 @@ const IN_PARALLEL: &str = "--test-threads=3";
 /// The name filter for the container tests that measure times and disk usage.
 const MEASURE: &str = "figures::";
 
+/// Tests that check a tight time limit, each with the name of its test program. They would miss the
+/// limit while other tests keep the processors busy, so they run alone.
+const TIMED: [(&str, &str); 5] = [
+    ("deploy", "largest_deploy_delays_no_other_write_by_a_second"),
+    ("engine_cluster", "engine_compose_takes_the_files_and_three_nodes_get_healthy"),
+    ("engine_cluster", "engine_delay_to_one_node_is_exact_and_ends"),
+    ("etcd", "full_store_accepts_writes_again_within_5_seconds"),
+    ("etcd_tls", "three_agents_join_by_tokens_within_5_seconds"),
+];
+
 /// The test programs that spend most of their time waiting for a cluster.
 const WAIT: [&str; 6] = ["cluster_commands", "deploy", "etcd", "etcd_tls", "exchange", "life"];
 
@@ -92,20 +104,29 @@ pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
         apart.iter().filter(|one| names.contains(&one.name.as_str())).cloned().collect()
     };
     let (stores, clusters) = (named(&["etcd", "etcd_tls"]), named(&["cluster_commands", "life"]));
+    let with_limits = named(&TIMED.map(|(program, _)| program));
     kinds.extend(apart.into_iter().map(|one| {
         let name = one.name.clone();
         let waits = WAIT.contains(&name.as_str());
         let computes = COMPUTE.contains(&name.as_str());
         let lane = if computes { Lane::Compute } else { Lane::Processes };
-        Kind { etcd: !computes, waits, lane, ..tests(&name, vec![one], &[]) }
+        let programs = vec![one];
+        let words = skipping(timed(&programs));
+        Kind { etcd: !computes, waits, lane, ..tests(&name, programs, &words) }
     }));
+    let timing = [vec![ALONE], timed(&with_limits)].concat();
+    let measuring = [vec![MEASURE], timed(&others)].concat();
+    let containers = [vec![IN_PARALLEL, NEEDS_ENGINE], skipping(measuring.clone())].concat();
+    let figures = [vec![ALONE], measuring].concat();
     kinds.extend([
+        Kind { etcd: true, lane: Lane::Alone, ..tests("timing", with_limits, &timing) },
         Kind {
             engine: true,
             lane: Lane::Containers,
-            ..tests("containers", others.clone(), &[IN_PARALLEL, NEEDS_ENGINE, "--skip", MEASURE])
+            builds: true,
+            ..tests("containers", others.clone(), &containers)
         },
-        Kind { engine: true, lane: Lane::Alone, ..tests("figures", others, &[ALONE, MEASURE]) },
+        Kind { engine: true, lane: Lane::Alone, ..tests("figures", others, &figures) },
         // With `--again`, a failed test is rerun alone, because a busy machine can slow a cluster
         // down. A test that passes the second time counts as passed. The command's own summary
         // names the retried tests.
@@ -130,6 +151,17 @@ pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
         }
     }
     kinds
+}
+
+/// Returns the names of the [`TIMED`] tests in these programs.
+fn timed(programs: &[Program]) -> Vec<&'static str> {
+    let is_there = |name: &str| programs.iter().any(|one| one.name == name);
+    TIMED.iter().filter(|(program, _)| is_there(program)).map(|(_, test)| *test).collect()
+}
+
+/// Returns the arguments that make a test program skip these tests.
+fn skipping(tests: Vec<&str>) -> Vec<&str> {
+    tests.into_iter().flat_map(|test| ["--skip", test]).collect()
 }
 
 impl Runner {
@@ -162,6 +194,7 @@ fn tests(name: &str, programs: Vec<Program>, words: &[&str]) -> Kind {
         engine: false,
         etcd: false,
         waits: false,
+        builds: false,
         lane: Lane::Alone,
         properties: false,
         more: None,
@@ -176,6 +209,7 @@ fn xtask(name: &str, args: &[&str]) -> Kind {
         engine: !["heal", "browser"].contains(&name),
         etcd: false,
         waits: false,
+        builds: false,
         lane: if ["examples", "book"].contains(&name) { Lane::Containers } else { Lane::Alone },
         properties: false,
         more: None,
@@ -207,9 +241,39 @@ mod tests {
     fn each_program_under_tests_is_a_separate_kind() {
         let names: Vec<String> =
             all(&programs(), false).into_iter().map(|kind| kind.name).collect();
-        let expected =
-            ["unit", "toolkit", "cli", "etcd", "containers", "figures", "examples", "book"];
-        assert_eq!(names, expected);
+        let expected = "unit toolkit cli etcd timing containers figures examples book";
+        assert_eq!(names.join(" "), expected);
+    }
+
+    #[test]
+    fn timed_test_runs_once_and_alone() {
+        for (program, test) in TIMED {
+            let runs = |kind: &Kind| {
+                let Runner::Programs { programs, words } = &kind.runner else { return false };
+                let (skipped, wanted): (Vec<usize>, Vec<usize>) = (0..words.len())
+                    .filter(|at| !words[*at].starts_with("--"))
+                    .partition(|at| words[..*at].last().is_some_and(|word| word == "--skip"));
+                let matches = |list: &[usize]| list.iter().any(|at| test.contains(&words[*at]));
+                programs.iter().any(|one| one.name == program)
+                    && (wanted.is_empty() || matches(&wanted))
+                    && !matches(&skipped)
+            };
+            let kinds = all(&super::super::programs::list().unwrap(), false);
+            let lanes: Vec<Lane> = kinds.into_iter().filter(runs).map(|kind| kind.lane).collect();
+            assert_eq!(lanes, [Lane::Alone], "{test}");
+        }
+    }
+
+    #[test]
+    fn every_timed_test_exists() {
+        for (program, test) in TIMED {
+            let places = [format!("tests/{program}"), format!("xtask/tests/{program}")];
+            let places = places.map(|place| crate::paths::root().join(place));
+            let files = places.iter().flat_map(std::fs::read_dir).flatten().flatten();
+            let files = files.map(|entry| entry.path()).chain([places[0].with_extension("rs")]);
+            let mut texts = files.flat_map(std::fs::read_to_string);
+            assert!(texts.any(|text| text.contains(&format!("fn {test}()"))), "{test}");
+        }
     }
 
     #[test]
