@@ -168,7 +168,11 @@ impl SiteRequests {
         };
         let known = self.is_known(&host).await?;
         let note = if known { "" } else { "; no host with this name is known" };
-        Ok(Answer::Said(format!("{host} has {labels}{note}")))
+        let warning = match self.cluster.is_none() && !record.labels.is_empty() {
+            true => "; a standalone agent loses its labels when it restarts",
+            false => "",
+        };
+        Ok(Answer::Said(format!("{host} has {labels}{note}{warning}")))
     }
 
     async fn decommission(&self, host: &str, undo: bool) -> Result<Answer, Refusal> {
@@ -617,10 +621,11 @@ mod tests {
     async fn labels_are_set_and_removed() {
         let requests = requests();
         let note = "; no host with this name is known";
+        let warning = "; a standalone agent loses its labels when it restarts";
         let first = said(&requests, label("web1", &[("role", "web"), ("dc", "a")], &[])).await;
-        assert_eq!(first, format!("web1 has dc=a role=web{note}"));
+        assert_eq!(first, format!("web1 has dc=a role=web{note}{warning}"));
         let second = said(&requests, label("web1", &[("dc", "b")], &["role"])).await;
-        assert_eq!(second, format!("web1 has dc=b{note}"));
+        assert_eq!(second, format!("web1 has dc=b{note}{warning}"));
         // The store key of web1 is a prefix of the key of web10. They must not be confused.
         said(&requests, label("web10", &[("role", "db")], &[])).await;
         let third = said(&requests, label("web1", &[], &["dc"])).await;
