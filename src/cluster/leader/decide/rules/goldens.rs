@@ -67,6 +67,17 @@ fn dies(seen: &mut DecisionInput, voter: usize) {
 }
 
 #[test]
+fn spare_waits_for_the_removal_of_a_foreign_voter() {
+    let text = outcome(DecisionInput { desired: 5, ..seen(4) }, |seen| {
+        seen.spares = vec![spare("s")];
+        seen.voters[3].stranger = true;
+    });
+    let reason = "s stays a spare for now: the cluster must first remove a voter that quorate did \
+        not add";
+    assert!(text.lines().any(|line| line == reason), "{text}");
+}
+
+#[test]
 fn spare_gets_a_reason_for_staying_a_spare() {
     let old = Version { major: 3, minor: 4, patch: 23 };
     let new = Version { major: 3, minor: 5, patch: 30 };
@@ -219,7 +230,7 @@ fn leaving_voter_gets_a_reason_for_its_delay() {
         ),
         (
             outcome(DecisionInput { floor: 3, ..seen(3) }, |s| leaves(s, 2)),
-            "h3 cannot leave yet: the cluster must keep at least 3 voters",
+            "h3 cannot leave yet: --min-cluster-size requires at least 3 voters",
         ),
         (
             outcome(seen(3), |s| {
@@ -257,8 +268,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
         (outcome(seen(3), |s| dies(s, 2)), "h3 is dead, and no other host can replace it"),
         (
             outcome(DecisionInput { floor: 3, ..seen(3) }, |s| dies(s, 2)),
-            "h3 is dead, and no host can replace it. It cannot be removed yet: the cluster must \
-             keep at least 3 voters",
+            "h3 is dead, and no host can replace it. It cannot be removed yet: \
+             --min-cluster-size requires at least 3 voters",
         ),
         (
             outcome(seen(3), |s| {
@@ -288,8 +299,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
                 s.voters[2].stranger = true;
                 s.floor = 3;
             }),
-            "h3 is a voter that quorate did not add. It cannot be removed yet: the cluster must \
-             keep at least 3 voters",
+            "h3 is a voter that quorate did not add. It cannot be removed yet: \
+             --min-cluster-size requires at least 3 voters",
         ),
         (
             outcome(seen(3), |s| {
