@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::checks::UNKNOWN_KIND;
 use crate::exchange::records::record::shown;
 use crate::graph::{Collected, EdgeSpec};
 use crate::ident::{HostName, ResourceId};
@@ -74,9 +75,10 @@ impl ReasonCode {
     /// Formats the message for a resource that this host does not apply. The message states the
     /// result first and the cause last.
     pub(super) fn message(self, subject: &str, rule: Option<&FullRule>, cause: &str) -> String {
-        // The rule wants this export. It must wait for a download, or for an upgrade of quorate.
-        if let (ReasonCode::Xc12, Some(rule)) = (self, rule) {
-            return format!("{self} {subject} is not applied yet: {cause} ({})", rule.mention());
+        // A rule wants this export. It must wait for a download, or for an upgrade of quorate.
+        if self == ReasonCode::Xc12 && cause != UNKNOWN_KIND {
+            let rule = rule.map(|rule| format!(" ({})", rule.mention())).unwrap_or_default();
+            return format!("{self} {subject} is not applied yet: {cause}{rule}");
         }
         let result = match (self.degrades(), rule) {
             (false, _) => "ignored",

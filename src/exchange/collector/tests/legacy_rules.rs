@@ -364,8 +364,8 @@ fn unknown_kind_field_or_record_holds_only_itself() {
         "XC07 file[b] from h1 is not applied: the field `content` must be text, not a list",
         "XC07 file[e] from h1 is not applied: the export is damaged or unreadable (its fields \
          are missing)",
-        "XC12 file[d] from h1 is ignored: it uses version 9 of the export format; upgrade quorate \
-         on this host",
+        "XC12 file[d] from h1 is not applied yet: it uses version 9 of the export format; \
+         upgrade quorate on this host",
         "XC12 warp[c] from h1 is ignored: this version of quorate does not know its kind",
     ];
     assert_eq!(collection.messages, wanted);
