@@ -5,7 +5,7 @@
 //! passes it explicitly.
 
 use std::fs::{File, Metadata};
-use std::io::{IsTerminal, Read};
+use std::io::{ErrorKind, IsTerminal, Read};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -340,7 +340,10 @@ pub fn read(path: &Path) -> Result<String, String> {
     // afterwards, since the file may have been replaced.
     let regular = |about: &Metadata| irregular(about.file_type()).map_or(Ok(()), Err);
     let refused = |what| cannot(&format!("it is {what}; pass a regular YAML file"));
-    let about = std::fs::metadata(path).map_err(|failure| cannot(&failure))?;
+    let about = std::fs::metadata(path).map_err(|failure| match failure.kind() {
+        ErrorKind::NotFound => cannot(&format!("{failure}; check the path, or create the file")),
+        _ => cannot(&failure),
+    })?;
     regular(&about).map_err(refused)?;
     let file = open().map_err(|failure| cannot(&failure))?;
     let about = file.metadata().map_err(|failure| cannot(&failure))?;
@@ -409,6 +412,13 @@ fn summary(name: &str, findings: &[Diagnostic]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn error_for_a_missing_file_names_the_next_step() {
+        let why = read(Path::new("/nonexistent/site.yaml")).unwrap_err();
+        assert!(why.starts_with("cannot read /nonexistent/site.yaml: No such file"), "{why}");
+        assert!(why.ends_with("; check the path, or create the file"), "{why}");
+    }
 
     #[test]
     fn unchanged_file_is_recognized_without_its_text() {
