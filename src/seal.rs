@@ -25,8 +25,8 @@ use zeroize::Zeroizing;
 type Cipher = hpke::aead::ChaCha20Poly1305;
 type Kdf = hpke::kdf::HkdfSha256;
 
-/// A fixed label that is passed to HPKE as `info`. Decrypting a content key needs the same label,
-/// so a ciphertext from another protocol or format version is rejected.
+/// A fixed label that is passed to HPKE as `info`. HPKE decrypts only data that was encrypted with
+/// the same label. So it rejects data from other protocols and from other format versions.
 const PURPOSE: &[u8] = b"quorate seal 1";
 /// The length of each key (public, private or symmetric), in bytes.
 const KEY_BYTES: usize = 32;

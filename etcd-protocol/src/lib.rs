@@ -1,4 +1,4 @@
-//! Provides the generated Rust code of etcd's protocol for `etcd-client`.
+//! Supplies `etcd-client` with the Rust code that is generated from etcd's protocol files.
 //!
 //! The build script of `etcd-client` usually generates this code with `tonic-prost-build` and the
 //! program `protoc`, which few machines have. This crate replaces `tonic-prost-build` in the

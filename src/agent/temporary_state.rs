@@ -34,8 +34,8 @@ const TRIES: usize = 3;
 pub(super) struct TemporaryState(PathBuf);
 
 impl TemporaryState {
-    /// Creates a temporary directory. If the agent has just restarted itself through exec, reuses
-    /// the directory from before the restart instead.
+    /// Creates a temporary directory. If the agent has just restarted itself through exec, this
+    /// function reuses the directory from before the restart instead.
     pub(super) fn of(host: &HostName) -> io::Result<Self> {
         if let Some(folder) =
             handed_over(std::env::var_os(STATE_DIR_VARIABLE).as_deref(), std::process::id())

@@ -269,8 +269,8 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converger_timeout: Option<i64>,
-    /// Exit once the host has converged. This option exists for mgmt users, and works only together
-    /// with mgmt's --converger-timeout (spelt with an r)
+    /// Exit once the host has converged. This option exists for compatibility with mgmt. It works
+    /// only together with --converger-timeout
     #[arg(long, global = true, env = "QUORATE_CONVERGED_EXIT", help_heading = "When to exit")]
     converged_exit: bool,
     /// Exit with code 4 after this many seconds

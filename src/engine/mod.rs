@@ -279,7 +279,7 @@ impl Engine {
     }
 
     /// Updates the set `ready`, the lock queues and the timers to match the state of one vertex.
-    /// Also updates the counts of retries and routine checks.
+    /// Also updates the counters `limited_retries` and `routine_checks`.
     fn update_queues(&mut self, at: usize) {
         let slot = &mut self.slots[at];
         if !slot.is_ready() {

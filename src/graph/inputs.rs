@@ -9,9 +9,9 @@ use crate::graph::ResourceSpec;
 use crate::kind::{self, Kind};
 use crate::spec::{Fields, Value};
 
-/// A function that turns the normalised relative path of an input file into an absolute path. The
-/// normalised path keeps any trailing slash from the graph file. The error says why the path cannot
-/// be resolved.
+/// A function that turns the normalised relative path of an input file into an absolute path. If
+/// the user wrote the path with a trailing slash, the normalised path has one too. The error says
+/// why the path cannot be resolved.
 pub type PathOf<'a> = &'a (dyn Fn(&str) -> Result<String, String> + Sync);
 
 impl ResourceSpec {

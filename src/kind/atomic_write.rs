@@ -105,7 +105,7 @@ pub(super) fn replace_if<'a>(
 /// Returns a note for the user if the replaced file had other hard links. The parameter `names` is
 /// the file's link count.
 pub(super) fn unlinked(names: u64) -> &'static str {
-    if names > 1 { " (its other hard links keep the old content)" } else { "" }
+    if names > 1 { " (other hard links to the file keep the old content)" } else { "" }
 }
 
 /// Gives a new file the owner and mode of the old one. The owner is set first, because changing it

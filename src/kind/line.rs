@@ -339,7 +339,7 @@ mod tests {
         fs::hard_link(&path, dir.path().join("g")).unwrap();
         let add = build("line", path.to_str().unwrap(), &[("content", "two")]).unwrap();
         let said = changed(add.run(&context()).await);
-        assert_eq!(said, "line added (its other hard links keep the old content)");
+        assert_eq!(said, "line added (other hard links to the file keep the old content)");
         assert_eq!(fs::read_to_string(dir.path().join("g")).unwrap(), "one\n");
     }
 

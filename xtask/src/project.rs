@@ -32,8 +32,8 @@ pub(crate) const NODE_IMAGE: &str = "localhost/quorate-node";
 /// The name of the image with the network tools. Helper containers use these tools to inject faults
 /// such as packet loss.
 pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";
-/// The image name for nodes that run as plain processes. For such nodes, an "image" is a folder
-/// with copies of the programs that the nodes run.
+/// Nodes that run as plain processes use a folder with copies of their programs instead of a
+/// container image. The toolkit gives this name to the folder wherever it needs an image name.
 pub(crate) const LOCAL_IMAGE: &str = "local/quorate-node";
 
 /// In the book, the header of a chapter begins with this text.

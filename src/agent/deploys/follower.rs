@@ -226,10 +226,10 @@ impl Follower {
             "lost contact with the cluster after deploy {id}; reverting to the previous deploy"
         );
         state.abandoned.push(deploy.clone());
-        // The revert below can fail, because the previous deploy may no longer compile. The new
-        // deploy then keeps running, and must be saved once the store answers again. So start
-        // waiting for the store, without a time limit. If the revert succeeds, `graph_changed`
-        // cancels this wait.
+        // The revert below can fail, because the previous deploy may no longer compile. In that
+        // case, the new deploy keeps running. The agent must save it to disk once the store answers
+        // again. So start waiting for the store, without a time limit. If the revert succeeds,
+        // `graph_changed` cancels this wait.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;

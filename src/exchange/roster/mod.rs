@@ -113,7 +113,7 @@ impl Roster {
     }
 
     /// The hosts whose latest exports have not all arrived yet. Each host comes with a flag that
-    /// says whether it is online. An online host will still write the missing records, but an
+    /// says whether it is online. An online host will write the missing exports later, but an
     /// offline host cannot.
     pub fn incomplete(&self) -> impl Iterator<Item = (&HostName, bool)> {
         let open = self.summary.open.iter();

@@ -253,7 +253,7 @@ fn append(
     file.take(left + 1).read_to_end(content).map_err(|error| lacking("fragment", path, &error))?;
     if content.len() > CONTENT_MAX {
         return Err(Trouble::Failed(format!(
-            "the fragment {shown} takes the total size over the limit of {CONTENT_MAX} bytes; \
+            "the fragments up to {shown} are larger than {CONTENT_MAX} bytes in total; \
              make the fragments smaller"
         )));
     }

@@ -290,7 +290,7 @@ pub(super) fn plan(
         }
         // An existing link is replaced, not followed. So an attacker cannot use a link to redirect
         // the write. Replacing a link, or replacing a file with a link, is no more destructive than
-        // overwriting a file. So neither needs `force`.
+        // overwriting a file. So these replacements do not need `force`.
         (Observed::Link { .. }, Form::File | Form::Link) | (Observed::File { .. }, Form::Link) => {
             Ok(make(None))
         }

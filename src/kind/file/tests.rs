@@ -94,7 +94,7 @@ async fn replaced_file_with_hard_links_names_the_other_links() {
     fs::write(scene.path("f"), "old").unwrap();
     fs::hard_link(scene.path("f"), scene.path("g")).unwrap();
     let said = changed(scene.run("f", &[("content", "new")]).await);
-    assert!(said.contains("its other hard links keep the old content"), "{said}");
+    assert!(said.contains("other hard links to the file keep the old content"), "{said}");
     assert_eq!(fs::read_to_string(scene.path("g")).unwrap(), "old");
     let said = changed(scene.run("f", &[("content", "newer")]).await);
     assert!(!said.contains("hard links"), "{said}");

@@ -109,8 +109,8 @@ pub struct Endpoints {
 
 impl Endpoints {
     /// Creates endpoints without credentials. The parameter `expected` is the cluster ID; pass
-    /// `None` to accept the cluster of the first member that answers. Set the parameter `ours` if
-    /// agents run the etcd processes.
+    /// `None` to accept the cluster of the first member that answers. Set `ours` to true if quorate
+    /// runs the etcd cluster, and to false for an external etcd.
     pub fn new(urls: Vec<String>, expected: Option<u64>, ours: bool) -> Arc<Self> {
         Endpoints::with_access(urls, expected, ours, Arc::default())
     }

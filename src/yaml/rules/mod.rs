@@ -109,8 +109,8 @@ fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
     }
 }
 
-/// Warns about a `pattern` that a later rule overrides. All short-form rules (`{kind, pattern}`)
-/// for one kind act as a single rule that uses the last `pattern`.
+/// Warns about a `pattern` that a later rule overrides. Short-form rules look like `{kind,
+/// pattern}`. If several of them have the same `kind`, only the last `pattern` applies.
 fn superseded(rules: &[CollectRule], sink: &mut Findings) {
     let mut last: BTreeMap<&str, (&str, Span)> = BTreeMap::new();
     for rule in rules.iter().rev() {

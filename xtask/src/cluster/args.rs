@@ -412,7 +412,7 @@ pub(crate) enum CutVerb {
         #[arg(long, value_name = "MS", default_value_t = 0)]
         #[arg(value_parser = clap::value_parser!(u32).range(0..=5_000))]
         jitter: u32,
-        /// Add latency only to the round trips to these nodes, by delaying their packets
+        /// Delay only the packets that come from these nodes
         #[arg(long, value_name = "H")]
         to: Vec<String>,
         #[command(flatten)]

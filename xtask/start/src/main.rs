@@ -73,7 +73,7 @@ fn plan(arguments: &[OsString], toolkit: bool, agent: bool, given: bool) -> Plan
         (false, true) => Plan {
             programs: vec!["xtask", "quorate"],
             message: Some(
-                "First start: cargo compiles the toolkit and the agent. This takes about 3 minutes \
+                "First start: cargo compiles the toolkit and the agent. This takes 3 to 4 minutes \
                  on 2 processors. Later starts take a second.",
             ),
         },

@@ -206,7 +206,7 @@ impl Spawner {
 
     async fn spawn(&self, command: Command) -> io::Result<Child> {
         let (answer, answered) = oneshot::channel();
-        let gone = || io::Error::other("the spawning thread has ended");
+        let gone = || io::Error::other("internal error: the thread that starts etcd has ended");
         self.requests.send((command, answer)).map_err(|_| gone())?;
         answered.await.map_err(|_| gone())?
     }

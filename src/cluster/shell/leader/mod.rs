@@ -81,7 +81,7 @@ struct ClusterLook<'a> {
 /// Facts that the controller remembers from one check to the next.
 struct LeaderMemory {
     born: Instant,
-    /// This host was the controller at the last check.
+    /// Whether this host was the controller at the last check.
     decides: bool,
     clocks: Clocks,
     keeper: SpaceHistory,

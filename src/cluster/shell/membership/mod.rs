@@ -151,9 +151,7 @@ impl<'a> MembershipRunner<'a> {
             Command::Found => return self.stored(steps::found(agent)),
             Command::Follow => match &self.nomination {
                 Some(order) => return self.stored(steps::follow(agent, order)),
-                None => {
-                    Box::pin(async { internal_error("the controller's invitation is missing") })
-                }
+                None => Box::pin(async { internal_error("the request to start etcd is missing") }),
             },
             Command::Clear(reason) => return self.stored(agent.folder.archive(reason)),
             Command::Archive(reason) => return self.stored(steps::abandon(agent, reason)),

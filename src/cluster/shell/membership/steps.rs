@@ -275,7 +275,7 @@ pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
             Err(error) => error.to_string(),
         };
         let what = match identity.phase {
-            Phase::Joining => "the join failed, and this host cannot tell the cluster yet",
+            Phase::Joining => "this host is waiting to report its failed join",
             _ => "this host has lost its etcd data, and is waiting to rejoin",
         };
         tell.silent(format!("{what}: {why}"));

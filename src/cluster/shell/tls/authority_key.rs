@@ -116,10 +116,9 @@ fn prove(material: &Material, key: &Secret, host: &str) -> Result<(), String> {
     let held = trial.check(&names::identity(host), now);
     held.map_err(|fault| match fault {
         Fault::Issuer => "the key does not belong to the CA certificate".to_owned(),
-        other => format!(
-            "the key failed a test, because a certificate signed with it was \
-             rejected ({other})"
-        ),
+        other => {
+            format!("the key signed a test certificate, but that certificate is invalid: {other}")
+        }
     })
 }
 

@@ -202,10 +202,10 @@ impl Credentials {
 
     /// Adds these CAs to the file that lists the replaced CAs.
     ///
-    /// The list lets a restarting agent recognize an outdated join token. Suppose the token names
-    /// CA A, but the host's certificate comes from CA B. If A is on the list, the token is
-    /// outdated, and the agent keeps the certificate. Otherwise, the agent treats the certificate
-    /// as outdated, and joins again.
+    /// The list lets a restarting agent recognize an outdated join token. Suppose that the token
+    /// and the host's certificate come from different CAs. If the token's CA is on the list, the
+    /// token is outdated, and the agent keeps the certificate. Otherwise, the agent treats the
+    /// certificate as outdated, and joins again.
     fn note_replaced(&self, authorities: &[(String, String)]) -> Result<(), String> {
         let file = self.folder.join(REPLACED);
         let noted = std::fs::read_to_string(&file).unwrap_or_default();

@@ -14,8 +14,8 @@ use crate::processes::until;
 const STEPS: [usize; 6] = [3, 5, 7, 5, 3, 1];
 /// Number of hosts in the cluster that is resized.
 const HOSTS: usize = 7;
-/// How many hosts the cluster has in [`grow`]. The cluster starts with one voter and grows until
-/// all hosts are voters.
+/// The number of hosts that the benchmark [`grow`] uses. The cluster starts with one voter and
+/// grows until all hosts are voters.
 const GROWN: usize = 3;
 /// The key prefix under which spares register.
 const SPARES: &str = "/quorate/1/volunteer/";

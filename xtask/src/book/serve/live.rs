@@ -235,8 +235,8 @@ impl Author<'_> {
     }
 
     /// Runs the chapter's next blocks, and stops before the block at index `end`. If a block's
-    /// output matches the chapter's text, the output is recorded. If the output differs, this
-    /// function stops early and returns the index of that block.
+    /// output matches the expected output in the chapter, the output is recorded. If the output
+    /// differs, this function stops early and returns the index of that block.
     fn play(
         &self,
         text: &Text,

@@ -132,8 +132,8 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
 /// voter.
 ///
 /// - Add a learner if the cluster has a single voter, no learner, and a desired size above one. For
-///   example, the second host of a two-host cluster normally does not become a voter. As a learner,
-///   it still has a copy of the data.
+///   example, the second host of a two-host cluster normally becomes such a learner. It then has a
+///   copy of the data, but no vote.
 /// - Remove the learner once the cluster has reached its desired size. The learner's host becomes a
 ///   spare again. But keep the learner if it is needed to replace a dead or leaving voter.
 fn standby(seen: &DecisionInput) -> Option<Action> {
