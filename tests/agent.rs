@@ -282,7 +282,8 @@ fn own_export_is_collected_at_legacy_path() {
     });
 }
 
-/// An exec with this command and these meta parameters.
+/// Returns the YAML of a graph with one `exec` resource. The resource runs `cmd` and has the meta
+/// parameters `meta`.
 fn exec(cmd: &str, meta: &str) -> String {
     format!(
         "graph: g\nresources:\n  exec:\n  - name: e\n    cmd: {cmd}\n    shell: /bin/sh\n    \

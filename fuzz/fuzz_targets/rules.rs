@@ -1,8 +1,9 @@
 //! Applies arbitrary collect rules to arbitrary exports. The result must not depend on the order of
 //! the exports, and its messages must not contain control characters.
 //!
-//! The input is a graph file with the rules, a line `%%`, and a document with the exports. The fuzz
-//! target `yaml` covers invalid texts.
+//! The input has two parts, separated by the line `%%`. The first part is a graph file with the
+//! rules. The second part is a document with the exports. The fuzz target `yaml` covers invalid
+//! texts.
 
 #![no_main]
 

@@ -50,8 +50,9 @@ impl Agent {
         is_undecided && self.executor.running.generation == 0
     }
 
-    /// Applies a deploy. If the deploy is invalid, the previous deploy stays active. The active
-    /// graph is still updated when other hosts change their exports.
+    /// Applies a deploy. If the deploy is invalid, the previous deploy stays active. In that case,
+    /// the agent keeps updating the previous deploy's graph whenever other hosts change their
+    /// exports.
     pub(super) async fn take_deploy(&mut self, prepared: Prepared) {
         let Some(deploys) = &mut self.deploys else { return };
         let Some(loaded) = deploys.tries(prepared) else { return };
@@ -118,8 +119,9 @@ impl Agent {
         if !is_amended {
             // Some exports are not published until their resource starts to run on this host. The
             // exports that are still waiting come from the old graph, so forget them. Otherwise, a
-            // run in the new graph could publish the old version of an export. For example, the old
-            // version could leak a secret in plain text that the new graph encrypts.
+            // run in the new graph could publish the old version of an export. For example, the new
+            // graph may encrypt a secret. Publishing the old version could then leak that secret in
+            // plain text.
             self.exchange.forget_awaited();
         }
         let completed = self.completes(view, !is_whole);

@@ -66,8 +66,9 @@ impl Agent {
         self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
     }
 
-    /// Reports to the background task for deploys whether all resources have run. When all
-    /// resources of a new deploy have run, that task checks that the store is still reachable.
+    /// Reports whether all resources have run. The report goes to the background task that handles
+    /// deploys. When all resources of a new deploy have run, that task checks that the store is
+    /// still reachable.
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();

@@ -134,8 +134,8 @@ impl Surroundings {
         }
     }
 
-    /// The parent of the default state directories, such as `/var/lib/quorate`. Each host name has
-    /// its own state directory there.
+    /// The directory that contains the default state directories, one for each host name. For the
+    /// root user, this is `/var/lib/quorate`.
     pub fn state_root(&self) -> PathBuf {
         if self.root {
             return PathBuf::from("/var/lib/quorate");

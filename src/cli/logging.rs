@@ -124,8 +124,8 @@ impl QuotingVisitor<'_> {
 
 impl Visit for QuotingVisitor<'_> {
     fn record_str(&mut self, field: &Field, value: &str) {
-        // A message may end with a phrase that is also a field. JSON logs need that field, but a
-        // text line would show the phrase twice.
+        // A log event may contain the same phrase twice: at the end of its message, and as the
+        // value of a field. JSON logs need that field, but a text line would show the phrase twice.
         let repeats = self.message.as_ref().is_some_and(|(_, text)| text.ends_with(value));
         if repeats && value.contains(' ') {
             return;

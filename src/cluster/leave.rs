@@ -19,8 +19,8 @@ const REMOVAL: Duration = Duration::from_secs(10);
 /// How long the last voter waits for another host to take its place. That host may have to copy the
 /// data first.
 const SUCCESSION: Duration = Duration::from_secs(45);
-/// The time limit for [`Command::RemoveSelf`], which asks another voter to remove this member.
-/// etcd's own timeout is 7 s, so this limit is slightly longer.
+/// The time limit for [`Command::RemoveSelf`], which asks another voter to remove this member. The
+/// limit is slightly longer than etcd's own timeout of 7 s.
 const SELF_REMOVAL: Duration = Duration::from_secs(8);
 /// After this member's removal, the agent waits this long for the local etcd to exit by itself.
 const SETTLE: Duration = Duration::from_secs(1);

@@ -257,8 +257,9 @@ impl Deploys {
     }
 
     /// Returns the deploys to roll back. If `to` is `Some(5)`, returns all deploys after deploy 5.
-    /// If `to` is `None`, returns only the newest deploy, whose hosts then go back to their
-    /// previous deploy. Both cases ignore deploys that were already rolled back.
+    /// If `to` is `None`, returns only the newest deploy. Both cases ignore deploys that were
+    /// already rolled back. After the rollback, each host runs the newest remaining deploy that
+    /// targets it.
     ///
     /// # Errors
     /// See [`RollbackRefused`].

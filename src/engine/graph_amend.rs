@@ -21,10 +21,10 @@ impl Engine {
                 return None;
             }
             if old.1 != new.1 {
-                // The edges depend on `event_is_change`: if it is true, all outgoing edges of the
-                // resource act as `notify` edges. (It is true for a timer, which counts as changed
-                // on every tick.) So if the old and the new version differ in `event_is_change`,
-                // return `None` to have the edges rebuilt.
+                // Return `None` if `event_is_change` differs between the old and the new version,
+                // because the edges must then be rebuilt. That flag makes all outgoing edges of the
+                // resource act as `notify` edges. For example, the flag is true for a timer, which
+                // counts as changed on every tick.
                 (new.1.resource.event_is_change() == self.slots[at].events_are_changes)
                     .then_some(())?;
                 changed.push(at);

@@ -26,7 +26,7 @@ struct Lock {
 pub(super) struct Locks {
     by_semaphore: BTreeMap<Semaphore, Lock>,
     /// The locks whose holders or queue have changed. A vertex that waits for such a lock may be
-    /// able to start now. [`Locks::candidates`] works through this set.
+    /// able to start now. Each call of [`Locks::candidates`] takes one lock out of this set.
     changed: BTreeSet<Semaphore>,
     last_ticket: Ticket,
 }

@@ -61,9 +61,10 @@ pub(super) struct VertexState {
     /// its start. The count is updated when the run ends. The vertex needs a run if
     /// `covered_reasons` is less than `reasons`, the number of triggers received.
     pub(super) covered_reasons: u64,
-    /// The refreshes that no successful run has handled yet, keyed by sender. A successful run
-    /// removes only the refreshes that arrived before the run started. To make this possible, each
-    /// entry stores the value that the counter `reasons` had when the refresh arrived.
+    /// The pending refreshes. The key is the resource that sent the refresh. The value is the
+    /// number of the trigger, taken from the counter `reasons` when the refresh arrived. A
+    /// successful run removes only the refreshes that arrived before the run started. It recognizes
+    /// these refreshes by their trigger numbers.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,

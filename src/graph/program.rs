@@ -180,7 +180,7 @@ pub struct EdgeSpec {
     pub name: Option<String>,
     /// The resource that runs first.
     pub from: ResourceId,
-    /// The resource that runs after the resource `from` has succeeded.
+    /// The resource that runs second, once the first resource has succeeded.
     pub to: ResourceId,
     /// Whether the resource `to` gets a refresh when the resource `from` makes a change.
     pub notify: bool,

@@ -18,7 +18,7 @@ use crate::ident::{ResourceId, encode_segment};
 use crate::spec::Fields;
 use crate::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
 
-/// The timeout for reading and writing the key. mgmt uses the same timeout.
+/// The timeout for reading and writing the key. It is the same as in mgmt.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The maximum number of attempts to write the key in one run. An attempt fails if another host
@@ -110,8 +110,9 @@ fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
 }
 
-/// How a `kv` compares values for the field `skiplessthan`: as numbers, as text, or not at all. If
-/// that field is true, the resource does not overwrite a greater value, except during a refresh.
+/// How a `kv` compares the stored value with the wanted value: as numbers, as text, or not at all.
+/// It compares them only if the field `skiplessthan` is true. The resource then does not overwrite
+/// a greater value, except during a refresh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Skip {
     Never,

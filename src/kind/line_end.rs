@@ -6,8 +6,8 @@ pub(super) fn without(line: &[u8]) -> &[u8] {
     line.strip_suffix(b"\r").unwrap_or(line)
 }
 
-/// Returns the line ending for an added line. This is the last line ending in the text, or `\n` if
-/// the text has none.
+/// Returns the line ending for an added line. The result is `\r\n` or `\n`, whichever the text used
+/// last. If the text has no line ending, the result is `\n`.
 pub(super) fn of(text: &[u8]) -> &'static [u8] {
     let last = text.iter().rposition(|byte| *byte == b'\n');
     match last {

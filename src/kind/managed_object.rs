@@ -24,7 +24,7 @@ pub struct Conflict {
     pub about: &'static str,
     /// Whether the conflict is definite, as opposed to only possible. Suppose one resource copies a
     /// file, and another adds a line to the copy. They conflict only if the original lacks that
-    /// line, which is not known yet.
+    /// line. The original's content is not known yet, so the conflict is only possible.
     pub certain: bool,
 }
 

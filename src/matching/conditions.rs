@@ -137,8 +137,8 @@ impl Filter {
                 for one in list {
                     misses.push(one.ask(asked)?);
                 }
-                // No condition in the list is true. Prefer to report one that could not be
-                // evaluated, because that helps the user more than one that is simply false.
+                // No condition in the list is true. Prefer to report a condition that could not be
+                // evaluated. Such a report is more useful than a report of a false condition.
                 let at = misses.iter().position(|miss| miss.skipped).unwrap_or(0);
                 let miss = (at < misses.len()).then(|| misses.swap_remove(at));
                 Some(miss.unwrap_or_else(|| Miss::no("any", "the list is empty".to_owned())))

@@ -11,7 +11,7 @@ use std::ops::Range;
 const BENDS_MAX: usize = 20_000;
 
 /// How many times the boxes in each column are sorted. The boxes are sorted by the positions of
-/// their neighbours in the graph. Sorting more often hardly improves the picture.
+/// their neighbours in the graph. A higher number would hardly improve the picture.
 const SWEEPS: usize = 6;
 
 /// The vertical positions of resources and edges, in points.

@@ -303,8 +303,8 @@ pub struct Wait {
 impl Wait {
     /// The longest time that a rule may wait: one hour.
     pub const MAX: Duration = Duration::from_secs(3_600);
-    /// The factor for the default of [`Wait::max`]. The default is `quiet * TIMES`, capped at
-    /// [`Wait::MAX`].
+    /// If a rule does not set the field `max`, that field defaults to `quiet` multiplied by this
+    /// number. The result is capped at the constant [`Wait::MAX`].
     pub const TIMES: u32 = 10;
 }
 

@@ -119,7 +119,7 @@ pub struct Committed {
     /// Whether the conditions held and the writes were made.
     pub applied: bool,
     /// Whether the transaction was sent more than once, because an attempt got no usable answer. If
-    /// so, `applied: false` does not prove that nothing was written. The first attempt may have
+    /// so, the writes may have been made even if `applied` is false. The first attempt may have
     /// succeeded and changed the keys. The second attempt may then find that the conditions no
     /// longer hold.
     pub repeated: bool,

@@ -87,10 +87,10 @@ pub fn rules(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     (rules.filter(|_| errors == 0), found)
 }
 
-/// Returns all errors and warnings for a file, as `quorate check` prints them. A host can still
-/// reject a file without errors. This happens if a resource is declared twice, and both
-/// declarations apply to that host. An invalid export never causes a rejection, because the export
-/// is left out of the graph.
+/// Returns all errors and warnings for a file, as `quorate check` prints them. Even if this
+/// function finds no errors, a host can still reject the file. This happens if a resource is
+/// declared twice, and both declarations apply to that host. An invalid export never causes a
+/// rejection, because the export is left out of the graph.
 pub fn check(text: &str) -> Vec<Diagnostic> {
     parse(text).1
 }

@@ -177,8 +177,8 @@ fn move_leader_accepts_each_voter_and_no_spare() {
     for host in voters.iter().chain(&voters) {
         let said = hosts[3].cluster(&["move-leader", &host.name]);
         assert_eq!(said.code, 0, "{}", said.all());
-        // Wait until all voters know the new leader. A voter that does not know the leader yet
-        // counts as down, so the next `move-leader` could not make it the leader.
+        // Wait until all voters know the new leader. Until then, a voter may count as down. The
+        // next `move-leader` would fail if its target counted as down.
         hosts[3].until("it leads, and all voters are up", |report| {
             report["cluster"]["leader"] == host.name.as_str() && report["cluster"]["up"] == 3
         });

@@ -78,7 +78,8 @@ impl Site {
         }
     }
 
-    /// Lists all keys that `web1` has in the store, except its status, each with its revision.
+    /// Returns the key and revision of each export record, publisher record and presence record of
+    /// `web1`. The host's status is not included.
     fn keys(&self) -> Vec<(String, i64)> {
         let mut all = Vec::new();
         for prefix in ["/quorate/1/x/", "/quorate/1/xo/web1", "/quorate/1/s/web1"] {

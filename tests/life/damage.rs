@@ -182,9 +182,9 @@ fn only_member_keeps_its_damaged_data() {
     assert!(host.archived().is_empty());
 }
 
-/// Simulates a kill while the first host creates the cluster. etcd has created its log, but the log
-/// lists no voter yet, so etcd can never elect a leader. The agent must start over with new data.
-/// That is safe, because no other host can have joined yet.
+/// Simulates an agent that is killed while it creates the cluster. At that point, etcd has created
+/// its log, but the log lists no voter yet. So etcd can never elect a leader. The agent must start
+/// over with new data. That is safe, because no other host can have joined yet.
 #[test]
 fn first_host_killed_at_creation_starts_with_new_data() {
     let host = Host::new("h1");

@@ -1,5 +1,5 @@
-//! Clusters of agents as processes on loopback, each with a real etcd: joining, failures, leaving,
-//! and rejected starts.
+//! Tests how hosts join a cluster, fail and leave, and when an agent's start is rejected. Each
+//! agent runs as a process on a loopback address, with a real etcd.
 
 mod clients;
 mod compat;

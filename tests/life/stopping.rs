@@ -204,7 +204,8 @@ fn hundred_killed_agents_leave_no_etcd_and_lose_no_write() {
     let agent = host.start(&[]);
     healthy(&[&agent], 1);
     // A kill can leave etcd with an empty Raft log, and etcd can then never elect a leader. The
-    // agent archives such data with the label `unfounded`. No other data may have been archived.
+    // agent archives such data with the label `unfounded`. Check that the agent has archived
+    // nothing else.
     let archived = host.archived();
     assert!(archived.iter().all(|reason| reason == "unfounded"), "{archived:?}");
 }

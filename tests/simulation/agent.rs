@@ -209,8 +209,8 @@ impl Agent {
         &mut self.lease
     }
 
-    /// The requests that the agent must now send to the store to publish its exports. `None` until
-    /// the agent has read its own earlier writes back from the store.
+    /// Returns the store requests that publish the agent's exports. The result is `None` until the
+    /// agent has read its own earlier writes back from the store.
     pub(crate) fn publish(&mut self) -> Option<Wish> {
         if !self.complete || self.seen < self.written {
             return None;

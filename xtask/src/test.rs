@@ -74,9 +74,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let (computing, processes) = (lane(Lane::Compute), lane(Lane::Processes));
     let (containers, alone) = (lane(Lane::Containers), lane(Lane::Alone));
-    // The test groups `Lane::Compute` and `Lane::Containers` each get their own temporary
-    // directory. Some tests count how often an agent wakes up. In a shared directory, the files of
-    // unrelated tests would wake that agent through inotify and distort the count.
+    // Create one temporary directory for the tests in `Lane::Compute`, and another for those in
+    // `Lane::Containers`. Some tests count how often an agent wakes up. In a shared directory, the
+    // files of unrelated tests would wake that agent through inotify and distort the count.
     let temporary = || {
         // Use a short name, because the length of a socket path is limited.
         let folder = tempfile::Builder::new().prefix("q").rand_bytes(4).tempdir();
@@ -504,8 +504,8 @@ impl Tally {
     }
 
     /// Returns the rows of the table. A program that succeeds without printing a test summary
-    /// counts as one passed test. A program that fails without reporting a failed test counts as
-    /// one failed test.
+    /// counts as one passed test. If a program exits with an error but reports no failed tests, the
+    /// program itself counts as one failure.
     fn rows(self, kind: &Kind, success: bool) -> Vec<Row> {
         let mut counts = Counts {
             passed: self.all.passed.saturating_sub(self.properties.passed),

@@ -227,9 +227,10 @@ impl Follower {
         );
         state.abandoned.push(deploy.clone());
         // The revert below can fail, because the previous deploy may no longer compile. In that
-        // case, the new deploy keeps running. The agent must save it to disk once the store answers
-        // again. So start waiting for the store, without a time limit. If the revert succeeds,
-        // `graph_changed` cancels this wait.
+        // case, the new deploy keeps running. The agent must then save the new deploy to disk once
+        // the store answers again. To prepare for that case, start waiting for an answer from the
+        // store now. The wait has no time limit. If the revert succeeds, `graph_changed` cancels
+        // this wait.
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;

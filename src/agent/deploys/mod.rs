@@ -213,8 +213,9 @@ impl DeployFollower {
             }
             if self.is_undecided {
                 // The agent has no graph to run, so ask the background task for the deploy that is
-                // saved in the state directory. To ask, send `Nothing` again: the value in the
-                // channel stays the same, but the task wakes up.
+                // saved in the state directory. The channel already holds `InForce::Nothing`, but
+                // every send wakes the task. When the task wakes up and finds this value, it loads
+                // the saved deploy.
                 self.in_force.send_replace(InForce::Nothing);
             }
             return;

@@ -59,8 +59,8 @@ impl Completeness {
 
     /// Whether this host has read all exports that its current rules could match.
     ///
-    /// The host only has to read these exports completely once. Later, `view` may briefly lack some
-    /// exports while another host updates them. This method then still returns true.
+    /// One complete read of these exports is enough. Later, `view` may briefly lack some exports
+    /// while another host updates them. This method then still returns true.
     pub(in crate::agent) fn was_read(
         &mut self,
         view: &ExportsView,

@@ -59,8 +59,8 @@ pub(super) struct OwnRecords {
     pub(super) own: StoredExports,
     /// This host's presence record, which shows that its agent is running.
     pub(super) present: Option<Present>,
-    /// Some exports stay published for a set time after this host goes offline. This map holds
-    /// their etcd leases, indexed by that time in seconds.
+    /// Some exports stay published for a set time after this host goes offline. This map holds the
+    /// etcd lease for each such lifetime. The map's key is the lifetime in seconds.
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
 }
 

@@ -78,14 +78,15 @@ struct PublisherState {
     session: Option<String>,
     /// When to refresh the lease.
     refresh: Option<Instant>,
-    /// The revisions of this host's last writes. If [`OwnRecords`] shows a lower revision, a watch
-    /// event is still on its way.
+    /// The revisions of this host's last writes. [`OwnRecords`] holds the revisions that the
+    /// watches have reported so far. If a reported revision is lower than the matching revision
+    /// here, the watch event for that write has not arrived yet.
     exports_written: i64,
     presence_written: i64,
     slots_written: BTreeMap<ExportTopic, i64>,
-    /// The fields of a large export are stored in numbered chunks. This map lists the numbers of
-    /// the chunks that are in the store, indexed by the digest of the export's fields. `None` until
-    /// the stored chunks are known.
+    /// The fields of a large export are stored in numbered chunks. This map records which chunks
+    /// are in the store. Each key is the digest of an export's fields, and each value is a set of
+    /// chunk numbers. `None` until the stored chunks are known.
     bodies: Option<BTreeMap<String, BTreeSet<usize>>>,
     lifetimes: Leases,
     /// True if the store is known to hold exactly the wanted exports. The flag is reset when the

@@ -123,7 +123,8 @@ fn build(vertex: &Vertex, fields: &Fields, received: &Fields) -> Result<Arc<dyn 
 }
 
 /// Names the received values by their field and sender, for example "the `cwd` from exec[x]". If
-/// the mistakes are about some of these fields, names only those fields.
+/// any received field has an error in `mistakes`, the text names only the received fields with
+/// errors.
 fn describe_received(vertex: &Vertex, received: &Fields, mistakes: &[FieldError]) -> String {
     let is_wrong = |field: &str| mistakes.iter().any(|one| one.field == Some(field));
     let is_any_wrong = received.iter().any(|(field, _)| is_wrong(field));
@@ -255,8 +256,8 @@ mod tests {
         assert!(!why.contains(secret), "{why}");
     }
 
-    /// Builds a resource whose field `received` gets `value` from `recv`, and returns the resulting
-    /// error.
+    /// Builds a resource that gets one field through `recv`, and returns the resulting error. The
+    /// last parameter holds the name and the value of that field.
     fn error_of(kind: &str, own: &[(&str, &str)], (received, value): (&str, &str)) -> String {
         let text =
             |(name, value): &(&str, &str)| ((*name).to_owned(), Value::Str((*value).to_owned()));

@@ -487,10 +487,11 @@ impl SiteRequests {
             let Some(first) = of_host.first() else { continue };
             let host = name(&first.from)?;
             let presence = keys::presence(&host);
-            // Do not remove the exports if the host's agent has started since `parts` was read. A
-            // starting agent writes its presence key, so the guard compares that key with its state
-            // in `parts`. Do not compare with a fresh read: the agent may have written the key
-            // before that read, and the guard would then miss the start.
+            // Do not remove the exports if the host's agent has started since `parts` was read. An
+            // agent writes its presence key when it starts. So each transaction below has a
+            // condition, `guard`: the presence key must be unchanged since `parts` was read. Do not
+            // build `guard` from a fresh read. If the agent has already started, a fresh read would
+            // include the agent's write, so the key would seem unchanged.
             let guard = match online.get(presence.as_str()).copied() {
                 // The host is online, but `Self::purge` did not skip it. That happens only if the
                 // host is decommissioned. Nobody collects the exports of a decommissioned host, so

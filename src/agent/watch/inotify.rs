@@ -368,9 +368,9 @@ impl FileWatcher {
 
     /// Remembers that a watched file was modified and is still open.
     ///
-    /// IDs that watch a whole directory are skipped. They get an event for the write only when the
-    /// file is closed. Otherwise, a log file that stays open for days would trigger them again and
-    /// again.
+    /// The method skips each watch in `ids` that covers a whole directory. Such a watch reports the
+    /// write only when the file is closed. This keeps a log file that stays open for days from
+    /// triggering the directory's watch again and again.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {

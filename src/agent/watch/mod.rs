@@ -5,8 +5,8 @@
 //! ancestors detect that a missing path has appeared. They also detect that an ancestor was moved
 //! away or back.
 //!
-//! A file gets its own watch if it is a mount point and is watched as a single entry. The `mounted`
-//! module explains why.
+//! A file that is a mount point is an exception. It gets its own inotify watch if a caller asks to
+//! watch that very path ([`Scope::Entry`]). The `mounted` module explains why.
 //!
 //! In a watched tree, every directory has a watch. When a new directory appears, the agent first
 //! adds the watch and then lists the directory. In the opposite order, it could miss a change

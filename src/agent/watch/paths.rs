@@ -158,7 +158,7 @@ pub(super) struct PathRegistry {
     ///
     /// This map speeds up events about plain files, which are the most common. If an event's file
     /// name is not in the map, the event cannot be about a tracked directory. The registry then
-    /// skips the search for that directory.
+    /// does not need to look up the file's full path in `dirs`.
     last_names: HashMap<OsString, usize>,
     /// For each kernel watch, all known paths that lead to the watched directory. Symbolic links
     /// can give one directory several paths.

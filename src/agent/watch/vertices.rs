@@ -146,8 +146,8 @@ impl Watches {
         id < SOURCE_IDS
     }
 
-    /// Watches the current target of each symbolic link on the way to the graph file or the
-    /// `--collect` file.
+    /// The paths of the graph file and the `--collect` file may contain symbolic links. This method
+    /// watches the current target of each such link.
     pub(crate) async fn follow_links(&mut self) {
         for at in 0..self.sources.len() {
             let (path, known) = &self.sources[at];

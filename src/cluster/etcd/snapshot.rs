@@ -11,8 +11,8 @@ use crate::cluster::time;
 pub const KEPT: usize = 5;
 /// The file name of a manually requested snapshot contains this word.
 pub const ASKED: &str = "asked";
-/// The disk space, in bytes, that snapshots must leave free for etcd. etcd's write-ahead log grows
-/// in files of 64 MiB, and etcd exits if it cannot write the next file.
+/// The disk space, in bytes, that snapshots must leave free for etcd. The write-ahead log of etcd
+/// grows in files of 64 MiB, and etcd exits if it cannot write the next file.
 pub const RESERVE: u64 = 256 << 20;
 /// How often a host saves an automatic snapshot of etcd's data, in seconds.
 pub const EVERY: u64 = 6 * 3600;

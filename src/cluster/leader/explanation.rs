@@ -83,9 +83,10 @@ impl Explanation {
 
     /// Returns `true` if no host is in the middle of joining.
     ///
-    /// A learner that has caught up and is ready counts as joined, because it may stay a learner
-    /// for a long time. That learner is not about to be promoted. Otherwise, the controller would
-    /// have made that change instead of writing this [`Explanation`].
+    /// A learner counts as joined once it has caught up and is ready, even though it has no vote.
+    /// The controller writes an [`Explanation`] only when it has no change to make. So a ready
+    /// learner in this explanation is not about to be promoted. Waiting for its promotion could
+    /// take a long time.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

@@ -58,8 +58,8 @@ fn follow(seen: &DecisionInput) -> (Plan, DecisionInput) {
     let mut fresh = u64::MAX;
     while plan.steps.len() < STEPS {
         // Assume that joining learners become ready. If a join fails, the controller just tries
-        // again with a spare. A successful retry gives the same number of voters, so the plan
-        // leaves out failed joins.
+        // again with a spare. The cluster ends up with the same number of voters, whether the first
+        // attempt or a retry succeeds. So the plan does not need to simulate failed joins.
         for learner in now.learners.iter_mut().filter(|one| one.lost.is_none()) {
             (learner.ready, learner.stable) = (true, true);
         }

@@ -59,7 +59,7 @@ fn volunteer() -> Membership {
     one
 }
 
-/// A host that started etcd at simulated time 0. etcd has not reported a leader yet.
+/// A host that started etcd at simulated time 0. Its etcd has not reported a leader yet.
 fn starting(phase: Phase) -> Membership {
     let founds = phase == Phase::Bootstrapping;
     let (mut one, said) = begun(if founds { Start::FoundAgain } else { Start::Spawn }, phase);
@@ -70,7 +70,7 @@ fn starting(phase: Phase) -> Membership {
     one
 }
 
-/// A host that has been a voter since second 0.
+/// A host that has been a voter since the start of the simulated time.
 fn voter() -> Membership {
     let mut one = starting(Phase::Member);
     tell(&mut one, 0, &[LED, Done, LED, Done]);

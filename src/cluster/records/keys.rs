@@ -77,7 +77,8 @@ pub fn members() -> String {
     format!("{PREFIX}member/")
 }
 
-/// The store key of the record that holds the SHA-256 of a member's public key.
+/// The store key for the member `id`. The record stored there holds the SHA-256 of the member's
+/// public key.
 pub fn member(id: u64) -> String {
     format!("{}{}", members(), show_id(id))
 }
@@ -207,7 +208,7 @@ fn one() -> u16 {
 pub struct HostRecord {
     /// The format version ([`VERSION`]).
     pub v: u32,
-    /// The instance ID of the agent's state directory.
+    /// The random ID that identifies the agent's state directory.
     pub instance: String,
     /// A hash of the machine ID.
     pub machine: String,
@@ -251,7 +252,7 @@ pub struct HostRecord {
 pub struct VolunteerRecord {
     /// The format version ([`VERSION`]).
     pub v: u32,
-    /// The instance ID of the agent's state directory.
+    /// The random ID that identifies the agent's state directory.
     pub instance: String,
     /// The peer URLs that the host would advertise as a member.
     pub peer: Vec<String>,
@@ -419,7 +420,7 @@ pub const DISK_LOST: &str = "disk-lost";
 pub struct LeaveRecord {
     /// The format version ([`VERSION`]).
     pub v: u32,
-    /// The instance ID of the agent's state directory.
+    /// The random ID that identifies the agent's state directory.
     pub instance: String,
     /// The member that has to leave.
     #[serde(with = "hex")]

@@ -97,8 +97,8 @@ impl Topology {
         found.map(|(host, _)| host.clone()).unwrap_or_default()
     }
 
-    /// The client URL of a member. etcd lists no client URL until the member has started. Until
-    /// then, the URL comes from the [`HostRecord`] of the member's host.
+    /// The client URL of a member. Before the member has started, etcd lists no client URL for it.
+    /// In that case, the URL comes from the [`HostRecord`] of the member's host.
     pub fn url_of(&self, member: &Member) -> Option<String> {
         if let Some(url) = member.client.first() {
             return Some(url.clone());
@@ -164,8 +164,9 @@ impl Topology {
     }
 
     /// Whether the store has the public key of every member. An agent provides its key only if it
-    /// uses member certificates. So `true` means that every member uses them, and etcd can require
-    /// them from its peers without locking any member out.
+    /// uses member certificates. So `true` means that every member has a member certificate. In
+    /// that case, etcd can require member certificates on peer connections without locking any
+    /// member out.
     pub fn are_all_noted(&self) -> bool {
         self.members.iter().all(|member| self.records.noted.contains(&member.id))
     }

@@ -197,7 +197,8 @@ impl SimulatedHost {
         }
     }
 
-    /// Builds the graph from the exports that the host has read, and removes withdrawn resources.
+    /// Builds the graph from the exports that the host has read. If the graph would remove a
+    /// resource whose export was withdrawn, reports that removal to the planner as done.
     fn compile(&mut self, site: &Arc<Site>) {
         let (exports, overrides) = (self.roster.exports(), Overrides::default());
         // Run the planner repeatedly. It must run again after a withdrawn resource is removed, and

@@ -241,8 +241,8 @@ impl Model {
         Ok(())
     }
 
-    /// The earliest time at which something is due: the timeout of a run, a poll, a retry, or a run
-    /// that the rate limit has delayed.
+    /// The earliest time at which something is due: a poll, a retry, a run that the rate limit has
+    /// delayed, or the timeout of a run.
     fn next_time(&self) -> Option<Timestamp> {
         let open_runs = self.open_runs.iter().filter(|open_run| !open_run.cancelled);
         let lives = self.vertices.values().flat_map(|life| {

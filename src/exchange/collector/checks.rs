@@ -56,8 +56,9 @@ pub(super) fn fence(within: &str) -> Option<Arc<Path>> {
     (clean != "/").then(|| Path::new(&clean).into())
 }
 
-/// The maximum number of characters to show of an error about a field. The error can quote a value
-/// from another host, so it needs a limit. There is room for a long path and the cause after it.
+/// An error message about a field is cut off after this many characters. The error can quote a
+/// value from another host, so it needs a limit. There is room for a long path and the cause after
+/// it.
 const FIELD_ERROR_MAX: usize = 400;
 
 /// Builds a resource from the fields. Also returns the path that the resource manages, if any.

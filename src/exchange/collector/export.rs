@@ -44,8 +44,9 @@ pub(super) fn opened(
     }
 }
 
-/// Two sets of variables for the templates of a collect rule. The set `opened` includes the
-/// export's sealed (encrypted) fields, and the set `open` does not.
+/// Two sets of variables for the templates of a collect rule. One set has only the export's
+/// plain-text fields (`open`). The other set also has the export's sealed fields, in decrypted form
+/// (`opened`).
 pub(super) struct TemplateValues<'a> {
     pub(super) open: Vars<'a>,
     /// The template variables including the decrypted data, or `None` if nothing was decrypted.

@@ -142,9 +142,9 @@ impl<'a> Sorted<'a> {
                 // - `held` in all other cases.
                 //
                 // An excluded export (XC14), such as one that the policy denies, always goes into
-                // `held`. The function `hold::freeze` looks for excluded exports in that list.
-                // Without the entry in `held`, a rule with `gone: freeze` would keep managing the
-                // excluded resource.
+                // `held`. The reason is `gone: freeze`: a rule with this setting keeps managing a
+                // resource that it no longer collects. The rule must not keep an excluded resource,
+                // and `hold::freeze` searches only `held` for excluded exports.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

@@ -1,6 +1,6 @@
-//! The collector decides which exports become resources of this host. [`Collector::step`] takes the
-//! exports, the rules of the graph file and the site settings (host labels and export policy). It
-//! returns the resources, and a reason for each export that is not applied.
+//! The collector decides which exports become resources of this host. [`Collector::step`] takes
+//! three inputs: the exports, the graph file's rules, and the site settings (host labels and export
+//! policy). It returns the resources, and a reason for each export that is not applied.
 //!
 //! In one step, the collector:
 //! - compiles the rules that have changed
@@ -73,8 +73,9 @@ pub struct Input<'a> {
     /// The collected resources that the agent has removed since the previous call of
     /// [`Collector::step`]. They were removed because their exports had been withdrawn.
     pub removed: &'a [ResourceId],
-    /// The rules for which an operator ran `quorate collect accept`. Each of these rules accepts
-    /// the current number of exports once, even if the decrease exceeds its `max_drop` limit.
+    /// The rules for which an operator ran `quorate collect accept`. A rule keeps its previous
+    /// resources if the number of its exports drops by more than `max_drop`. The rules in this list
+    /// ignore that limit once, and continue with the remaining exports.
     pub accepted: &'a [Arc<str>],
 }
 
@@ -126,9 +127,9 @@ pub struct Collector {
     /// Everything that the local graph file manages, such as paths and store keys. Computed on
     /// first use.
     occupied: Arc<OnceLock<Occupied>>,
-    /// The removals that the agent saved before it restarted. Each entry says how to remove one
-    /// collected resource. The collector applies the entry when no host exports that resource any
-    /// more.
+    /// Instructions for removing collected resources later, with one entry for each resource. The
+    /// agent saved this list before it restarted. The collector applies an entry when no host
+    /// exports its resource any more.
     pending_removals: Vec<Collected>,
 }
 
@@ -384,10 +385,10 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // `held` lists the exports that this host does not apply. `removal::remove` may spare a
-        // resource that could come from one of these exports. But an export that is encrypted for
-        // other hosts must not prevent a removal. So add `sealed_for_others` to `held` only after
-        // that call.
+        // `held` lists the exports that this host does not apply. An export in that list can stop
+        // `removal::remove` from removing a resource of the same kind from the same host, because
+        // the resource might come from that export. Exports that are encrypted for other hosts must
+        // not have this effect. So add `sealed_for_others` to `held` only after the call.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

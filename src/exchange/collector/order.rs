@@ -140,8 +140,9 @@ fn way(after: &Followers, from: &ResourceId, to: &ResourceId) -> Option<Vec<Reso
                 last = before;
             }
             way.reverse();
-            // If the path is `[a, b, c]`, the caller's new edge `c -> a` would create a cycle.
-            // Return `[c, a, b]`, so that the cycle in the error message begins with that edge.
+            // The caller wants to add an edge, say `c -> a`. If the path `a -> b -> c` exists, the
+            // new edge would close a cycle. Return `[c, a, b]`, so that the cycle in the error
+            // message begins with the new edge.
             way.rotate_right(1);
             return Some(way);
         }

@@ -75,7 +75,8 @@ impl ReasonCode {
     /// Formats the message for a resource that this host does not apply. The message states the
     /// result first and the cause last.
     pub(super) fn message(self, subject: &str, rule: Option<&FullRule>, cause: &str) -> String {
-        // A rule wants this export. It must wait for a download, or for an upgrade of quorate.
+        // A collect rule could select this export, but this host cannot read the export yet. Either
+        // its content has not been downloaded, or its format needs an upgrade of quorate.
         if self == ReasonCode::Xc12 && cause != UNKNOWN_KIND {
             let rule = rule.map(|rule| format!(" ({})", rule.mention())).unwrap_or_default();
             return format!("{self} {subject} is not applied yet: {cause}{rule}");
@@ -141,8 +142,8 @@ impl HeldExport {
     }
 }
 
-/// Creates a [`HeldExport`] and formats its message. If a collect rule rejected the export, pass it
-/// as `rule`.
+/// Creates a [`HeldExport`] and formats its message. If a collect rule rejected the export, pass
+/// that rule in the parameter `rule`.
 pub(super) fn held(
     id: ResourceId,
     from: &HostName,

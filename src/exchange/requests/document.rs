@@ -116,7 +116,8 @@ impl From<Listed> for Document {
 /// The state that marks an export as available to other hosts.
 const LIVE: &str = "live";
 
-/// Reads an exports document, or the filtered output of `quorate exports list --json`.
+/// Reads an exports document. Also reads the output of `quorate exports list --json`, but only if
+/// that command was run with a filter such as `--from`.
 pub fn parse(text: &str) -> Result<ExportsDocument, String> {
     // Some editors write a byte order mark at the start.
     let text = text.trim_start_matches('\u{feff}');

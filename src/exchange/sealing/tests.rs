@@ -272,8 +272,8 @@ fn reason_for_bad_sealed_value_does_not_quote_it() {
         ),
     ] {
         let message = refused(&me("lb1", Some(1)), forged(names, plain));
-        // Only a type error mentions the rule, because the rule checks the field types after
-        // decryption.
+        // Only the message for a wrong field type names the rule, because the rule checks the
+        // types. The other errors occur during decryption, before any rule sees the export.
         let result =
             if wanted.contains("must be text") { "rejected by rule `r`" } else { "not applied" };
         let lead = format!("XC07 file[app] from web1 is {result}: ");

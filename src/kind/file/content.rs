@@ -60,8 +60,9 @@ impl<'a> Material<'a> {
     ///
     /// - A copy gets the permissions of its source.
     /// - A new file made of fragments gets the permissions that all fragments share.
-    /// - An existing file made of fragments loses a read permission if at least one fragment lacks
-    ///   that permission. The rest of its mode is unchanged (see [`narrowed`]).
+    /// - An existing file made of fragments stays readable for the group only if every fragment is
+    ///   readable for the group. The same applies to the owner and to others. The rest of its mode
+    ///   is unchanged (see [`narrowed`]).
     pub(super) fn mode(&self, observed: &Observed) -> Option<u32> {
         match self {
             Material::Any | Material::Bytes(_) => None,

@@ -540,8 +540,8 @@ mod tests {
                 let rights = Rights { ids: Ids::default(), mode: Some(0o640) };
                 place.replace(filling, rights, true, || Ok(()), &MoveAnnouncer::default())
             });
-            // The data is larger than the pipe's buffer, so the copy has started when this write
-            // returns.
+            // The data does not fit into the pipe's buffer, so this write blocks until the other
+            // thread reads from the pipe. After the write, the copy is therefore in progress.
             to.write_all(&half).unwrap();
             assert_eq!(names(), 0);
             to.write_all(&half).unwrap();

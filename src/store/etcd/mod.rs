@@ -263,9 +263,9 @@ impl EtcdStore {
                     self.endpoints.fail(&bound);
                     tries += 1;
                     if tries >= SHORT_ATTEMPTS {
-                        // Double the time limit for the next attempt. The `min` prevents an
-                        // overflow: if every attempt fails immediately, one call doubles the limit
-                        // about 200 times.
+                        // Double the time limit for the next attempt. If every attempt fails
+                        // immediately, this line runs about 200 times for one request. Without the
+                        // cap, the limit would then overflow.
                         limit = (limit * 2).min(CALL_TIMEOUT);
                     }
                     // Without this delay, the loop would spin if the only remaining endpoint

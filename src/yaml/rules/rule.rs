@@ -441,7 +441,7 @@ impl<'a> Reader<'a> {
         Some(Wait { quiet, max })
     }
 
-    /// Checks the rule as a whole, for example for keys that exclude each other.
+    /// Checks the rule as a whole. For example, `take` and `drop` must not be used together.
     ///
     /// Also reports an error if the rule collects a dangerous kind without `allow: [power]`. A kind
     /// is dangerous if it can take control of the host, as `exec` can.

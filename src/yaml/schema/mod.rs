@@ -113,8 +113,8 @@ fn schema_with(kinds: &[&Kind]) -> Value {
     schema["$schema"] = json!("https://json-schema.org/draft/2020-12/schema");
     schema["title"] = json!("a quorate graph file");
     schema["$defs"] = Value::Object(defs);
-    // In mgmt, `remote` runs graphs over ssh. quorate cannot do that, and ignores the key with a
-    // warning.
+    // In mgmt, `remote` runs graphs over SSH. This feature does not exist in quorate, so quorate
+    // ignores the key with a warning.
     schema["properties"]["remote"] = json!({"deprecated": true, "description": "has no effect"});
     schema
 }

@@ -84,7 +84,8 @@ pub(crate) fn parsed_document(text: &str, sink: &mut Findings) -> Option<Documen
 }
 
 /// The parser rejects some valid YAML, such as a tab after a colon. This function rewrites those
-/// parts and parses the text again. Returns `None` if that does not help or changes a value.
+/// parts and parses the text again. Returns `None` if the rewrite changes a value, or if the text
+/// still cannot be parsed.
 fn mended(text: &str, places: &Places, sink: &mut Findings) -> Option<Rc<Node>> {
     let mended = mend::mend(text)?;
     let mut scratch = Findings::default();

@@ -109,8 +109,8 @@ impl<T: Taker> Lines<'_, T> {
             }
             Wanted::Below(above) => {
                 // A list below a key need not be indented: the dashes may be in the key's column.
-                // The full parser starts such a list at its first item, not at the dash. Do the
-                // same: in `- a`, the item `a` is two columns after the dash.
+                // The full parser starts such a list at its first item, not at the dash. This
+                // parser must report the same position, so add 2 to skip the dash and the space.
                 if of == Open::List(above) {
                     return self.begin(line, column + 2, of);
                 }

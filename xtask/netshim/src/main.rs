@@ -72,8 +72,8 @@ fn run(asked: &Options) -> Result<(), String> {
     let end = asked.lasting.map(|lasting| Instant::now() + lasting);
     let devices = socket(None, DEVICES).map_err(failed("network devices"))?;
     let queue = socket(Some(net::netlink::NETFILTER), 0).map_err(failed("the packet queue"))?;
-    // Ignore errors, because the program also works with a smaller buffer. In a large burst, some
-    // packets then pass without a delay.
+    // Ignore errors, because the program also works with a smaller buffer. The drawback is that a
+    // large burst can overflow that buffer, so some packets are not delayed.
     let _wide = net::sockopt::set_socket_recv_buffer_size_force(&queue, UNREAD);
     ask(&queue, &netlink::bind()).map_err(failed("the packet queue"))?;
     let tables = socket(Some(net::netlink::NETFILTER), 0).map_err(failed("the packet filter"))?;

@@ -88,8 +88,8 @@ pub(crate) fn bind() -> Vec<u8> {
 }
 
 /// Encodes a rule that sends all packets of a chain to the queue. If no program reads the queue,
-/// the packets pass. The rule uses the older `NFQUEUE` target, which more kernels support than the
-/// `queue` expression of nftables.
+/// the packets pass. The rule uses the older `NFQUEUE` target instead of the `queue` expression of
+/// nftables, because more kernels support `NFQUEUE`.
 pub(crate) fn rule(table: &str, chain: &str) -> Vec<u8> {
     // The `NFQUEUE` target takes three settings: the first queue number (`QUEUE`), the number of
     // queues (1), and the flags (1 is NFQ_FLAG_BYPASS). The final 0 pads the data to eight bytes.

@@ -227,7 +227,7 @@ impl Library {
     }
 
     /// Whether the book has its own redaction rules. A book without its own rules uses the rules of
-    /// quorate's book. In that case, a rule that matches no output is not reported.
+    /// quorate's book. `book verify` reports unused rules only if they are the book's own.
     pub(crate) fn has_rules(&self) -> bool {
         self.root.join(self.inside("redactions.toml")).is_file()
     }

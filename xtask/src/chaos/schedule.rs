@@ -248,9 +248,8 @@ impl World {
     }
 
     /// Lists the actions that can come next. Too many faults at once would stop the cluster, and
-    /// the test would have no responses to check. So if two or more faults are already active,
-    /// three calls out of four (chosen at random) leave out all single-node faults and network
-    /// faults.
+    /// the test would have no responses to check. So if two or more faults are already active, this
+    /// function omits all single-node faults and network faults with a probability of 75%.
     ///
     /// A power failure of all nodes is meant to stop the cluster. It is chosen separately, so the
     /// rule above does not apply to it.

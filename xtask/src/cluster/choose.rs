@@ -85,8 +85,8 @@ pub(super) fn warn() {
     );
 }
 
-/// Returns the engines in which to look for clusters. Commands that list or remove all clusters use
-/// this function.
+/// Returns the engines that may have clusters. An engine runs a cluster's nodes, either as
+/// containers or as plain processes. Commands that list or remove all clusters use this function.
 ///
 /// # Errors
 /// Fails if the chosen engine is unavailable. [`Choice::Auto`] fails if both of these are true:

@@ -19,8 +19,9 @@ const FORMED: Duration = Duration::from_secs(60);
 /// How long a member may take to answer a probe.
 const SOON: Duration = Duration::from_millis(500);
 /// How often to check whether the agents have formed their cluster. A check may query every host,
-/// so more frequent checks would slow the cluster down. The benchmarks would then be unfair to the
-/// agents, because the baseline without agents ([`script`]) polls only one member at a time.
+/// so more frequent checks would slow the cluster down. The baseline without agents ([`script`])
+/// has less of this load, because it polls only one member at a time. Frequent checks would
+/// therefore make the agents look too slow in comparison.
 const PROBE_EVERY: Duration = Duration::from_millis(17);
 /// The exit code of `quorate deploy` if hosts are not ready in time.
 const NOT_READY: i32 = 6;

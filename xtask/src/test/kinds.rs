@@ -128,8 +128,8 @@ pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
         },
         Kind { engine: true, lane: Lane::Alone, ..tests("figures", others, &figures) },
         // With `--again`, a failed test is rerun alone, because a busy machine can slow a cluster
-        // down. A test that passes the second time counts as passed. The command's own summary
-        // names the retried tests.
+        // down. A test that passes the second time counts as passed. Each of the two commands below
+        // lists the retried tests in its summary.
         xtask("examples", &["examples", "run", "--again"]),
         xtask("book", &["book", "verify", "--again"]),
     ]);

@@ -36,9 +36,9 @@ pub(super) struct Row {
 }
 
 impl Tables {
-    /// Returns the dependency rules of the crate that contains `path`. Also returns the prefix that
-    /// [`Tables::owners`] uses for the modules of the same crate. The prefix is `"xtask "` for the
-    /// toolkit and empty for the agent.
+    /// Returns the dependency rules of the crate that contains `path`. Also returns a prefix for
+    /// that crate's module names: `"xtask "` for the toolkit, and an empty string for the agent.
+    /// The module names in [`Tables::owners`] start with this prefix.
     pub(super) fn rows_of(&self, path: &str) -> (&Rows, &'static str) {
         if path.starts_with("xtask/") { (&self.xtask, "xtask ") } else { (&self.agent, "") }
     }

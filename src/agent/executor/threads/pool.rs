@@ -91,9 +91,10 @@ struct State<T, S> {
 impl<T: Send + 'static, S> Pool<T, S> {
     /// Creates a pool. Threads start when jobs arrive.
     ///
-    /// Each thread calls `new_cache` to create its own cache, for example of open directory
-    /// handles. If a job was submitted after the cache was created, the thread replaces the cache
-    /// before running the job. So each job sees every change that happened before its submission.
+    /// Each thread calls `new_cache` to create its own cache. A cache can hold open directory
+    /// handles, for example. If a job was submitted after the cache was created, the thread
+    /// replaces the cache before running the job. So each job sees every change that happened
+    /// before its submission.
     pub(crate) fn new(new_cache: impl Fn() -> S + Send + Sync + 'static) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let state = State {

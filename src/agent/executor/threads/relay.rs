@@ -18,8 +18,9 @@ use tokio::runtime::Handle;
 
 use crate::agent::log_buffer::BufferedLines;
 
-/// A future that any thread can poll. A thread that has a result for the future calls `poll_now`,
-/// instead of waking the task that owns the future.
+/// A future that any thread can poll. Normally, a thread that finishes some work wakes the task
+/// that owns the future, and that task polls it. With `poll_now`, the thread polls the future
+/// itself.
 pub(crate) trait LoopPoll: Send + Sync {
     /// Polls the future. If another thread is polling it, asks that thread to poll once more.
     /// Callers expect a quick return, so the future must not block.

@@ -55,7 +55,8 @@ pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
         let named = hosts.iter().take(NAMED).skip(1).map(|host| (*host).to_owned());
         let more = (hosts.len() > NAMED).then(|| format!("{} more", hosts.len() - NAMED));
         let others = listed(named.chain(more));
-        // Make a full sentence: "HOST stays …", but "HOST is waiting …".
+        // A reason that starts with "waiting" needs "is" to form a sentence: "HOST is waiting …".
+        // Other reasons follow the host name directly, as in "HOST stays …".
         let is = if reason.starts_with("waiting ") { "is " } else { "" };
         match others.is_empty() {
             true => format!("{first} {is}{reason}"),

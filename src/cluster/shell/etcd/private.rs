@@ -46,8 +46,9 @@ pub(crate) struct Private {
     /// The thread that started etcd. Dropping this value ends the thread. The kernel then sends
     /// etcd its parent-death signal, SIGTERM.
     _spawner: process::Spawner,
-    /// An open descriptor of the directory that contains the sockets. Clients connect through
-    /// `/proc/self/fd`, since the path of a socket is limited to about a hundred bytes.
+    /// An open descriptor of the directory that contains the sockets. The path of a socket is
+    /// limited to about a hundred bytes, and the directory's path may be too long. So clients use
+    /// the short path `/proc/self/fd/N/NAME`, where `N` is this descriptor.
     _sockets: File,
     /// Temporary certificates for this etcd. The recovery needs them to connect as `root` if
     /// authentication is enabled in the existing data.
@@ -73,9 +74,9 @@ impl Private {
         let opened = prepared.map_err(|e| format!("{}: {e}", sockets.display()))?;
         let url = |name| format!("unix:///proc/self/fd/{}/{name}", opened.as_raw_fd());
         let (url, early) = (url(CLIENT), url(PEER));
-        // If authentication is enabled, a client needs a certificate to connect as `root`. quorate
-        // enables authentication only in clusters with their own CA. So create the temporary
-        // certificates only if this cluster has its own CA.
+        // If authentication is enabled, a client needs a certificate to connect as `root`. However,
+        // quorate enables authentication only in clusters with their own CA. So create the
+        // temporary certificates only if this cluster has its own CA.
         let by_authority = tls::given(folder.path()).authority.exists();
         let secured = by_authority.then(|| tls::throwaway::make(&sockets)).transpose()?;
         let files = secured.as_ref().map(|one| (one.files.clone(), one.files.clone()));

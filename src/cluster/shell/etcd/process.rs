@@ -52,8 +52,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const ORPHAN_TERM: Duration = Duration::from_secs(5);
 
 /// Implements the hidden subcommand `etcd-child PARENT PROGRAM ARGS...`, where `PARENT` is the
-/// agent's process ID. Asks the kernel to stop this process when the agent exits, and then executes
-/// `PROGRAM`. Returns only on failure.
+/// agent's process ID. The function first asks the kernel to stop this process when the agent
+/// exits. Next, the function replaces this process with `PROGRAM`. Returns only on failure.
 pub fn exec_child(args: Vec<OsString>) -> io::Error {
     let mut args = args.into_iter();
     let parent = args.next().and_then(|a| a.to_str().and_then(|t| t.parse::<i32>().ok()));

@@ -79,12 +79,13 @@ impl Rpc {
         }))
     }
 
-    /// Works out a member's status without a status request, because some members accept that
-    /// request only from `root`.
+    /// Infers a member's status from ordinary reads. This is needed because some members accept
+    /// etcd's status request only from `root`.
     ///
-    /// Every host may read the key `cluster`, so the function reads that key three times. The first
-    /// read gives the cluster ID, the member ID and the Raft term. The second read succeeds only if
-    /// there is a leader. The third read fails with a specific error if the member is a learner.
+    /// The function uses the key `cluster`, which every host may read. It makes three reads, each
+    /// for a different part of the status. The first read gives the cluster ID, the member ID and
+    /// the Raft term. The second read succeeds only if there is a leader. The third read fails with
+    /// a specific error if the member is a learner.
     async fn probe_as_host(
         &self,
         url: &str,
@@ -118,7 +119,7 @@ impl Rpc {
     }
 
     /// Returns the status of the member `id` through its peer port. This port answers even before
-    /// etcd has found a leader. etcd 3.6 and later serve only the member list on this port. For
+    /// etcd has found a leader. Versions 3.6 and later serve only the member list on this port. For
     /// these versions, the function fills in only the cluster ID and the member ID.
     ///
     /// Versions before 3.6 also serve the status on this port. But etcd 3.4 panics on a status

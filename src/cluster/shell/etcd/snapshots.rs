@@ -80,8 +80,9 @@ fn free_bytes(path: &Path) -> Option<u64> {
     Some(found.f_bavail.saturating_mul(found.f_frsize))
 }
 
-/// Removes automatic snapshots to free `missing` bytes, but keeps at least `least` of them. Returns
-/// the names of the removed snapshots.
+/// Removes automatic snapshots to free disk space. The parameter `missing` is the number of bytes
+/// to free. The parameter `least` is the minimum number of automatic snapshots to keep. Returns the
+/// names of the removed snapshots.
 fn make_room(folder: &Path, missing: u64, least: usize) -> Vec<String> {
     if missing == 0 {
         return Vec::new();

@@ -156,8 +156,9 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
 }
 
-/// Runs the controller's checks while the local etcd serves clients. The parameter `written`
-/// remembers the last [`Explanation`] that this host has published in the store.
+/// Runs the controller's checks in a loop. The caller stops the loop when the local etcd exits or
+/// is restarted. The parameter `written` remembers the last [`Explanation`] that this host has
+/// published in the store.
 async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Explanation>) {
     // Connect only to the local etcd, since the controller runs on the leader's host.
     let (url, access) = (vec![agent.own_url.clone()], Arc::clone(&agent.tls.access));

@@ -101,8 +101,8 @@ pub(super) async fn run(agent: &Arc<Context>, first: Start) {
     }
 }
 
-/// Drives the [`Membership`] state machine. Holds the futures that carry out its commands and
-/// produce its events.
+/// Drives the [`Membership`] state machine. The runner holds the futures that carry out the
+/// machine's commands and produce events for the machine.
 struct MembershipRunner<'a> {
     agent: &'a Arc<Context>,
     machine: Membership,
@@ -123,8 +123,8 @@ struct MembershipRunner<'a> {
     /// The status that this host's etcd last returned to a probe.
     probe: Option<MemberStatus>,
     /// Completes when this host's nomination changes. A nomination is a record in which the
-    /// controller asks a host to start etcd. The future ignores any change up to the store revision
-    /// `self.revision`.
+    /// controller asks a host to start etcd. `self.revision` is the store revision at which the
+    /// nomination was last read. Only changes after that revision count.
     order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     revision: Option<i64>,
     nomination: Option<NominateRecord>,

@@ -27,8 +27,8 @@ mod size;
 /// The maximum number of concurrent requests. It is low because each request may query all members
 /// and the store.
 const AT_ONCE: usize = 4;
-/// The time limit for a read from the store. The limit is short, since a status report must also
-/// work without a quorum.
+/// The time limit for a read from the store. Without a quorum, a read can hang until this limit. A
+/// status report must still arrive quickly in that case, so the limit is short.
 const READ: Duration = Duration::from_secs(2);
 /// How many times to try to read the controller's view of the cluster from the store. The attempts
 /// are [`PAUSE`] apart. After an election, the new controller needs a moment to write that view.

@@ -39,8 +39,8 @@ const CLAIM: Duration = Duration::from_secs(2);
 /// If a task fails after the agent has run this long, the agent restarts. If a task fails earlier,
 /// the agent exits, since the failure would probably recur.
 const SETTLED: Duration = Duration::from_secs(60);
-/// The capacity of the queue for [`AgentOrder`]s. One place is enough, because every order makes
-/// the agent exit or restart. An order is rejected if the queue is full.
+/// The capacity of the queue for [`AgentOrder`]s. The queue needs to hold only one order, because
+/// every order makes the agent exit or restart. An order is rejected if the queue is full.
 const ORDERS: usize = 1;
 
 /// Starts this host's cluster tasks. Returns when all startup checks have passed, even if the

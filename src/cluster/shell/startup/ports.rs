@@ -11,9 +11,9 @@ use crate::cluster::address::{CLIENT_FLAG, PEER_FLAG};
 use crate::cluster::shell::Listen;
 use crate::cluster::tls::join;
 
-/// How long to wait for an exiting etcd to release its ports. The agent assumes that etcd has
-/// exited once `/proc` no longer shows etcd's command line. But the kernel closes etcd's sockets
-/// only after the command line has disappeared, so the ports may still be in use.
+/// How long to wait for an exiting etcd to release its ports. When etcd exits, its command line
+/// first disappears from `/proc`, and the agent then assumes that etcd is gone. The kernel closes
+/// etcd's sockets a little later. Between these two steps, the ports are still in use.
 const ENDING: Duration = Duration::from_secs(2);
 /// How often to check the ports: there is no event when they become free.
 const LOOK: Duration = Duration::from_millis(20);

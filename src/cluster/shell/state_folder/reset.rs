@@ -28,7 +28,7 @@ const IDENTITY: &str = "identity.json";
 pub struct Reset {
     /// The directory under `archive/` into which the reset moved the old cluster's files.
     pub archive: PathBuf,
-    /// The cluster that the directory belonged to.
+    /// The cluster that the state directory belonged to before the reset.
     pub cluster: Option<String>,
     /// The instance ID of the directory after the reset.
     pub instance: String,

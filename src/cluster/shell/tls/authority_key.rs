@@ -84,7 +84,8 @@ async fn enter(agent: &Context) {
 }
 
 /// Asks the other members for the key of a CA. If `of` is `None`, asks for the current CA's key.
-/// While the CA is being replaced, `of` can name the new CA by the hash of its public key.
+/// While the CA is being replaced, the caller can ask for the new CA's key instead. To do so, pass
+/// the hash of the new CA's public key in the parameter `of`.
 pub(super) async fn ask_for_key(agent: &Context, of: Option<&str>) -> Result<Secret, String> {
     let request = KeyRequest { host: agent.tls.host.clone(), of: of.map(str::to_owned) };
     let grant: KeyGrant = renewal::anybody(agent, join::AUTHORITY, &request).await?;

@@ -25,7 +25,8 @@ pub(super) fn client(material: &Material) -> Result<ClientConfig, String> {
 }
 
 /// Returns the settings of a server that accepts clients with and without a certificate. The server
-/// also sends the CA's certificate, since a joining host knows only the hash of that certificate.
+/// sends the CA's certificate along with its own. A joining host needs the CA's certificate to
+/// verify the server, but starts with only a hash of the CA's certificate.
 pub(super) fn server(material: &Material) -> Result<ServerConfig, String> {
     let authority = check::certificates(material.authority.as_bytes())?;
     let roots = Arc::new(check::roots(&authority)?);

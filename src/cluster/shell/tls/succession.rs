@@ -176,8 +176,9 @@ fn trusted(pem: &str) -> Result<Vec<(String, String)>, String> {
 pub(super) fn issuer(material: &Material) -> Result<String, String> {
     let issued = |one: &(String, String)| {
         let alone = Material { authority: one.1.clone(), own: material.own.clone() };
-        // Only the issuer matters here, so "localhost" is just a placeholder. rustls checks the
-        // issuer before the host name, so a wrong host name cannot hide a wrong issuer.
+        // Only the issuer matters here. The host name "localhost" is a placeholder and need not
+        // match: rustls checks the issuer first, so it reports a wrong issuer even if the host name
+        // is wrong too.
         !matches!(
             alone.check("localhost", now_seconds()),
             Err(check::Fault::Issuer | check::Fault::Other(_))

@@ -67,7 +67,8 @@ fn model(
     };
     let full = format!("{pattern}{}", base.map_or_else(|| b(p), str::to_owned));
     let rest = &full[pattern.len()..];
-    // Reject the name `.`, because the file would then replace the `pattern` directory.
+    // `pattern` is the target directory, and `rest` is the collected file's path inside it. Reject
+    // `.` as `rest`, because the collected file would then replace the target directory itself.
     (rest != "." && !rest.split('/').any(|part| part == "..")).then_some(full)
 }
 

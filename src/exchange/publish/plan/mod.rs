@@ -65,11 +65,11 @@ pub struct StoredExports {
     /// split into pieces. The key of this map is the digest of a body. The value lists the numbers
     /// of the pieces that the store already has.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
-    /// The store has one expiring key for each lifetime that this host's exports use. This set
-    /// lists the lifetimes, in seconds, whose key has not expired. An export's lifetime says how
-    /// long the export stays valid after its host goes offline. The store has one expiring key for
-    /// each lifetime. For example, the entry 60 means that this host's exports with a lifetime of
-    /// 60 seconds are still valid.
+    /// The lifetimes that have not run out yet, in seconds. An export's lifetime says how long the
+    /// export stays valid after its host goes offline. All exports of this host with the same
+    /// lifetime share one key in the store. That key expires when the lifetime runs out. For
+    /// example, the entry 60 means that the key for 60 seconds still exists, so this host's exports
+    /// with that lifetime are still valid.
     pub lifetimes: BTreeSet<u64>,
 }
 
@@ -423,9 +423,10 @@ impl StoredExports {
 
 impl Writer<'_> {
     /// Checks whether the old record at `address` can stay in the store while the export's new
-    /// version is not ready. If so, returns the record's checksum and the digest of its [`Body`],
-    /// if any. Returns `None` if the record is missing, unreadable or expired. Also returns `None`
-    /// if the record is in plain text but the export must now be encrypted.
+    /// version is not ready. If the record can stay, returns its checksum. For a record with a
+    /// [`Body`], the result also has the body's digest. Returns `None` if the record is missing,
+    /// unreadable or expired. Also returns `None` if the record is in plain text but the export
+    /// must now be encrypted.
     pub(crate) fn stays(
         &self,
         address: &Address,

@@ -101,8 +101,8 @@ pub(super) fn cold_restart(bench: &Bench) -> anyhow::Result<()> {
 /// Makes sure that every member has saved the list of voters, so that the list survives a restart.
 ///
 /// A change of the voters is an entry in etcd's log. On restart, etcd applies the log only up to
-/// its saved commit index. etcd saves the commit index only when it writes a later entry. So this
-/// function writes to the store, which adds entries to the log.
+/// its saved commit index. The saved index covers the change only after etcd has written a later
+/// entry. So this function writes to the store, which adds entries to the log.
 fn settle(members: &[Gateway]) -> anyhow::Result<()> {
     for _ in 0..2 {
         let first = members.first().context("no hosts")?;

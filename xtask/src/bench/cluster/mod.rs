@@ -156,8 +156,8 @@ fn row(name: &str, figures: Vec<Duration>, bar: &str) -> Option<Duration> {
 }
 
 /// Prints two rows of measured times, and the ratio of their medians. The parameter `agents` holds
-/// the times of quorate. The parameter `least` holds the times of the baseline script, which uses
-/// only etcd.
+/// the durations measured with quorate. The parameter `least` holds the durations measured with the
+/// baseline script, which uses only etcd.
 fn pair(name: &str, agents: Vec<Duration>, least: Vec<Duration>, bar: &str) {
     let ours = row(&format!("{name}, agents"), agents, bar);
     let least = row(&format!("{name}, script"), least, "");

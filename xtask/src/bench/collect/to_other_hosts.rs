@@ -15,8 +15,9 @@ use crate::processes::agent::PATIENCE;
 
 /// Pause before the next value is exported, so that all hosts can process the previous value.
 const GAP: Duration = Duration::from_millis(20);
-/// How much each collecting agent adds to the pause between two edits of the export. For example,
-/// 100 agents give a pause of 1.1 s. The pause is never shorter than [`GAP`].
+/// The benchmark pauses between two edits of the export. The pause is this duration multiplied by
+/// the number of collecting agents. For example, 100 agents give a pause of 1.1 s. The pause is
+/// never shorter than [`GAP`].
 ///
 /// Each edit makes every agent report its progress to all other agents, which can take a second.
 /// The pause lets these reports finish, so that they do not slow down the next edit.

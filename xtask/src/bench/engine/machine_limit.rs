@@ -1,5 +1,6 @@
-//! The baseline for the engine benchmarks. It does only the unavoidable work, on one thread. The
-//! result table shows the baseline in the column `limit`.
+//! The baseline for the engine benchmarks. The baseline does only the work that no engine could
+//! avoid, such as writing the files or starting a process. It runs on one thread. The result table
+//! shows the baseline in the column `limit`.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{Read, Write};

@@ -121,8 +121,9 @@ impl Verbs {
         self.flags.contains_key(flag) || self.below.values().any(|verbs| verbs.anywhere(flag))
     }
 
-    /// Looks up a subcommand. Returns its parent commands, followed by the subcommand itself. For
-    /// `cluster size`, the result is `quorate`, `quorate cluster` and `quorate cluster size`.
+    /// Looks up the subcommand named by `words`. Returns every command on the path from the program
+    /// down to that subcommand. For `cluster size`, the result is `quorate`, `quorate cluster` and
+    /// `quorate cluster size`.
     pub(crate) fn named(&self, program: &str, words: &str) -> Vec<Named<'_>> {
         let mut path = vec![Named { command: program.to_owned(), verbs: self }];
         for word in words.split_whitespace() {
@@ -141,10 +142,10 @@ impl Verbs {
         self.flags.keys().map(String::as_str).chain(below).collect()
     }
 
-    /// Searches at any depth for a subcommand named `verb`, and returns its parent commands. The
-    /// subcommand matches only if the parameter `next` is one of its flags or child commands. For
-    /// example, if `verb` is `snapshot` and `next` is `restore`, the search finds
-    /// `cluster snapshot restore` and returns `["cluster"]`.
+    /// Searches at any depth for a subcommand named `verb`, and returns its parent commands. `next`
+    /// is the word that follows `verb` on the command line. A subcommand matches only if it accepts
+    /// that word as a flag or as a child command. For example, if `verb` is `snapshot` and `next`
+    /// is `restore`, the search finds `cluster snapshot restore` and returns `["cluster"]`.
     pub(crate) fn above(&self, verb: &str, next: &str) -> Option<Vec<&str>> {
         let takes = |one: &Verbs| one.below.contains_key(next) || one.flags.contains_key(next);
         if self.below.get(verb).is_some_and(takes) {

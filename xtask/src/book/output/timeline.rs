@@ -66,8 +66,8 @@ fn timeless(line: &str) -> String {
 }
 
 /// One point on the timeline. The field `lane` identifies a node. A point with a lane shows when a
-/// resource on that node reached a state. A point without a lane marks an event: the start of a
-/// code block that runs on the reader's machine.
+/// resource on that node reached a state. A point without a lane is an event. It shows when a
+/// `{host}` code block began to run. Such a block runs a `cargo xtask` command outside the nodes.
 struct Drawn<'a> {
     lane: Option<usize>,
     at: f64,

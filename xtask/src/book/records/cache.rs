@@ -18,8 +18,8 @@ const RUNNER: &str = "1";
 /// The name of the cache file, in the folder for the book's generated files.
 const FILE: &str = "cache.json";
 
-/// An environment variable that identifies one run of `cargo xtask test`. That command sets the
-/// variable for the `xtask` commands that it starts.
+/// An environment variable that identifies one run of `cargo xtask test`. The test run passes the
+/// variable to its `xtask` child processes, such as `book verify`.
 ///
 /// `cargo xtask test` checks the projects in `examples/` first. Each example is also a chapter of
 /// the book. This variable lets `book verify` skip the examples that have just passed.

@@ -1,5 +1,5 @@
-//! Checks the output of a chapter's blocks. The output is compared with both the expected text and
-//! the recorded output.
+//! Checks the output of a chapter's blocks against two sources. One is the expected text that the
+//! chapter shows. The other is the recording of an earlier run, in `book/verified/`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -113,7 +113,8 @@ fn accept(block: &Block) -> String {
 }
 
 /// Compares `actual` with the expected output of `step`. Returns a line index in the chapter, and a
-/// diff. The index points to the first expected line that does not match, or else to the command.
+/// diff. The index points to the first expected line that does not match. If `actual` only has
+/// extra lines, there is no such line, and the index points to the step's command.
 fn difference(
     chapter: &Chapter,
     console: &Console,

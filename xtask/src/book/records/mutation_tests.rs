@@ -296,8 +296,8 @@ mod afterwards {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }
 
-    /// Finds the commands that printed at least `least` lines and no line twice. Returns the first
-    /// output line of each of these commands.
+    /// Finds the commands whose output has `least` or more lines, all different from each other.
+    /// Returns the first output line of each of these commands.
     fn long<'a>(literal: &'a [Spot<'a>], least: usize) -> Vec<&'a Spot<'a>> {
         let many = |spot: &&Spot<'_>| {
             let distinct: std::collections::BTreeSet<&String> = spot.got().iter().collect();

@@ -78,8 +78,8 @@ mod tests {
     use crate::book::records::{StepRecord, compare};
 
     /// Pretends that the chapter's first command printed `lines`, and rewrites the chapter as
-    /// `book bless` does. Returns two values: the new chapter and the simulated output. The new
-    /// chapter expects `lines`.
+    /// `book bless` does. Returns two values: the new chapter and the simulated output. In the new
+    /// chapter, `lines` is the expected output of the first command.
     fn blessed(before: &Chapter, lines: &[&str]) -> (Chapter, Seen) {
         let command = match &before.blocks[0].action {
             Action::Console(console) => console.steps[0].command.clone(),

@@ -33,8 +33,9 @@ const HOME: &str = "/root";
 const KEEP: &str = "/tmp/.book";
 /// Time limit for computing the checksum of a file that was copied to a node.
 const ASK: Duration = Duration::from_secs(10);
-/// How long the cluster's state must stay unchanged before the runner records it for a topology
-/// picture. This must be longer than the interval of the members' health checks (one second).
+/// A topology picture is a diagram of the cluster's nodes and their status. The runner records the
+/// status only after it has stayed unchanged for this time. The time must be longer than the
+/// interval of the members' health checks (one second).
 const SETTLED: Duration = Duration::from_secs(2);
 /// How long the runner waits, at most, for the cluster to become stable. The runner then records
 /// the topology picture.

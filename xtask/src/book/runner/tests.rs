@@ -24,9 +24,9 @@ use crate::lab::Output;
 
 const RULES: &str = "[[rule]]\nname = 'id'\nregex = '(id-[0-9]+)'\nstem = 'ID'\nnumbered = true\n";
 
-/// Prepared results for the commands that contain a given string (the first field). For each
-/// matching command, the fake cluster returns the next result from the list. Each result holds an
-/// exit code and the command's output.
+/// A search string and a list of prepared results. If a command contains the search string, the
+/// fake cluster returns the next result from the list. Each result holds an exit code and the
+/// command's output.
 type Answers = (String, Vec<(i64, String)>);
 
 /// A fake cluster that logs all commands and returns prepared results in order. The last result is
@@ -548,7 +548,7 @@ fn first_bless_captures_from_unexpected_output() {
     let noted = stage.noted.lock().expect("not poisoned").clone();
     assert!(noted.iter().any(|text| text.ends_with("two 5.1")), "{noted:?}");
     // In the third block, the `capture` pattern does not match the output. The runner reports this
-    // error even if `keep_going` is set, as it is in `book bless`.
+    // error even if `keep_going` is set. The command `book bless` sets `keep_going`.
     let trouble = outcome.seen[&2].trouble.as_deref();
     assert_eq!(trouble, Some("the output has no match for `capture=NONE`"));
 }

@@ -306,8 +306,9 @@ impl Author<'_> {
 /// as changed if it shows a changed file. If nothing has changed, returns the number of blocks.
 ///
 /// The index refers to `chapter.blocks`. That list contains only the blocks that have attributes,
-/// such as `{node=h1}`. If the first changed block has no attributes or was deleted, the function
-/// returns the index of the next block in the list.
+/// such as `{node=h1}`. So a deleted block, or a block without attributes, has no index. If such a
+/// block is the first change, the function returns the index of the first listed block after that
+/// change.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
     let same = chapter.fences.iter().zip(&record.fences);
     let same = same.take_while(|(now, then)| now.digest == **then).count();

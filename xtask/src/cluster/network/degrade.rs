@@ -168,9 +168,9 @@ impl Scene<'_> {
             return Ok(());
         }
         let mark = format!("{}/wear", names::node(node));
-        // Remove this node's old helper containers, which delay packets or end a fault when it
-        // expires. Fetch a fresh list of containers, because a helper may have started since this
-        // command began.
+        // Remove this node's old helper containers. There are two kinds: one delays packets, and
+        // the other removes expired faults. Fetch a fresh list of containers, because a helper may
+        // have started since this command began.
         let there = find::all(self.engine).await?.of(self.cluster).containers;
         for timer in there.iter().filter(|c| get(&c.labels, labels::TIMER) == mark) {
             self.engine.remove_container(&timer.id).await?;

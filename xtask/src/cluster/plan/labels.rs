@@ -33,8 +33,8 @@ pub(crate) const LEASE: &str = "dev.quorate.lease";
 /// The time when the object was created, in seconds of Unix time. The toolkit stores this time
 /// itself, because container engines report no usable creation time for networks and volumes.
 pub(crate) const MADE: &str = "dev.quorate.made";
-/// A label on the cluster's network and state volumes. It holds the cluster's base port: the client
-/// port of node n is published on the base port plus n.
+/// A label on the cluster's network and on each state volume. It holds the cluster's base port: the
+/// client port of node n is published on the base port plus n.
 pub(crate) const PORTS: &str = "dev.quorate.ports";
 /// The number of nodes in the cluster. This label is on the network, and on the volume that marks
 /// the cluster as fully created.
@@ -52,9 +52,10 @@ pub(crate) const VOTERS: &str = "dev.quorate.voters";
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
 /// A label on the cluster's network. It holds each node's CPU limit, in billionths of a processor.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
-/// A label on the empty volume that records a network fault. For example, if h1 cannot send to h2,
-/// the volume's [`NODE`] label is `h1` and this label is `h2`. For loss, delay and rate faults,
-/// this label lists the affected peers.
+/// The peer that a network fault affects. The toolkit records each fault as an empty volume, and
+/// puts this label on the volume. For example, if h1 cannot send to h2, the volume's [`NODE`] label
+/// is `h1` and this label is `h2`. For loss, delay and rate faults, this label lists the affected
+/// peers.
 pub(crate) const PEER: &str = "dev.quorate.peer";
 /// How a network cut blocks the traffic: `drop`, `reject` or `unplug`. The toolkit creates an empty
 /// volume to record each cut, and puts this label on the volume. For loss, delay and rate faults,
@@ -69,7 +70,8 @@ pub(crate) const UNTIL: &str = "dev.quorate.until";
 /// The job of a helper container. For a helper of node h1, the value is:
 ///
 /// - `h1`: the helper unblocks the node's connections at the end of a timed partition.
-/// - `h1/wear`: the helper delays the node's packets, or ends a timed fault such as packet loss.
+/// - `h1/wear`: the helper handles the node's loss, delay or rate faults. Two kinds of helper have
+///   this value: one delays packets, and the other removes expired faults.
 /// - Empty: the helper has any other job.
 pub(crate) const TIMER: &str = "dev.quorate.timer";
 

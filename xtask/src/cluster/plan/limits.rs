@@ -1,7 +1,7 @@
 //! Parses the memory limit and the CPU limit of a node.
 
-/// Default memory limit of a node. etcd preallocates its write-ahead log, and that space counts
-/// towards the limit.
+/// Default memory limit of a node. The limit includes the space that etcd preallocates for its
+/// write-ahead log.
 pub(crate) const MEMORY: i64 = 256 << 20;
 /// The default CPU limit of a node, in billionths of a processor.
 pub(crate) const NANO_CPUS: i64 = 1_000_000_000;

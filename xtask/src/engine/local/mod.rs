@@ -3,10 +3,10 @@
 //! This module stores containers, networks, volumes and images as files below one folder. These
 //! objects have the same names and labels as in Docker or Podman. The toolkit's commands therefore
 //! work the same way with and without containers. Each node has a folder as its disk. The agent's
-//! state and configuration directories are redirected into that folder, and `/usr/bin/quorate` is
-//! the image's copy of the agent. Any other absolute path in a command refers to this machine's
-//! real file system. Nodes have no network of their own, so network faults are not possible. Memory
-//! and processor time cannot be limited.
+//! state and configuration directories are redirected into that folder. The path `/usr/bin/quorate`
+//! is also redirected, to the image's copy of the agent. Any other absolute path in a command
+//! refers to this machine's real file system. Nodes have no network of their own, so network faults
+//! are not possible. Memory and processor time cannot be limited.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;

@@ -55,10 +55,11 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
 /// Rule 3: replace a dead voter. The dead voter is normally removed before its replacement gets a
 /// vote, so that the number of voters does not grow.
 ///
-/// Sometimes no host can replace the dead voter. The voter is then removed only if the removal of
-/// all dead voters would raise the failure tolerance. For example, a cluster with three live voters
-/// and a dead one has a quorum of three, and tolerates no failure. Without the dead voter, the
-/// quorum is two, and one voter may fail.
+/// Sometimes no host can replace the dead voter. The rule then computes the failure tolerance that
+/// the cluster would have without any of its dead voters. The rule removes the voter only if that
+/// tolerance is higher than the current one. For example, a cluster with three live voters and a
+/// dead one has a quorum of three, and tolerates no failure. Without the dead voter, the quorum is
+/// two, and one voter may fail.
 fn dead(seen: &DecisionInput) -> Option<Action> {
     let voter = seen.voters.iter().filter(|v| v.dead).min_by_key(|v| v.id)?;
     let votes = seen.votes();

@@ -1,5 +1,6 @@
 //! Tests the membership decisions on simulated clusters. The tests build every possible small
-//! cluster, and apply each decision to it.
+//! cluster. For each cluster, they ask the rules for the next membership change and apply that
+//! change, until no change is left.
 //!
 //! The following invariants hold after each change.
 //!
