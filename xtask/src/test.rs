@@ -41,7 +41,7 @@ pub(crate) struct Args {
     #[arg(long)]
     long: bool,
     /// Run only the groups of tests whose names contain TEXT. The groups include unit, toolkit,
-    /// cli, etcd, containers, examples and book
+    /// cli, etcd, containers, timing, examples and book
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
 }
@@ -89,7 +89,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
             TestEnvironment { temporary: Some(temporary.path().to_owned()), ..means.clone() };
         let computing = scope.spawn(move || run_lane(&computing, &apart, !others, ci));
         if chosen.iter().any(|kind| kind.builds) && image::engine_listens() {
-            build_tools()?;
+            // Continue after a failure. Only the tests that need the missing tool will fail.
+            build_tools().unwrap_or_else(|failure| println!("{failure:#}"));
         }
         if others {
             agent = agent.ready()?;
@@ -300,22 +301,23 @@ impl<'a> FirstRun<'a> {
     fn finish(self) -> anyhow::Result<Vec<Row>> {
         let FirstRun { kind, means, mut tally, mut status, took } = self;
         let (started, again) = (Instant::now(), tally.tests_to_repeat());
+        let mut recovered = Vec::new();
         if let Some(runner) = kind.runner.repeat(&again).filter(|_| !again.is_empty()) {
             println!("\n-- {}, a second try: {}", kind.name, again.join(", "));
             let mut second = Tally::default();
             let ended = watch(kind, &runner, (&means, &mut Output::Live), &mut second)?;
-            if ended.success() && tally.apply_second_attempt(&second) {
+            recovered = tally.apply_second_attempt(&second);
+            if ended.success() && recovered.len() == again.len() {
                 status = ended;
             }
         }
         let mut rows = tally.rows(kind, status.success());
         if let Some(row) = rows.first_mut() {
             row.took = took + started.elapsed();
-            if !status.success() {
-                row.note = status.to_string();
-            } else if !again.is_empty() {
-                row.note = format!("passed at a second try: {}", again.join(", "));
-            }
+            let failure = (!status.success()).then(|| status.to_string());
+            let second = format!("passed at a second try: {}", recovered.join(", "));
+            let notes = failure.into_iter().chain((!recovered.is_empty()).then_some(second));
+            row.note = notes.collect::<Vec<_>>().join("; ");
         }
         Ok(rows)
     }
@@ -465,8 +467,8 @@ const THREADS: &str = "RUST_TEST_THREADS";
 /// applies even on a machine with few processors.
 const MIN_WAITING: usize = 4;
 
-/// The maximum number of failed tests to run again. If more tests fail, none is run again. Up to
-/// four tests run at once, so a machine that stalls for three minutes can fail this many.
+/// The maximum number of failed tests to run again. If more tests fail, none is run again. The
+/// limit is this high because one stall of the machine can fail several tests in a row.
 const MAX_REPEATED: usize = 12;
 
 impl Tally {
@@ -493,14 +495,16 @@ impl Tally {
         if named && self.failed.len() <= MAX_REPEATED { self.failed.clone() } else { Vec::new() }
     }
 
-    /// Returns whether all failed tests passed on their second attempt. If so, the tally is updated
-    /// to count them as passed.
-    fn apply_second_attempt(&mut self, second: &Tally) -> bool {
-        let all = second.all == Counts { passed: self.failed.len(), failed: 0 };
-        if all {
-            self.all.passed += std::mem::take(&mut self.all.failed);
+    /// Counts the tests that passed on their second attempt as passed, and returns their names.
+    /// Changes nothing if the second attempt did not report a result for each test.
+    fn apply_second_attempt(&mut self, second: &Tally) -> Vec<String> {
+        let is_complete = second.all.passed + second.all.failed == self.failed.len()
+            && second.all.failed == second.failed.len();
+        if !is_complete {
+            return Vec::new();
         }
-        all
+        self.all = Counts { passed: self.all.passed + second.all.passed, ..second.all };
+        self.failed.iter().filter(|name| !second.failed.contains(name)).cloned().collect()
     }
 
     /// Returns the rows of the table. A program that succeeds without printing a test summary
@@ -580,7 +584,16 @@ test result: FAILED. 2 passed; 1 failed; 0 ignored";
     }
 
     #[test]
-    fn second_attempt_counts_only_if_all_tests_pass() {
+    fn second_attempt_counts_each_test_separately() {
+        let two = "test a ... FAILED\ntest b ... FAILED\ntest result: FAILED. 4 passed; 2 failed";
+        let mut first = tally(two, &[]);
+        let second = tally("test b ... FAILED\ntest result: FAILED. 1 passed; 1 failed", &[]);
+        assert_eq!(first.apply_second_attempt(&second), ["a"]);
+        assert_eq!(first.all, Counts { passed: 5, failed: 1 });
+    }
+
+    #[test]
+    fn second_attempt_counts_only_if_the_test_passes() {
         let one = "test a ... FAILED\ntest result: FAILED. 4 passed; 1 failed; 0 ignored";
         for (second, passed, failed) in [
             ("test result: ok. 0 passed; 0 failed\ntest result: ok. 1 passed; 0 failed", 5, 0),
@@ -588,7 +601,11 @@ test result: FAILED. 2 passed; 1 failed; 0 ignored";
             ("test result: ok. 0 passed; 0 failed", 4, 1),
         ] {
             let mut first = tally(one, &[]);
-            assert_eq!(first.apply_second_attempt(&tally(second, &[])), failed == 0, "{second}");
+            assert_eq!(
+                first.apply_second_attempt(&tally(second, &[])).len(),
+                1 - failed,
+                "{second}"
+            );
             assert_eq!(first.all, Counts { passed, failed }, "{second}");
         }
     }

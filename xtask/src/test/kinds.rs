@@ -19,7 +19,7 @@ pub(super) struct Kind {
     /// Whether the tests spend most of their time waiting for a cluster. If so, they may run on
     /// more threads than the machine has processors.
     pub(super) waits: bool,
-    /// Whether the tests need `netshim` and the toolkit with mdBook. Both are built in advance.
+    /// Whether to build `netshim` and the toolkit with mdBook before these tests start.
     pub(super) builds: bool,
     /// The queue in which these tests run. Different queues run in parallel.
     pub(super) lane: Lane,
@@ -111,22 +111,24 @@ pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
         let computes = COMPUTE.contains(&name.as_str());
         let lane = if computes { Lane::Compute } else { Lane::Processes };
         let programs = vec![one];
-        let words = skipping(timed(&programs));
+        let words = skip_timed(&programs);
         Kind { etcd: !computes, waits, lane, ..tests(&name, programs, &words) }
     }));
-    let timing = [vec![ALONE], timed(&with_limits)].concat();
-    let measuring = [vec![MEASURE], timed(&others)].concat();
-    let containers = [vec![IN_PARALLEL, NEEDS_ENGINE], skipping(measuring.clone())].concat();
-    let figures = [vec![ALONE], measuring].concat();
+    kinds.extend(with_limits.into_iter().map(|one| {
+        let (name, programs) = (format!("{} timing", one.name), vec![one]);
+        let words = only_timed(&programs);
+        Kind { etcd: true, ..tests(&name, programs, &words) }
+    }));
+    let containers = [vec![IN_PARALLEL, NEEDS_ENGINE, "--skip", MEASURE], skip_timed(&others)];
     kinds.extend([
-        Kind { etcd: true, lane: Lane::Alone, ..tests("timing", with_limits, &timing) },
         Kind {
             engine: true,
             lane: Lane::Containers,
             builds: true,
-            ..tests("containers", others.clone(), &containers)
+            ..tests("containers", others.clone(), &containers.concat())
         },
-        Kind { engine: true, lane: Lane::Alone, ..tests("figures", others, &figures) },
+        Kind { engine: true, ..tests("containers timing", others.clone(), &only_timed(&others)) },
+        Kind { engine: true, lane: Lane::Alone, ..tests("figures", others, &[ALONE, MEASURE]) },
         // With `--again`, a failed test is rerun alone, because a busy machine can slow a cluster
         // down. A test that passes the second time counts as passed. Each of the two commands below
         // lists the retried tests in its summary.
@@ -146,7 +148,8 @@ pub(super) fn all(programs: &[Program], long: bool) -> Vec<Kind> {
                 waits: true,
                 ..tests(&format!("{part} {suite}"), programs.to_vec(), words)
             };
-            kinds.push(of("store", &stores, &[]));
+            kinds.push(of("store", &stores, &skip_timed(&stores)));
+            kinds.push(of("store timing", &stores, &only_timed(&stores)));
             kinds.push(of("recovery", &clusters, &["recover", "auth"]));
         }
     }
@@ -159,9 +162,14 @@ fn timed(programs: &[Program]) -> Vec<&'static str> {
     TIMED.iter().filter(|(program, _)| is_there(program)).map(|(_, test)| *test).collect()
 }
 
-/// Returns the arguments that make a test program skip these tests.
-fn skipping(tests: Vec<&str>) -> Vec<&str> {
-    tests.into_iter().flat_map(|test| ["--skip", test]).collect()
+/// Returns the arguments that make these programs skip their [`TIMED`] tests.
+fn skip_timed(programs: &[Program]) -> Vec<&'static str> {
+    timed(programs).into_iter().flat_map(|test| ["--skip", test]).collect()
+}
+
+/// Returns the arguments that make these programs run only their [`TIMED`] tests, one at a time.
+fn only_timed(programs: &[Program]) -> Vec<&'static str> {
+    [vec![ALONE], timed(programs)].concat()
 }
 
 impl Runner {
@@ -241,8 +249,9 @@ mod tests {
     fn each_program_under_tests_is_a_separate_kind() {
         let names: Vec<String> =
             all(&programs(), false).into_iter().map(|kind| kind.name).collect();
-        let expected = "unit toolkit cli etcd timing containers figures examples book";
-        assert_eq!(names.join(" "), expected);
+        let expected = "unit, toolkit, cli, etcd, etcd timing, containers, containers timing, \
+            figures, examples, book";
+        assert_eq!(names.join(", "), expected);
     }
 
     #[test]

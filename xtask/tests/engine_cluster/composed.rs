@@ -47,7 +47,8 @@ fn engine_compose_takes_the_files_and_three_nodes_get_healthy() {
     }
     // Build the image that the Compose files refer to.
     let mut image = Command::new(env!("CARGO_BIN_EXE_xtask"));
-    assert!(image.args(["image", "build"]).status().unwrap().success());
+    let built = image.args(["image", "build"]).output().unwrap();
+    assert!(built.status.success(), "{built:?}");
     let start = Instant::now();
     let up = run(&form, "quorate-test", "3-node.yaml", &["up", "-d"]);
     let healthy = up.status.success() && all_healthy(start);

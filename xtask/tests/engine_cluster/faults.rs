@@ -25,7 +25,7 @@ pub(super) fn until(demo: &Named, code: i32, within: Duration, arguments: &[&str
         }
         assert!(start.elapsed() < within, "{arguments:?}: {} {text}", output.status);
         // Pause, so that the nodes get processor time for the change that the test waits for.
-        std::thread::sleep(attempt.elapsed().min(Duration::from_secs(2)));
+        std::thread::sleep(attempt.elapsed().min(within.saturating_sub(start.elapsed())));
     }
 }
 
@@ -191,8 +191,9 @@ pub(super) fn meddle(demo: &Named, node: &str, script: &str) -> String {
     let checked = format!("nft --version | grep -q nftables || exit {FAKE_NFT}; {script}");
     let run = |image: &str, script: &str| run_beside(own["Id"].as_str().unwrap(), image, script);
     let (code, said) = tools
-        .find_map(|image| Some(run(image, &checked)).filter(|(code, _)| *code != FAKE_NFT))
-        .unwrap_or_else(|| run(own["Image"].as_str().unwrap(), script));
+        .find_map(|image| run(image, &checked).filter(|(code, _)| *code != FAKE_NFT))
+        .or_else(|| run(own["Image"].as_str().unwrap(), script))
+        .unwrap();
     assert_eq!(code, 0, "{said}");
     said
 }
@@ -201,8 +202,8 @@ pub(super) fn meddle(demo: &Named, node: &str, script: &str) -> String {
 const FAKE_NFT: i64 = 99;
 
 /// Runs a script in a new container that shares the network of the container `id`. Returns the
-/// script's exit code and output.
-fn run_beside(id: &str, image: &str, script: &str) -> (i64, String) {
+/// script's exit code and output, or `None` if another test has removed the image.
+fn run_beside(id: &str, image: &str, script: &str) -> Option<(i64, String)> {
     let body = serde_json::json!({
         "Image": image,
         "Tty": true,
@@ -210,13 +211,16 @@ fn run_beside(id: &str, image: &str, script: &str) -> (i64, String) {
         "HostConfig": {"NetworkMode": format!("container:{id}"), "CapAdd": ["NET_ADMIN"]},
     });
     let (status, made) = ask("POST", "/containers/create", &body).unwrap();
+    if status == 404 {
+        return None;
+    }
     assert_eq!(status, 201, "{made}");
     let helper = format!("/containers/{}", made["Id"].as_str().unwrap());
     assert_eq!(ask("POST", &format!("{helper}/start"), &Value::Null).unwrap().0, 204);
     let (_, ended) = ask("POST", &format!("{helper}/wait"), &Value::Null).unwrap();
     let (_, said) = ask_text("GET", &format!("{helper}/logs?stdout=1"), &Value::Null).unwrap();
     assert_eq!(ask("DELETE", &helper, &Value::Null).unwrap().0, 204);
-    (ended["StatusCode"].as_i64().unwrap(), said.replace('\r', ""))
+    Some((ended["StatusCode"].as_i64().unwrap(), said.replace('\r', "")))
 }
 
 #[test]

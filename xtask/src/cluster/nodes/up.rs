@@ -32,9 +32,9 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 /// An error message shows this many lines from the end of a node's log.
 const LAST_LINES: usize = 12;
 
-/// Returns how long to wait after a round of queries. Slow answers mean that the machine is busy,
-/// and more queries would take processor time from the nodes. So the pause is at least as long as
-/// the round.
+/// Returns how long to wait after a round of queries. Slow answers usually mean that the machine is
+/// busy, and more queries would take processor time from the nodes. So the pause is at least as
+/// long as the round.
 fn pause_after(round: Duration) -> Duration {
     ASK_EVERY.saturating_sub(round).max(round)
 }
@@ -406,8 +406,8 @@ impl<'a> Run<'a> {
                 drop(phase);
                 return Err(self.not_ready(&view, &missing, start.elapsed()).await);
             }
-            let pause = tokio::time::sleep(pause_after(round.elapsed()));
-            self.stop.race(pause.map(anyhow::Ok)).await?;
+            let pause = pause_after(round.elapsed()).min(wait.saturating_sub(start.elapsed()));
+            self.stop.race(tokio::time::sleep(pause).map(anyhow::Ok)).await?;
         }
     }
 
