@@ -270,7 +270,7 @@ pub(super) struct Args {
     )]
     converger_timeout: Option<i64>,
     /// Exit once the host has converged. This option exists for compatibility with mgmt. It works
-    /// only together with --converger-timeout
+    /// only with --converger-timeout, not with the similarly named --converged-timeout
     #[arg(long, global = true, env = "QUORATE_CONVERGED_EXIT", help_heading = "When to exit")]
     converged_exit: bool,
     /// Exit with code 4 after this many seconds

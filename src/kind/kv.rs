@@ -110,9 +110,9 @@ fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
 }
 
-/// How a `kv` compares the stored value with the wanted value: as numbers, as text, or not at all.
-/// It compares them only if the field `skiplessthan` is true. The resource then does not overwrite
-/// a greater value, except during a refresh.
+/// How a `kv` decides whether the stored value is greater than the wanted value: as numbers, as
+/// text, or not at all. It makes this check only if the field `skiplessthan` is true. The resource
+/// then does not overwrite a greater value, except during a refresh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Skip {
     Never,

@@ -436,11 +436,10 @@ impl PathsInGraph {
         PathsInGraph { sure, ..self }
     }
 
-    /// Whether `purge` may treat every file that is not in the graph as unmanaged. Files that this
-    /// host collected earlier can be missing from the graph, for example after the state directory
-    /// was lost (see [`PathsInGraph::as_sure`]). If that is possible, the result is false. In that
-    /// case, `purge` spares the files that it found on its first run, and removes only files that
-    /// appear later.
+    /// Whether `purge` may treat every file that is not in the graph as unmanaged. The result is
+    /// false if the graph might lack files that this host collected earlier, for example because
+    /// the state directory was lost (see [`PathsInGraph::as_sure`]). In that case, `purge` spares
+    /// the files that it found on its first run, and removes only files that appear later.
     pub fn is_sure(&self) -> bool {
         self.sure
     }

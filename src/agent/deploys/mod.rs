@@ -215,7 +215,7 @@ impl DeployFollower {
                 // The agent has no graph to run, so ask the background task for the deploy that is
                 // saved in the state directory. The channel already holds `InForce::Nothing`, but
                 // every send wakes the task. When the task wakes up and finds this value, it loads
-                // the saved deploy.
+                // the saved deploy, unless it has already tried that.
                 self.in_force.send_replace(InForce::Nothing);
             }
             return;

@@ -119,9 +119,8 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// An export is delayed if its resource has `export: true` and has not started to run on this
-    /// host yet. The store may still hold a version of that export that was published earlier. This
-    /// field counts the delayed exports that have such a version.
+    /// How many delayed exports still have an earlier version in the store. An export is delayed if
+    /// its resource has `export: true` and has not started to run on this host yet.
     pub stays: usize,
     /// Messages for the user. Each describes a problem with publishing, or a write that `--noop`
     /// has prevented.

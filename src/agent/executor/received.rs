@@ -140,7 +140,7 @@ fn describe_received(vertex: &Vertex, received: &Fields, mistakes: &[FieldError]
 fn refusal(kind: &Kind, mistake: FieldError, received: &Fields) -> String {
     let cause = masked(kind, mistake.message, received).unwrap_or_else(|| match mistake.field {
         Some(field) => format!("`{field}` is not valid"),
-        None => "not shown, to keep the value secret".to_owned(),
+        None => "the details are hidden, because the value may be secret".to_owned(),
     });
     match mistake.help.filter(|help| !texts(received).any(|text| help.contains(text))) {
         Some(help) => format!("{cause}; {help}"),

@@ -169,7 +169,7 @@ impl SiteRequests {
         let known = self.is_known(&host).await?;
         let note = if known { "" } else { "; no host with this name is known" };
         let warning = match self.cluster.is_none() && !record.labels.is_empty() {
-            true => "; a standalone agent loses its labels when it restarts",
+            true => "; a standalone agent forgets all labels when it restarts",
             false => "",
         };
         Ok(Answer::Said(format!("{host} has {labels}{note}{warning}")))
@@ -622,7 +622,7 @@ mod tests {
     async fn labels_are_set_and_removed() {
         let requests = requests();
         let note = "; no host with this name is known";
-        let warning = "; a standalone agent loses its labels when it restarts";
+        let warning = "; a standalone agent forgets all labels when it restarts";
         let first = said(&requests, label("web1", &[("role", "web"), ("dc", "a")], &[])).await;
         assert_eq!(first, format!("web1 has dc=a role=web{note}{warning}"));
         let second = said(&requests, label("web1", &[("dc", "b")], &["role"])).await;

@@ -146,8 +146,8 @@ impl Watches {
         id < SOURCE_IDS
     }
 
-    /// The paths of the graph file and the `--collect` file may contain symbolic links. This method
-    /// watches the current target of each such link.
+    /// Watches the targets of symbolic links. The links are those in the path of the graph file and
+    /// in the path of the `--collect` file.
     pub(crate) async fn follow_links(&mut self) {
         for at in 0..self.sources.len() {
             let (path, known) = &self.sources[at];

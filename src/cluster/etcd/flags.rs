@@ -50,8 +50,8 @@ impl Version {
 
     /// Returns the intermediate version that is needed for an upgrade from `last` to this version.
     /// Returns `None` if a direct upgrade works, or if both versions have the same major and minor
-    /// numbers. Otherwise, if this version is older than `last`, returns the minor version of
-    /// `last`, which would avoid the downgrade. For example, returns `3.6` if `last` is 3.6.4.
+    /// numbers. For a downgrade, returns the major and minor numbers of `last`, which is the
+    /// version to go back to. For example, returns `3.6` if `last` is 3.6.4.
     ///
     /// etcd can neither skip a minor version nor downgrade to an earlier one. An upgrade to 3.6
     /// must start from 3.5.26 or later. Otherwise, 3.6 turns promoted voters back into learners

@@ -84,9 +84,7 @@ impl Explanation {
     /// Returns `true` if no host is in the middle of joining.
     ///
     /// A learner counts as joined once it has caught up and is ready, even though it has no vote.
-    /// The controller writes an [`Explanation`] only when it has no change to make. So a ready
-    /// learner in this explanation is not about to be promoted. Waiting for its promotion could
-    /// take a long time.
+    /// Such a learner may never become a voter, so callers must not wait for its promotion.
     pub fn rests(&self) -> bool {
         self.seen.learners.iter().all(|one| one.ready)
     }

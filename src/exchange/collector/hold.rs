@@ -279,9 +279,8 @@ pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<C
     context.applied.iter().filter(its).filter_map(again).collect()
 }
 
-/// A resource can be built from the exports of several hosts. This function returns whether this
-/// host must now ignore all of these exports. An export must be ignored if its host is
-/// decommissioned, or if the export policy denies the export.
+/// Whether this host must now ignore all exports that the resource was built from. An export must
+/// be ignored if its host is decommissioned, or if the export policy denies the export.
 ///
 /// The policy check needs the export's original name. If the rule renames or gathers exports, the
 /// resource may have a different name. So the policy check is skipped for such rules.

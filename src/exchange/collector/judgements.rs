@@ -142,7 +142,7 @@ impl<'a> Sorted<'a> {
                 // - `held` in all other cases.
                 //
                 // An excluded export (XC14), such as one that the policy denies, always goes into
-                // `held`. The reason is `gone: freeze`: a rule with this setting keeps managing a
+                // `held`. This matters for a rule with `gone: freeze`, which keeps managing a
                 // resource that it no longer collects. The rule must not keep an excluded resource,
                 // and `hold::freeze` searches only `held` for excluded exports.
                 let is_for_others = reason.code != ReasonCode::Xc14

@@ -73,9 +73,9 @@ pub struct Input<'a> {
     /// The collected resources that the agent has removed since the previous call of
     /// [`Collector::step`]. They were removed because their exports had been withdrawn.
     pub removed: &'a [ResourceId],
-    /// The rules for which an operator ran `quorate collect accept`. A rule keeps its previous
-    /// resources if the number of its exports drops by more than `max_drop`. The rules in this list
-    /// ignore that limit once, and continue with the remaining exports.
+    /// The rules for which an operator ran `quorate collect accept`. If a rule loses more exports
+    /// than `max_drop` allows, it keeps its previous resources for a while. Each rule in this list
+    /// ends that delay now, and continues with the remaining exports.
     pub accepted: &'a [Arc<str>],
 }
 

@@ -126,8 +126,8 @@ fn add(after: &mut Followers, edge: &EdgeSpec) {
     after.entry(edge.from.clone()).or_default().insert(edge.to.clone());
 }
 
-/// Follows the edges to find a path that starts at `from` and ends at `to`. The result includes
-/// both ends.
+/// Follows the edges to find a path that starts at `from` and ends at `to`. The result lists every
+/// resource on that path, and begins with `to`.
 fn way(after: &Followers, from: &ResourceId, to: &ResourceId) -> Option<Vec<ResourceId>> {
     let mut came: BTreeMap<&ResourceId, &ResourceId> = BTreeMap::new();
     let mut open = vec![from];

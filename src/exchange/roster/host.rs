@@ -84,8 +84,9 @@ pub(super) struct Host {
     /// The host's state at the last call of [`Self::settle`], for example whether it was online.
     /// When this state changes, all exports of the host must be checked again for expiry.
     shown: Shown,
-    /// The exporting host's checksum, as [`Summary`] last added it to the total of all hosts. To
-    /// update the total, the summary subtracts this value and adds the host's new checksum.
+    /// The checksum that [`Summary`] last recorded for this exporting host. The summary keeps a
+    /// total of all hosts' checksums. To update the total, the summary subtracts this value and
+    /// adds the host's new checksum.
     pub(super) counted: Option<Sum>,
 }
 

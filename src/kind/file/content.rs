@@ -254,8 +254,8 @@ fn append(
     file.take(left + 1).read_to_end(content).map_err(|error| lacking("fragment", path, &error))?;
     if content.len() > CONTENT_MAX {
         return Err(Trouble::Failed(format!(
-            "the fragments up to {shown} are larger than {CONTENT_MAX} bytes in total; \
-             make the fragments smaller"
+            "the fragments are larger than {CONTENT_MAX} bytes in total (the limit was reached \
+             at {shown}); make the fragments smaller"
         )));
     }
     Ok(found.mode())

@@ -48,12 +48,12 @@ pub struct Piece<'a> {
 pub struct Part {
     program: Program,
     seams: Seams,
-    /// The top-level YAML keys in this part of the graph file, such as `resources`. The list
-    /// omits the parent keys from [`KeyPath::heading`], because they were prepended to the piece
-    /// only for parsing.
+    /// The top-level YAML keys in this part of the graph file, such as `resources`.
+    /// [`KeyPath::heading`] prepends parent keys to the piece, only for parsing. Those keys are not
+    /// included.
     keys: Vec<String>,
-    /// The keys below `resources`, such as `file`. The list omits the parent keys from
-    /// [`KeyPath::heading`], because they were prepended to the piece only for parsing.
+    /// The keys below `resources`, such as `file`. [`KeyPath::heading`] prepends parent keys to the
+    /// piece, only for parsing. Those keys are not included.
     kinds: Vec<String>,
     /// Whether this part of the graph file starts in the middle of a list of resources.
     goes_on: bool,
@@ -196,8 +196,8 @@ impl Piece<'_> {
         Some(Part { program, seams, keys, kinds: kinds_here, goes_on })
     }
 
-    /// Returns the top-level keys, and the keys below `resources`. The result omits the parent keys
-    /// from [`KeyPath::heading`], because they were prepended to the piece only for parsing.
+    /// Returns the top-level keys, and the keys below `resources`. [`KeyPath::heading`] prepends
+    /// parent keys to the piece, only for parsing. Those keys are not included.
     fn keys(&self, document: &Document) -> Option<(Vec<String>, Vec<String>)> {
         let all = seams::entries(&document.root)?;
         let resources = all.iter().filter(|entry| &*entry.key.text == "resources");

@@ -412,7 +412,7 @@ pub(crate) enum CutVerb {
         #[arg(long, value_name = "MS", default_value_t = 0)]
         #[arg(value_parser = clap::value_parser!(u32).range(0..=5_000))]
         jitter: u32,
-        /// Delay only the packets that come from these nodes
+        /// Add latency only between the node and these other nodes
         #[arg(long, value_name = "H")]
         to: Vec<String>,
         #[command(flatten)]

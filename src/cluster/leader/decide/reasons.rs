@@ -100,8 +100,7 @@ fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
             "cannot join until all voters answer (--etcd-strict)".into()
         }
         _ if n >= seen.target() && !replaces && seen.voters.iter().any(|v| v.stranger) => {
-            "stays a spare for now: the cluster must first remove a voter that quorate did not add"
-                .into()
+            "stays a spare, because the cluster must remove a voter that quorate did not add".into()
         }
         _ if n >= seen.target() && !replaces => odd_one(n, seen.desired.into()),
         _ => "waits for its turn: members are added one at a time".into(),
@@ -220,7 +219,9 @@ fn cannot_go(seen: &DecisionInput, voter: &Voter) -> Option<String> {
     }
     let least = seen.least();
     Some(match n <= least {
-        true if least > 1 => format!("--min-cluster-size requires at least {least} voters"),
+        true if least > 1 => {
+            format!("the cluster was created with a --min-cluster-size of {least}")
+        }
         true => "the cluster must keep at least 1 voter".into(),
         false => "too few other voters answer".into(),
     })

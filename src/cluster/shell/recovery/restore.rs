@@ -195,10 +195,10 @@ fn find(etcd: &process::Program) -> Result<PathBuf, Failure> {
     let all = programs.iter().flat_map(|name| places.iter().map(move |dir| dir.join(name)));
     all.into_iter().find(|file| file.is_file()).ok_or_else(|| {
         Failure::Failed(format!(
-            "cannot find {} next to the etcd program or on PATH; install this tool to restore data \
-             for etcd {} (Debian, Ubuntu: apt install etcd-client)",
+            "restoring data for etcd {} needs {}, but there is none next to the etcd program or \
+             on PATH (Debian, Ubuntu: apt install etcd-client)",
+            etcd.version,
             if only_newer { "etcdutl" } else { "etcdutl or etcdctl" },
-            etcd.version
         ))
     })
 }

@@ -73,9 +73,9 @@ impl Programs {
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
             // The flag exists, but only for commands that the page does not mention. Report an
-            // error, because the page may be outdated. For example, a command on the page has
-            // renamed `--old` to `--new`, but the page still says `--old`. An unrelated command
-            // also has a flag `--old`.
+            // error, because the page may be outdated. For example, a command's flag `--old` was
+            // renamed to `--new`, but the page still says `--old`. An unrelated command also has a
+            // flag `--old`.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"

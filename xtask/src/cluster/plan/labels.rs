@@ -52,10 +52,10 @@ pub(crate) const VOTERS: &str = "dev.quorate.voters";
 pub(crate) const MEMORY: &str = "dev.quorate.memory";
 /// A label on the cluster's network. It holds each node's CPU limit, in billionths of a processor.
 pub(crate) const NANO_CPUS: &str = "dev.quorate.nano-cpus";
-/// The peer that a network fault affects. The toolkit records each fault as an empty volume, and
-/// puts this label on the volume. For example, if h1 cannot send to h2, the volume's [`NODE`] label
-/// is `h1` and this label is `h2`. For loss, delay and rate faults, this label lists the affected
-/// peers.
+/// The peer or peers that a network fault affects. The toolkit records each fault as an empty
+/// volume, and puts this label on the volume. For example, if h1 cannot send to h2, the volume's
+/// [`NODE`] label is `h1` and this label is `h2`. For loss, delay and rate faults, this label lists
+/// the affected peers.
 pub(crate) const PEER: &str = "dev.quorate.peer";
 /// How a network cut blocks the traffic: `drop`, `reject` or `unplug`. The toolkit creates an empty
 /// volume to record each cut, and puts this label on the volume. For loss, delay and rate faults,

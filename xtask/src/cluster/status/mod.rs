@@ -179,7 +179,7 @@ impl View {
     }
 
     /// The number of voters that are up, according to the leader's agent. If that agent has not
-    /// answered, this function uses the first other answer that names a leader.
+    /// answered, this function uses the answer of the first agent that names a leader.
     pub(crate) fn voting(&self) -> usize {
         self.voters_seen().len()
     }

@@ -72,7 +72,7 @@ fn spare_waits_for_the_removal_of_a_foreign_voter() {
         seen.spares = vec![spare("s")];
         seen.voters[3].stranger = true;
     });
-    let reason = "s stays a spare for now: the cluster must first remove a voter that quorate did \
+    let reason = "s stays a spare, because the cluster must remove a voter that quorate did \
         not add";
     assert!(text.lines().any(|line| line == reason), "{text}");
 }
@@ -230,7 +230,7 @@ fn leaving_voter_gets_a_reason_for_its_delay() {
         ),
         (
             outcome(DecisionInput { floor: 3, ..seen(3) }, |s| leaves(s, 2)),
-            "h3 cannot leave yet: --min-cluster-size requires at least 3 voters",
+            "h3 cannot leave yet: the cluster was created with a --min-cluster-size of 3",
         ),
         (
             outcome(seen(3), |s| {
@@ -269,7 +269,7 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
         (
             outcome(DecisionInput { floor: 3, ..seen(3) }, |s| dies(s, 2)),
             "h3 is dead, and no host can replace it. It cannot be removed yet: \
-             --min-cluster-size requires at least 3 voters",
+             the cluster was created with a --min-cluster-size of 3",
         ),
         (
             outcome(seen(3), |s| {
@@ -300,7 +300,7 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
                 s.floor = 3;
             }),
             "h3 is a voter that quorate did not add. It cannot be removed yet: \
-             --min-cluster-size requires at least 3 voters",
+             the cluster was created with a --min-cluster-size of 3",
         ),
         (
             outcome(seen(3), |s| {
@@ -311,8 +311,8 @@ fn reasons_cover_voters_that_are_down_unknown_or_too_many() {
         ),
         (
             outcome(DecisionInput { desired: 1, floor: 3, ..seen(3) }, |_| {}),
-            "h3 stays a voter, although the desired cluster size is 1: the cluster must keep at \
-             least 3 voters",
+            "h3 stays a voter, although the desired cluster size is 1: the cluster was created \
+             with a --min-cluster-size of 3",
         ),
         (
             outcome(DecisionInput { desired: 1, ..seen(3) }, |_| {}),

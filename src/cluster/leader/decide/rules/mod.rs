@@ -56,7 +56,7 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
 /// vote, so that the number of voters does not grow.
 ///
 /// Sometimes no host can replace the dead voter. The rule then computes the failure tolerance that
-/// the cluster would have without any of its dead voters. The rule removes the voter only if that
+/// the cluster would have if all dead voters were removed. The rule removes the voter only if that
 /// tolerance is higher than the current one. For example, a cluster with three live voters and a
 /// dead one has a quorum of three, and tolerates no failure. Without the dead voter, the quorum is
 /// two, and one voter may fail.
