@@ -1,6 +1,6 @@
-//! Tests exports between hosts over a real etcd. Some tests count how many reads a collecting host
-//! makes, and how many watch events it receives. Other tests simulate the loss of the store, or
-//! exchange files between real agents.
+//! Tests how hosts exchange exports through a real etcd. Some tests count how many reads a
+//! collecting host makes, and how many watch events it receives. Other tests simulate the loss of
+//! the store, or exchange files between real agents.
 //!
 //! Needs the etcd program. The tests look for etcd in `QUORATE_ETCD`, on PATH and in the target
 //! directory, and fail if it is missing.

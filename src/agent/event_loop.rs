@@ -222,11 +222,11 @@ impl Agent {
         }
     }
 
-    /// Publishes the exports that were waiting for their resources to start running.
+    /// Publishes each waiting export whose resource has now started to run on this host.
     ///
     /// A resource with `export: true` is both exported and run on this host. The export must wait
-    /// until the resource's dependencies have succeeded. The resource starts to run at that moment,
-    /// so its start is the signal to publish the export.
+    /// until the resource's dependencies have succeeded. The resource waits for the same
+    /// dependencies before it runs. So the start of the run is the signal to publish the export.
     pub(super) fn publish_turns(&mut self) {
         let turns = self.executor.take_turns();
         if !turns.is_empty() {

@@ -274,9 +274,9 @@ fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explain
 
 /// Applies the collect rules of a graph file to these exports.
 ///
-/// etcd verifies every writer once authentication is enabled. `proved` holds the store revision of
-/// a write that happened after that point. So an export counts as authenticated if its revision is
-/// at least `proved`.
+/// `proved` is a store revision at which etcd authentication was already enabled. From that
+/// revision on, etcd has verified every writer. So an export counts as authenticated if its
+/// revision is at least `proved`.
 fn apply_rules(
     site: &ExportsDocument,
     graph: &Path,

@@ -81,9 +81,9 @@ impl Engine {
         let changed = slot.counts_as_change(ended, &outcome);
         let recovered = std::mem::take(&mut slot.was_troubled);
         // If this run changed something, the watch will report that change as an event, called an
-        // echo. An expected echo is exempt from the rate limit. A polled resource has no watch, and
-        // so it has no echo. If this run was itself triggered by an echo, do not expect another
-        // echo, so that the rate limit applies to the next event.
+        // echo. The flag `expects_echo` exempts the next event from the rate limit. A polled
+        // resource has no watch, and so it has no echo. If this run was itself triggered by an
+        // echo, the flag is not set, so the rate limit applies to the next event.
         slot.expects_echo =
             matches!(outcome, Outcome::Changed(_)) && slot.poll.is_none() && !ended.from_echo;
         slot.last = Some(Ok(outcome));

@@ -62,9 +62,9 @@ pub(super) struct VertexState {
     /// `covered_reasons` is less than `reasons`, the number of triggers received.
     pub(super) covered_reasons: u64,
     /// The pending refreshes. The key is the resource that sent the refresh. The value is the
-    /// number of the trigger, taken from the counter `reasons` when the refresh arrived. A
-    /// successful run removes only the refreshes that arrived before the run started. It recognizes
-    /// these refreshes by their trigger numbers.
+    /// sequence number of the trigger that the refresh belongs to: the counter `reasons`, just
+    /// after it has counted that trigger. A successful run removes only the refreshes that arrived
+    /// before the run started. It recognizes these refreshes by their sequence numbers.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     /// The resource has changed, and its successors have not been notified yet.
     pub(super) pending_change: bool,

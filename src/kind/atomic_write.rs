@@ -83,9 +83,9 @@ pub(super) fn replace_if<'a>(
         let (temporary, mut file) = Temporary::file(way.dir(), Mode::from_bits_truncate(first))?;
         match &old {
             Some(old) => carry(old, &file)?,
-            // The new file was created with `mode`, but may have lost some bits. If the file's mode
-            // equals `mode` minus the umask, restore the lost bits. Any other mode comes from the
-            // directory's default ACL and stays unchanged.
+            // The new file was created with `mode`, but the umask may have cleared some of those
+            // bits. If the umask explains the file's actual permissions, restore the cleared bits.
+            // Otherwise, the permissions come from the directory's default ACL and stay unchanged.
             None if file.metadata()?.mode() & MODE_MASK == mode & !umask() => {
                 file.set_permissions(Permissions::from_mode(mode))?;
             }

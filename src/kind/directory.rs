@@ -164,9 +164,9 @@ impl<'a> OpenDirectory<'a> {
 
     /// Opens the parent directory of `at`, like [`OpenDirectory::to`], but uses the cache `ways`.
     ///
-    /// The path must stay inside the directory `at.within`. The cached handle is reused if that
-    /// directory and the parent directory are both the same as last time. If either one differs, a
-    /// new handle replaces the cached one.
+    /// The path must stay inside the directory `at.within`. The cached handle is reused if neither
+    /// `at.within` nor the path of the parent directory has changed since the last call. If either
+    /// has changed, a new handle replaces the cached one.
     pub(super) fn along(at: ConfinedPath<'a>, ways: &OpenDirectories) -> io::Result<Self> {
         let (parent, name) = split(at.path);
         let Some(hand) = &ways.0 else { return OpenDirectory::to(at) };

@@ -110,9 +110,10 @@ fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
 }
 
-/// How a `kv` decides whether the stored value is greater than the wanted value: as numbers, as
-/// text, or not at all. It makes this check only if the field `skiplessthan` is true. The resource
-/// then does not overwrite a greater value, except during a refresh.
+/// How a `kv` checks whether the stored value is greater than the wanted value. If the field
+/// `skiplessthan` is true, the resource compares the values as numbers or as text. It then does not
+/// overwrite a greater value, except during a refresh. Without `skiplessthan`, the resource does
+/// not make this check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Skip {
     Never,

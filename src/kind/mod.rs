@@ -479,8 +479,8 @@ pub trait Resource: Send + Sync + Debug {
         false
     }
     /// Whether the resource needs to know all managed paths. For example, a directory with `purge`
-    /// needs them to remove only unmanaged files. Such a resource runs again whenever the graph is
-    /// replaced.
+    /// must know these paths, because it may remove only unmanaged files. Such a resource runs
+    /// again whenever the graph is replaced.
     fn depends_on_managed_paths(&self) -> bool {
         false
     }

@@ -1,4 +1,4 @@
-//! Tests agents that run no etcd, either because the user chose this or because etcd is not
+//! Tests how an agent behaves when it runs no etcd. Either the user chose this, or etcd is not
 //! installed. Also tests such an agent while it cannot reach its cluster.
 
 use std::fs;

@@ -169,8 +169,9 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     let mut second = joiner.start_with(&with(&joiner, &[&founder], &["--etcd-heartbeat", "80"]));
     // In a cluster of two, the second host is a learner.
     second.until(LONG, |s| s["role"] == "learner" || s["role"] == "voter");
-    // Waits until the host's etcd runs with the cluster's heartbeat and election timeout. etcd may
-    // be down for a moment, because the agent can restart it after the member list has changed.
+    // Waits until the host's etcd runs with the cluster's heartbeat and election timeout. The wait
+    // is needed because etcd may be down for a moment: the agent can restart it after the member
+    // list has changed.
     let taken = |host: &Host| {
         let both =
             || [flags(host, "--heartbeat-interval="), flags(host, "--election-timeout=")].concat();

@@ -1,5 +1,5 @@
-//! Tests how hosts join a cluster, fail and leave, and when an agent's start is rejected. Each
-//! agent runs as a process on a loopback address, with a real etcd.
+//! Tests how hosts join a cluster, fail and leave. Also tests the cases in which an agent's start
+//! is rejected. Each agent runs as a process on a loopback address, with a real etcd.
 
 mod clients;
 mod compat;

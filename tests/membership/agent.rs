@@ -92,8 +92,9 @@ impl World {
         let name = host.name.clone();
         self.note(format_args!("{name}: starts: {first:?}"));
         // Another agent may be shutting down now, with a plan to leave the cluster or to stay a
-        // member. The start of this agent can change the outcome. So record the time in `unlucky`,
-        // which makes `judge_plan` skip its check of that plan.
+        // member. The start of this agent can change the outcome, so `judge_plan` must not check
+        // the other agent's plan. `judge_plan` skips every plan that was made at or before the time
+        // in `unlucky`.
         self.unlucky = self.now;
         let mut agent = Agent {
             born: self.now,

@@ -213,8 +213,8 @@ impl Host {
         identity[field].clone()
     }
 
-    /// Returns the reason for each archive of old data that the agent has made, for example
-    /// `removed`. The reason is part of the archive's name.
+    /// Returns the reasons why the agent has archived old data, one per archive. The name of each
+    /// archive contains a reason, such as `removed`.
     pub(crate) fn archived(&self) -> Vec<String> {
         let Ok(archive) = fs::read_dir(self.state().join("archive")) else { return Vec::new() };
         let mut names: Vec<String> =

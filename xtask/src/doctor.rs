@@ -1,7 +1,7 @@
 //! `cargo xtask doctor`: checks whether this machine can run clusters, examples and the book.
 //!
-//! The command installs nothing. It tests the kernel's support for network faults in a temporary
-//! container that has no network.
+//! The command installs nothing. It starts a temporary container to test whether the kernel can
+//! inject network faults. That container has only a loopback device.
 
 use std::process::ExitCode;
 

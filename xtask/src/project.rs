@@ -32,8 +32,9 @@ pub(crate) const NODE_IMAGE: &str = "localhost/quorate-node";
 /// The name of the image with the network tools. Helper containers use these tools to inject faults
 /// such as packet loss.
 pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";
-/// Nodes that run as plain processes use a folder with copies of their programs instead of a
-/// container image. The toolkit gives this name to the folder wherever it needs an image name.
+/// The image name for nodes that run as plain processes. These nodes have no container image. They
+/// use a folder with copies of their programs, and the toolkit treats that folder as an image with
+/// this name.
 pub(crate) const LOCAL_IMAGE: &str = "local/quorate-node";
 
 /// In the book, the header of a chapter begins with this text.

@@ -118,8 +118,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     Ok(if outcome::total(&rows).failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Builds the programs that tests with containers would otherwise build on first use. A compiler
-/// that runs during the tests takes the processors away from the clusters.
+/// Builds `netshim` and the toolkit in advance. Otherwise, the container tests would build these
+/// programs on first use. A compiler that runs during the tests takes the processors away from the
+/// clusters.
 fn build_tools() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(image::shim())?;

@@ -238,8 +238,8 @@ fn below_path(path: &Path, below: &str) -> PathBuf {
     if below.is_empty() { path.to_owned() } else { path.join(below) }
 }
 
-/// Writes the files of an input below `path`, with mode 0755 for executables and 0644 for other
-/// files.
+/// Writes a copy of `input` to `path`. An input is a file or directory that a deploy's graph file
+/// names. Executables get mode 0755, and other files get mode 0644.
 fn write(path: &Path, input: &Input<'_>) -> io::Result<()> {
     for (below, bytes, executable) in &input.files {
         let path = below_path(path, below);

@@ -357,7 +357,7 @@ impl Follower {
         self.update_view();
     }
 
-    /// Applies the part of a message that concerns this host. Returns false if the message only
+    /// Applies a message, but only to this host's own keys. Returns false if the message only
     /// concerns other hosts.
     fn take_own(&mut self, prefix: &str, message: &FollowEvent) -> bool {
         match message {

@@ -119,8 +119,8 @@ impl Default for ExportsView {
 pub struct PublishView {
     /// How many of this host's exports are in the store now.
     pub exports: usize,
-    /// How many delayed exports still have an earlier version in the store. An export is delayed if
-    /// its resource has `export: true` and has not started to run on this host yet.
+    /// How many delayed exports still have an earlier version in the store. An export with
+    /// `export: true` is delayed until its resource starts to run on this host.
     pub stays: usize,
     /// Messages for the user. Each describes a problem with publishing, or a write that `--noop`
     /// has prevented.

@@ -78,9 +78,9 @@ struct PublisherState {
     session: Option<String>,
     /// When to refresh the lease.
     refresh: Option<Instant>,
-    /// The revisions of this host's last writes. [`OwnRecords`] holds the revisions that the
-    /// watches have reported so far. If a reported revision is lower than the matching revision
-    /// here, the watch event for that write has not arrived yet.
+    /// The revisions of this host's last writes. A watch reports each write some time later, and
+    /// [`OwnRecords`] then stores its revision too. So if a revision in [`OwnRecords`] is lower
+    /// than its counterpart here, the watch event for that write has not arrived yet.
     exports_written: i64,
     presence_written: i64,
     slots_written: BTreeMap<ExportTopic, i64>,

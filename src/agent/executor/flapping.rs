@@ -69,8 +69,8 @@ pub(crate) enum Ended {
     InVain,
     /// The run undid a change that another program or host had made.
     Repaired,
-    /// The run failed, skipped a needed change, or made a change that is not a repair. For example,
-    /// a change during a refresh is not a repair.
+    /// The run failed, skipped a needed change, or made a change that is not a repair. A change
+    /// during a refresh is an example of the last case: the agent itself asked for that change.
     Busy,
 }
 

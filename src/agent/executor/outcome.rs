@@ -36,7 +36,8 @@ pub(crate) fn planned(what: &str) -> String {
         return what.to_owned();
     }
     // Commas separate the steps, but a file name can contain a comma too. For example,
-    // `Smith, John.pdf created` splits into two parts. Keep a part without a verb as it is.
+    // `Smith, John.pdf created` splits into two parts. The part `Smith` has no verb such as
+    // `created`, so it is not reworded.
     let parts: Vec<_> = what.split(", ").map(|part| planned_step(part).ok_or(part)).collect();
     if parts.last().is_some_and(Result::is_err) {
         return format!("would be changed: {what}");

@@ -122,9 +122,9 @@ fn build(vertex: &Vertex, fields: &Fields, received: &Fields) -> Result<Arc<dyn 
     })
 }
 
-/// Names the received values by their field and sender, for example "the `cwd` from exec[x]". If
-/// any received field has an error in `mistakes`, the text names only the received fields with
-/// errors.
+/// Names the received values by their field and sender, for example "the `cwd` from exec[x]". The
+/// text names only the values that `mistakes` reports as wrong. If `mistakes` reports none of the
+/// received values, the text names them all.
 fn describe_received(vertex: &Vertex, received: &Fields, mistakes: &[FieldError]) -> String {
     let is_wrong = |field: &str| mistakes.iter().any(|one| one.field == Some(field));
     let is_any_wrong = received.iter().any(|(field, _)| is_wrong(field));
@@ -135,8 +135,8 @@ fn describe_received(vertex: &Vertex, received: &Fields, mistakes: &[FieldError]
     }))
 }
 
-/// Describes why a resource is invalid with the values from `recv`. The text omits these values,
-/// which may be secrets.
+/// Describes why a resource is invalid after it has received values through `recv`. The text omits
+/// these values, which may be secrets.
 fn refusal(kind: &Kind, mistake: FieldError, received: &Fields) -> String {
     let cause = masked(kind, mistake.message, received).unwrap_or_else(|| match mistake.field {
         Some(field) => format!("`{field}` is not valid"),

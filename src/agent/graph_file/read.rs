@@ -166,8 +166,8 @@ pub(crate) fn clash(graph: &str, rules: &str) -> Option<Diagnostic> {
 /// If so, returns that name.
 fn duplicate_name(rule: &CollectRule, program: &Program) -> Option<String> {
     let name = |rule: &CollectRule| match rule {
-        // An unnamed rule has an ID like `collect[0]`. Such an ID may appear in both files, so
-        // ignore it.
+        // An unnamed rule has an ID like `collect[0]`. The graph file and the separate rules file
+        // can each have a rule with that ID, so ignore such IDs.
         CollectRule::Full(rule) if !rule.id.starts_with("collect[") => Some(rule.id.to_string()),
         _ => None,
     };

@@ -490,8 +490,9 @@ impl SiteRequests {
             // Do not remove the exports if the host's agent has started since `parts` was read. An
             // agent writes its presence key when it starts. So each transaction below has a
             // condition, `guard`: the presence key must be unchanged since `parts` was read. Do not
-            // build `guard` from a fresh read. If the agent has already started, a fresh read would
-            // include the agent's write, so the key would seem unchanged.
+            // build `guard` from a fresh read. If the agent started between the two reads, `guard`
+            // would expect the key that the agent wrote. The condition would then hold,
+            // although the agent is running.
             let guard = match online.get(presence.as_str()).copied() {
                 // The host is online, but `Self::purge` did not skip it. That happens only if the
                 // host is decommissioned. Nobody collects the exports of a decommissioned host, so

@@ -35,10 +35,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The minimum time that a restarted command must run before its last error is cleared.
 ///
-/// A longer pause before the restart raises the required time to the length of that pause. For
-/// example, after a pause of 4 s, the error is cleared once the command has run for 4 s. If the
-/// command fails again after 3 s, the error stays. So the error remains visible while the command
-/// keeps failing.
+/// The command must also run for at least as long as the pause before its restart. For example,
+/// after a pause of 4 s, the error is cleared once the command has run for 4 s. If the command
+/// fails again after 3 s, the error stays. So the error remains visible while the command keeps
+/// failing.
 ///
 /// A command that prints a line clears its error sooner.
 const SETTLED: Duration = Duration::from_secs(1);

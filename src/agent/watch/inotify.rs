@@ -369,8 +369,8 @@ impl FileWatcher {
     /// Remembers that a watched file was modified and is still open.
     ///
     /// The method skips each watch in `ids` that covers a whole directory. Such a watch reports the
-    /// write only when the file is closed. This keeps a log file that stays open for days from
-    /// triggering the directory's watch again and again.
+    /// write only when the file is closed. Otherwise, a log file that stays open for days would
+    /// trigger the directory's watch again and again.
     fn note_writes(&mut self, ids: BTreeSet<u64>) {
         let itself = |id: &u64| self.registry.wanted(*id).is_some_and(|(_, it)| it == Scope::Entry);
         for id in ids.into_iter().filter(itself) {

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::paths::Wd;
 
-/// How long the list of mount points is cached. The agent adds many watches in a burst, so even a
-/// short time avoids reading the list again for each watch.
+/// How long the list of mount points is cached. Without a cache, the agent would read the list
+/// again for each new watch. A short time is enough, because the agent adds its watches in bursts.
 const FRESH: Duration = Duration::from_secs(1);
 
 /// The file in which the kernel lists the mount points of this process.

@@ -263,9 +263,9 @@ impl Watches {
 
     /// Returns a handle that stops a vertex from triggering itself.
     ///
-    /// A vertex may rename a file to the path that it manages (its first watched path). The vertex
-    /// first announces the rename through this handle. Its own watch on that path then ignores the
-    /// rename.
+    /// A vertex manages the first of its watched paths, and may rename a file to that path. Before
+    /// it does so, the vertex announces the rename through this handle. The vertex's own watch on
+    /// that path then ignores the rename.
     pub(crate) fn mover(&self, vertex: &VertexId) -> MoveAnnouncer {
         let first = self.vertex_watches.get(vertex).and_then(|vertex_watches| vertex_watches.first);
         first.map_or_else(MoveAnnouncer::default, |id| self.file_watcher.mover(id.get()))

@@ -48,10 +48,11 @@ impl Version {
         self.step_before(oldest).is_none()
     }
 
-    /// Returns the intermediate version that is needed for an upgrade from `last` to this version.
-    /// Returns `None` if a direct upgrade works, or if both versions have the same major and minor
-    /// numbers. For a downgrade, returns the major and minor numbers of `last`, which is the
-    /// version to go back to. For example, returns `3.6` if `last` is 3.6.4.
+    /// Returns the version to run instead, if etcd cannot go directly from `last` to this version.
+    /// For an upgrade, the result is the intermediate version that is needed first. For a
+    /// downgrade, etcd must stay on the minor version of `last`, so the result is `3.6` if `last`
+    /// is 3.6.4. Returns `None` if a direct upgrade works, or if both versions have the same major
+    /// and minor numbers.
     ///
     /// etcd can neither skip a minor version nor downgrade to an earlier one. An upgrade to 3.6
     /// must start from 3.5.26 or later. Otherwise, 3.6 turns promoted voters back into learners

@@ -195,8 +195,8 @@ pub struct Closing {
     pub quarantine: Option<QuarantineRecord>,
     /// The host has become a voter, so delete the record of its failed attempts to join.
     pub absolved: bool,
-    /// A membership change that [`close`] starts in the same transaction. In the store, the new
-    /// change replaces the finished one.
+    /// The next membership change. The transaction that ends the current change also starts this
+    /// one (see [`close`]). In the store, the new change replaces the finished one.
     pub next: Option<ChangeRecord>,
 }
 

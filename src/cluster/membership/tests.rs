@@ -148,8 +148,8 @@ fn useless_etcd_is_stopped_and_the_start_repeated() {
         (Phase::Joining, 5, look(false, true, false), Heard, GiveUp("failed")),
         (Phase::Bootstrapping, 15, Time, Text(late), Clear("unfounded")),
         (Phase::Bootstrapping, 5, look(false, true, false), Heard, Clear("unfounded")),
-        // Some other etcd answers on this member's port. That does not prove that the member's data
-        // is wrong, so the data is kept.
+        // A different etcd server is answering on this member's port. That does not prove that the
+        // member's data is wrong, so the data is kept.
         (Phase::Member, 5, look(false, true, false), Heard, Readdress),
         (Phase::Leaving, 5, look(false, true, false), Heard, Readdress),
     ] {

@@ -248,8 +248,8 @@ pub enum JoinRefusal {
 pub enum Judged {
     /// Issue a certificate after storing this updated token record.
     Admit(TokenRecord),
-    /// Issue a certificate again. The requesting host has already used the token with the same
-    /// public key as in this request. The host may be retrying because the first response was lost.
+    /// Issue a certificate again. The requesting host has already used this token, and it sent the
+    /// same public key then. The host may be retrying because the first response was lost.
     Again,
     /// Reject the request.
     Refuse(JoinRefusal),

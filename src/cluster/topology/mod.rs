@@ -142,8 +142,8 @@ impl Topology {
         (!same && !new.list.is_empty()).then_some(new)
     }
 
-    /// Returns the hashes of the members' public keys that are still missing from the store. Each
-    /// hash comes from the agent on the member's host.
+    /// Returns a record for each member whose public key the store does not list yet. The record
+    /// holds the hash of that key. The hash comes from the agent on the member's host.
     ///
     /// The result omits a member in these cases:
     ///

@@ -197,8 +197,9 @@ impl SimulatedHost {
         }
     }
 
-    /// Builds the graph from the exports that the host has read. If the graph would remove a
-    /// resource whose export was withdrawn, reports that removal to the planner as done.
+    /// Builds the graph from the exports that the host has read. The graph may ask to remove a
+    /// resource whose export was withdrawn. This method then tells the planner that the resource
+    /// has been removed.
     fn compile(&mut self, site: &Arc<Site>) {
         let (exports, overrides) = (self.roster.exports(), Overrides::default());
         // Run the planner repeatedly. It must run again after a withdrawn resource is removed, and

@@ -50,10 +50,10 @@ pub(super) struct ModelRun {
     timed_out: bool,
 }
 
-/// A token bucket for the rate limit. The field `level` stores the tokens as a time in nanoseconds:
-/// the time that the bucket needs to gain that many tokens. For example, if the bucket gains one
-/// token per second, a level of 2 seconds means two tokens. The level is negative if a token was
-/// taken from an empty bucket.
+/// A token bucket for the rate limit. The field `level` measures the bucket's content in
+/// nanoseconds. One token is worth `limit.every`, the time that the bucket needs to gain a token.
+/// For example, if the bucket gains one token per second, a level of 2 seconds means two tokens.
+/// The level is negative if a token was taken from an empty bucket.
 struct Tokens {
     limit: Limit,
     level: i128,

@@ -57,8 +57,8 @@ pub(super) fn fence(within: &str) -> Option<Arc<Path>> {
 }
 
 /// An error message about a field is cut off after this many characters. The error can quote a
-/// value from another host, so it needs a limit. There is room for a long path and the cause after
-/// it.
+/// value from another host, so it needs a limit. The limit is high enough for a message that quotes
+/// a long path and then gives the cause of the error.
 const FIELD_ERROR_MAX: usize = 400;
 
 /// Builds a resource from the fields. Also returns the path that the resource manages, if any.

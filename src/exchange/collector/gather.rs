@@ -176,8 +176,9 @@ fn cause<'a>(
     exports.get(good).copied().filter(|_| is_same)
 }
 
-/// Returns the template variables for these exports. Decrypted fields appear only in a second set
-/// of variables, so that they cannot leak into logs; see [`TemplateValues`].
+/// Returns the template variables for these exports. Only the set `opened` in the result contains
+/// decrypted fields. That set is used only for values that are never logged; see
+/// [`TemplateValues`].
 fn seen<'a>(
     context: &'a Context<'_>,
     exports: &[&'a Export],

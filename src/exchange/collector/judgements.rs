@@ -142,9 +142,10 @@ impl<'a> Sorted<'a> {
                 // - `held` in all other cases.
                 //
                 // An excluded export (XC14), such as one that the policy denies, always goes into
-                // `held`. This matters for a rule with `gone: freeze`, which keeps managing a
-                // resource that it no longer collects. The rule must not keep an excluded resource,
-                // and `hold::freeze` searches only `held` for excluded exports.
+                // `held`. This matters for a rule with `gone: freeze`. Such a rule keeps managing a
+                // resource that it no longer collects, but must not keep an excluded one.
+                // `hold::freeze` detects exclusions only in the list `held`, so it would miss an
+                // exclusion in `sealed_for_others`.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

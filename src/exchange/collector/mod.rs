@@ -74,8 +74,8 @@ pub struct Input<'a> {
     /// [`Collector::step`]. They were removed because their exports had been withdrawn.
     pub removed: &'a [ResourceId],
     /// The rules for which an operator ran `quorate collect accept`. If a rule loses more exports
-    /// than `max_drop` allows, it keeps its previous resources for a while. Each rule in this list
-    /// ends that delay now, and continues with the remaining exports.
+    /// than `max_drop` allows, it normally waits before it changes its resources. A rule in this
+    /// list stops waiting now, and applies the exports that still exist.
     pub accepted: &'a [Arc<str>],
 }
 
@@ -385,10 +385,11 @@ impl Context<'_> {
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
         removal::remove(self, &held, pending_removals, &mut resources);
-        // `held` lists the exports that this host does not apply. An export in that list can stop
-        // `removal::remove` from removing a resource of the same kind from the same host, because
-        // the resource might come from that export. Exports that are encrypted for other hosts must
-        // not have this effect. So add `sealed_for_others` to `held` only after the call.
+        // `held` lists the exports that this host does not apply. A resource might belong to such
+        // an export if both have the same kind and the same exporting host. In that case,
+        // `removal::remove` may skip the resource's removal. An export that is encrypted for other
+        // hosts must not prevent a removal. So add `sealed_for_others` to `held` only after the
+        // call.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();

@@ -5,9 +5,8 @@
 //!
 //! A resource is not removed in these cases:
 //! - This host has not read all exports yet.
-//! - The resource might come from an export that still exists, but that this host has rejected. For
-//!   example, the rule's template may have failed on that export. An error must not cause a
-//!   removal.
+//! - This host has rejected an existing export, and the resource might come from that export. For
+//!   example, the rule's template may have failed on the export. An error must not cause a removal.
 //! - Another resource on this host manages the same object.
 //! - The rule was edited and no longer covers the resource, for example because `within` has
 //!   changed. A rule may remove only resources that it could also create.
@@ -200,7 +199,8 @@ fn removal(
 /// while the agent is stopped. Each removal is stored as a resource that undoes a collected
 /// resource. For a file, the removal has the same path and `state: absent`.
 ///
-/// Each collected resource gets a removal if its rule has `gone: remove`, except in these cases:
+/// The list has an entry for each resource that was collected by a rule with `gone: remove`. A
+/// resource is left out in these cases:
 /// - This host exported the resource. After a restart, this host's own exports can look withdrawn
 ///   until the agent publishes them again.
 /// - Undoing the resource requires a field that may hold a secret. Secrets must not reach the disk.

@@ -122,8 +122,9 @@ fn sealed_export_is_collected_only_by_named_hosts() {
     assert_eq!(text(&legacy, "content").as_deref(), Some(SECRET));
 }
 
-/// Lets lb1 collect an encrypted file from web1, and then replaces web1's exports with the list
-/// `then`. Returns whether lb1 removes the collected file as a result.
+/// Returns whether lb1 removes a collected file after web1's exports have changed. First, lb1
+/// collects an encrypted file from web1. Next, web1's exports change to the list in the parameter
+/// `then`.
 fn is_removed(then: &[WantedExport], key_then: u8, rest_of_rule: &str) -> bool {
     let rule =
         format!("rule: r, kind: file, within: /, gone: remove, allow: [remove]{rest_of_rule}");

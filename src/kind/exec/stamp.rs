@@ -25,9 +25,9 @@ pub(super) fn look(paths: &[PathBuf]) -> Result<Times, String> {
     paths.iter().map(time).collect()
 }
 
-/// Loads the saved modification times of the files in `mtimes`. These times are from the command's
-/// last successful run. The result is empty if no times were saved, or if the saved times are
-/// damaged.
+/// Loads the saved modification times from the file `note`. The times belong to the files that the
+/// resource lists in its field `mtimes`. These times are from the command's last successful run.
+/// The result is empty if no times were saved, or if the saved times are damaged.
 pub(super) fn load(note: &Path) -> Result<Times, String> {
     let text = match std::fs::read(note) {
         Ok(text) => text,

@@ -30,8 +30,8 @@ impl Spared {
         Spared { note: state_file(state_dir, &id), directory: directory.to_owned() }
     }
 
-    /// Returns the paths that a purge must not remove. These paths may have been collected from
-    /// other hosts.
+    /// Returns the paths that a purge must not remove. The paths are protected because they may be
+    /// files that this host has collected from other hosts.
     ///
     /// Normally, this function reads the paths from the list in the state directory. If that list
     /// does not exist yet, the purge must remove nothing. So the function returns every path that

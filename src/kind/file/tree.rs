@@ -209,8 +209,8 @@ fn one(
             let rights = kept(found.attributes, rights);
             steps.push(Step::Write { path: path.into(), rights, new: false });
         }
-        // Replacing a link or a file does not require `force`, because it is no more destructive
-        // than overwriting a file.
+        // A link may replace a file or a link, and a file may replace a link. These changes do not
+        // require `force`, because they destroy no more than writing new content to a file does.
         (Thing::Link(_), Form::File | Form::Link(_)) | (Thing::File { .. }, Form::Link(_)) => {
             steps.push(make(path, want, terms.ids, false));
         }

@@ -152,8 +152,9 @@ impl<'a> Cut<'a> {
     /// Returns the [`Shift`] that converts positions in the parsed excerpt to positions in the
     /// whole file. The excerpt consists of `self.context`, `self.text` and `self.end`.
     ///
-    /// The parameter `before` is the excerpt's first resource, as it was before the edit. Its line
-    /// number shows where `self.text` starts in the file.
+    /// The parameter `before` is the excerpt's first resource, as it was before the edit. The
+    /// function takes the line number of `before`, and subtracts the lines that precede `before` in
+    /// the old text of this cut. This gives the line at which `self.text` starts in the file.
     fn to_the_whole(&self, old: &str, before: &ResourceSpec) -> Shift {
         let name = before.span;
         let above = breaks(&old[self.old.start..name.start.max(self.old.start)]);

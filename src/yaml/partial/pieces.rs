@@ -48,12 +48,11 @@ pub struct Piece<'a> {
 pub struct Part {
     program: Program,
     seams: Seams,
-    /// The top-level YAML keys in this part of the graph file, such as `resources`.
-    /// [`KeyPath::heading`] prepends parent keys to the piece, only for parsing. Those keys are not
-    /// included.
+    /// The top-level YAML keys in this part of the graph file, such as `resources`. The list omits
+    /// any key that was prepended to make this part parsable (see [`KeyPath::heading`]).
     keys: Vec<String>,
-    /// The keys below `resources`, such as `file`. [`KeyPath::heading`] prepends parent keys to the
-    /// piece, only for parsing. Those keys are not included.
+    /// The keys below `resources`, such as `file`. The list omits any key that was prepended to
+    /// make this part parsable (see [`KeyPath::heading`]).
     kinds: Vec<String>,
     /// Whether this part of the graph file starts in the middle of a list of resources.
     goes_on: bool,
@@ -196,8 +195,9 @@ impl Piece<'_> {
         Some(Part { program, seams, keys, kinds: kinds_here, goes_on })
     }
 
-    /// Returns the top-level keys, and the keys below `resources`. [`KeyPath::heading`] prepends
-    /// parent keys to the piece, only for parsing. Those keys are not included.
+    /// Returns the top-level keys, and the keys below `resources`. Both lists contain only keys
+    /// from this piece's own text. They omit the keys that were prepended to make the text parsable
+    /// (see [`KeyPath::heading`]).
     fn keys(&self, document: &Document) -> Option<(Vec<String>, Vec<String>)> {
         let all = seams::entries(&document.root)?;
         let resources = all.iter().filter(|entry| &*entry.key.text == "resources");

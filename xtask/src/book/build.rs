@@ -119,7 +119,8 @@ pub(crate) fn build_toolkit() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Compiles xtask with mdBook, and runs `book build` with the new binary.
+/// Compiles xtask with the feature `book`, which includes mdBook. Then runs `book build` with the
+/// new binary.
 fn again(library: &Library, args: &Build) -> anyhow::Result<ExitCode> {
     build_toolkit()?;
     let mut command = std::process::Command::new(paths::target().join("debug/xtask"));

@@ -44,7 +44,8 @@ pub(crate) struct Stamp {
     /// The digest of the inputs that the nodes' image was built from.
     #[serde(default)]
     pub(crate) image: String,
-    /// The faults that the verifying machine can inject, and how. Example: `partition by routes`.
+    /// The faults that can be injected on the machine that verified the book. Each entry names a
+    /// fault and the method that injects it. Example: `partition using routes`.
     #[serde(default)]
     pub(crate) faults: Vec<String>,
     /// How long each chapter took to run, in seconds.

@@ -217,9 +217,10 @@ struct World {
     /// more voters. The schedule is planned in advance, so the planner cannot know whether the
     /// request for more voters will succeed.
     alone: bool,
-    /// Whether the cluster uses TLS and join tokens (`--tls`). If so, the schedule can contain
-    /// deploys and rollbacks. Creating a join token needs a quorum. With TLS, a node therefore
-    /// joins only while no fault is active.
+    /// Whether the cluster uses TLS and join tokens (`--tls`). Without TLS, the test uses local
+    /// graph files instead of deploys. So the schedule can contain deploys and rollbacks only with
+    /// TLS. Creating a join token needs a quorum. With TLS, a node therefore joins only while no
+    /// fault is active.
     tokens: bool,
     /// How many deploys have been planned so far.
     deploys: u32,
@@ -249,7 +250,7 @@ impl World {
 
     /// Lists the actions that can come next. Too many faults at once would stop the cluster, and
     /// the test would have no responses to check. So if two or more faults are already active, this
-    /// function omits all single-node faults and network faults with a probability of 75%.
+    /// function usually (in 75% of calls) lists no new single-node fault and no new network fault.
     ///
     /// A power failure of all nodes is meant to stop the cluster. It is chosen separately, so the
     /// rule above does not apply to it.

@@ -19,7 +19,8 @@ pub(super) struct Kind {
     /// Whether the tests spend most of their time waiting for a cluster. If so, they may run on
     /// more threads than the machine has processors.
     pub(super) waits: bool,
-    /// Whether to build `netshim` and the toolkit with mdBook before these tests start.
+    /// Whether to build `netshim` and the toolkit before these tests start. The toolkit is built
+    /// with the feature `book`, which includes mdBook.
     pub(super) builds: bool,
     /// The queue in which these tests run. Different queues run in parallel.
     pub(super) lane: Lane,

@@ -93,9 +93,9 @@ fn engine_unplugged_node_returns_at_its_old_address() {
     let status =
         || -> Value { serde_json::from_slice(&demo.run(&["status", "--json"]).stdout).unwrap() };
     let client = status()["nodes"][2]["client"].as_str().unwrap().to_owned();
-    // Partition h3 before unplugging it, to test that `heal` undoes the partition first. The
-    // partition adds a blocking route, and the container engine cannot reconnect h3 while that
-    // route exists.
+    // Give h3 two faults: a partition and an unplugged network. This tests that `heal` undoes the
+    // partition before it reconnects h3. The partition adds a blocking route, and the container
+    // engine cannot reconnect h3 while that route exists.
     demo.expect(0, &["partition", "h3", "--from", "h1"]);
     let text = demo.expect(0, &["isolate", "h3", "--mode", "unplug"]);
     assert!(text.contains("cut       h3 from h1, h2, unplugged\nchecked   4 of 4 "), "{text}");

@@ -1,10 +1,10 @@
 //! A thread pool for resources that make blocking calls. The pool uses one thread for each
 //! processor. It adds more threads only while the existing ones hang.
 //!
-//! The agent's event loop is a future that any thread can poll. A pool thread stores the result of
-//! a job in the pool. Then the thread runs the event loop itself, by polling the future. The event
-//! loop takes the stored results and often submits the next job. The same thread then runs that
-//! job, so no other thread has to wake up.
+//! The agent's event loop is a future that any thread can poll. When a pool thread finishes a job,
+//! it stores the result in the pool. To report the stored results, the thread runs the event loop
+//! itself, by polling the future. The event loop takes the stored results and often submits the
+//! next job. The same thread then runs that job, so no other thread has to wake up.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -57,8 +57,9 @@ struct Shared<T, S: 'static> {
     /// The agent's event loop, as a future that any thread can poll. A pool thread polls the event
     /// loop directly to deliver the results of its jobs. So no other thread has to wake up.
     agent_loop: OnceLock<Weak<dyn LoopPoll>>,
-    /// Creates a thread's cache, for example of open directory handles. [`Pool::new`] explains
-    /// which jobs share a cache. A thread drops its cache before it reports results.
+    /// Creates a thread's cache. The cache can hold open directory handles, for example.
+    /// [`Pool::new`] explains which jobs share a cache. A thread drops its cache before it reports
+    /// results.
     new_cache: Box<dyn Fn() -> S + Send + Sync>,
     /// The normal limit on the number of working threads. The pool exceeds it only while jobs hang.
     usual: usize,

@@ -30,15 +30,15 @@ pub(super) const BACKOFF: (Duration, Duration) =
 /// The pause after a failed write to the state directory. During this pause, an operator can fix
 /// the problem.
 pub(super) const REFUSED: Duration = Duration::from_secs(10);
-/// The long delay before the agent restarts etcd after a failure that needs an operator. The first
-/// value is the initial delay. The second value is how many times the delay can double.
+/// The long delay before the agent restarts etcd. It applies when etcd has failed and the problem
+/// needs an operator. The first value is the initial delay. The second value is how many times the
+/// delay can double.
 ///
 /// The agent keeps trying because the problem may go away: disk space may be freed, or the other
 /// members may regain a quorum.
 ///
-/// The delay grows so that the controller can replace this member. The controller replaces only
-/// members that stay down for a long time. With frequent restarts, this member might never stay
-/// down long enough.
+/// The controller replaces only members that stay down for a long time. With frequent restarts,
+/// this member might never stay down long enough to be replaced. That is why the delay grows.
 pub(super) const MENDED: (Duration, u32) = (Duration::from_secs(60), 5);
 /// The initial and the maximum delay between attempts to join, in seconds. The delay doubles with
 /// each failure.

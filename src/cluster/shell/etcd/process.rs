@@ -41,9 +41,9 @@ const ORDERS: usize = 4;
 /// The time limit for `etcd --version`. The command normally takes 40 ms, but much longer when
 /// hundreds of agents start at once on a small machine.
 const ANSWER: Duration = Duration::from_secs(10);
-/// The nice value for running `etcd --version` when the check is not urgent. 19 is the lowest CPU
-/// priority. The low priority keeps the version checks from slowing down other work when many
-/// agents start on one machine.
+/// The nice value for running `etcd --version` when the check is not urgent. This value gives the
+/// lowest CPU priority. The low priority keeps the version checks from slowing down other work when
+/// many agents start on one machine.
 const LAST: i32 = 19;
 /// How long `etcd --version` may run at the lowest CPU priority. On a busy machine, such a process
 /// can starve. So after this time, the command is repeated at normal priority.
@@ -255,9 +255,9 @@ impl Running {
     /// Sends a signal to the child, if it still runs.
     pub(crate) fn signal(&self, signal: Signal) {
         // `try_send` fails if the channel is closed or full, and both cases are harmless. A closed
-        // channel means that the child has exited. The channel has room for four signals, and the
-        // agent sends only SIGTERM and SIGKILL. So if the channel is full, it already contains
-        // duplicates.
+        // channel means that the child has exited. A full channel already holds a SIGKILL: the
+        // channel has room for four signals, and the agent sends SIGTERM at most twice to one
+        // child. Every other signal is a SIGKILL.
         self.orders.try_send(signal).ok();
     }
 

@@ -129,8 +129,8 @@ impl Operator {
         Ok(files)
     }
 
-    /// Returns the machines that may send deploys although they run no agent. Machines whose
-    /// deployer certificate was revoked are left out.
+    /// Returns the deployers: machines that run no agent but have permission to send deploys.
+    /// Machines whose deployer certificate was revoked are left out.
     pub async fn deployers(&self) -> Result<Vec<String>, String> {
         deployers(&*self.agent.upgrade().ok_or("the agent is stopping")?).await
     }

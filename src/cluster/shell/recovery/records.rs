@@ -43,7 +43,8 @@ pub(crate) async fn renew(
 }
 
 /// The key prefixes that a recovery deletes. The list includes the keys that mark agents as
-/// running, because the hosts of the old cluster may never return.
+/// running. The hosts of the old cluster may never return, so the store must not show their agents
+/// as still running.
 fn gone() -> Vec<String> {
     let mut prefixes =
         vec![keys::controller(), keys::change(), keys::decision(), keys::endpoints()];

@@ -61,9 +61,9 @@ struct Created {
 /// Creates a new cluster from the data of a learner. Returns the UUID of the new cluster. If `peer`
 /// is empty, the host keeps its peer URLs.
 ///
-/// A recovery normally keeps the old cluster, with this member as the only voter. etcd cannot do
-/// that for a learner. So this function copies the learner's database and restores the copy like a
-/// snapshot.
+/// A recovery normally keeps the old cluster, with this member as the only voter. But etcd cannot
+/// make a learner the only voter. So this function copies the learner's database and restores the
+/// copy like a snapshot.
 pub(super) async fn from_own_data(
     folder: &StateFolder,
     etcd: &process::Program,

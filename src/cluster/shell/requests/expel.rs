@@ -81,8 +81,8 @@ impl Operator {
     }
 }
 
-/// Returns the digests of the keys in a host's certificates, and whether the host was ever a
-/// member.
+/// Returns the digests of the public keys in a host's certificates. Also returns whether the host
+/// was ever a member.
 ///
 /// The result omits any key that the store also lists for another host. A malicious host could
 /// claim a victim's key as its own. Expelling the malicious host must not revoke the victim's key.

@@ -111,9 +111,9 @@ impl Taken {
     }
 }
 
-/// Creates the state directory if needed, and locks it until the result is dropped. Changes to the
-/// directory become permanent only with [`StateFolder::keep`]. Without that call, dropping the
-/// result undoes them.
+/// Creates the state directory if needed, and locks it until the result is dropped. Call
+/// [`StateFolder::keep`] to make this function's changes permanent. Otherwise, dropping the
+/// [`StateFolder`] restores the lock file, and removes the new directories if they are empty.
 ///
 /// # Errors
 /// The directory is in use, belongs to another host, is damaged, or cannot be written.

@@ -129,9 +129,9 @@ pub(super) fn validity(certificate: &CertificateDer<'static>) -> Option<Validity
     }
 }
 
-/// Returns the SHA-256 of a certificate's public key. The certificate must come from the cluster's
-/// CA, because this function assumes a P-256 key. Such a key has a fixed length and is at the end
-/// of the `SubjectPublicKeyInfo`.
+/// Returns the SHA-256 of a certificate's public key. This function assumes a P-256 key, which has
+/// a fixed length and is at the end of the `SubjectPublicKeyInfo`. So pass only certificates from
+/// the cluster's CA, which certifies no other type of key.
 pub(super) fn key_digest(certificate: &CertificateDer<'_>) -> Option<String> {
     let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
     let described = parsed.subject_public_key_info();

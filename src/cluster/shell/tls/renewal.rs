@@ -145,9 +145,10 @@ pub(in crate::cluster::shell) async fn become_member(agent: &Context) {
 /// member certificate proves that its owner is an etcd member. The setting takes effect when etcd
 /// next starts.
 ///
-/// Members with an older quorate version have no member certificate, so the setting would lock them
-/// out. This function therefore waits until every member runs a newer version. It recognizes a
-/// newer version by the host's public key in the store: older versions do not write that key.
+/// Hosts with an older quorate version never get a member certificate, so the setting would lock
+/// them out. Only newer versions write their public key to the store. This function therefore waits
+/// until every running agent has written its key, even if its host is not a member. It also waits
+/// until the store has a member record for each etcd member.
 pub(super) async fn learn_members(agent: &Arc<Context>) {
     let mut status = agent.status.subscribe();
     let member = |role| matches!(role, Role::Learner | Role::Voter);

@@ -32,8 +32,9 @@ const LOOK: Duration = Duration::from_secs(1);
 const SELDOM: Duration = Duration::from_secs(60);
 /// After a probe, the cluster status is considered up to date for this long.
 const MOMENT: Duration = Duration::from_millis(200);
-/// The agent treats this host as removed once the host is missing from etcd's member list in this
-/// many probes in a row. One probe is not enough, because a list may be outdated.
+/// The number of probes after which the agent treats this host as removed. The host must be missing
+/// from etcd's member list in this many probes in a row. One probe is not enough, because a list
+/// may be outdated.
 const UNLISTED: u32 = 3;
 
 /// Says how soon the members are probed again.

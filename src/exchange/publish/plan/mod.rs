@@ -65,11 +65,11 @@ pub struct StoredExports {
     /// split into pieces. The key of this map is the digest of a body. The value lists the numbers
     /// of the pieces that the store already has.
     pub bodies: BTreeMap<String, BTreeSet<usize>>,
-    /// The lifetimes that have not run out yet, in seconds. An export's lifetime says how long the
-    /// export stays valid after its host goes offline. All exports of this host with the same
-    /// lifetime share one key in the store. That key expires when the lifetime runs out. For
-    /// example, the entry 60 means that the key for 60 seconds still exists, so this host's exports
-    /// with that lifetime are still valid.
+    /// The export lifetimes whose keys still exist in the store. A lifetime is the maximum number
+    /// of seconds that an export stays valid after its host goes offline. All exports of this host
+    /// with the same lifetime share one key in the store. That key expires when the lifetime runs
+    /// out. For example, the entry 60 means that the key for 60 seconds still exists, so this
+    /// host's exports with that lifetime are still valid.
     pub lifetimes: BTreeSet<u64>,
 }
 

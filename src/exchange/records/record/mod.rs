@@ -364,7 +364,8 @@ pub(super) fn text(map: &mut serde_json::Map<String, Json>, key: &str) -> Result
     }
 }
 
-/// Converts a JSON object to fields or to another map of values.
+/// Converts a JSON object to a map from names to [`Value`]s. The caller chooses the map type `T`,
+/// for example `Fields`.
 pub(crate) fn values<T>(map: serde_json::Map<String, Json>) -> Result<T, Content>
 where
     T: FromIterator<(String, Value)>,

@@ -49,8 +49,9 @@ impl Programs {
         parts.flat_map(verbs).collect()
     }
 
-    /// Checks the command or flag in one pair of backticks. Returns an error message if it is
-    /// wrong. The parameter `named` lists the subcommands that the page mentions.
+    /// Checks one inline code span that may contain a command or a flag. Returns an error message
+    /// if the command or flag is wrong. The parameter `named` lists the subcommands that the page
+    /// mentions.
     fn judge(&self, code: &str, named: &[Named<'_>]) -> Option<String> {
         for (name, program) in self.each() {
             let Some(rest) = code.strip_prefix(name).filter(|rest| starts(rest)) else { continue };
@@ -73,9 +74,9 @@ impl Programs {
         }
         if self.each().iter().any(|(_, program)| program.anywhere(flag)) {
             // The flag exists, but only for commands that the page does not mention. Report an
-            // error, because the page may be outdated. For example, a command's flag `--old` was
-            // renamed to `--new`, but the page still says `--old`. An unrelated command also has a
-            // flag `--old`.
+            // error, because the page may be outdated. For example, suppose that a command's flag
+            // `--old` was renamed to `--new`, but the page still says `--old`. If an unrelated
+            // command also has a flag `--old`, accepting that flag would hide the mistake.
             return Some(format!(
                 "the text names {flag}, but no command on this page has this flag; write it with \
                  its command"

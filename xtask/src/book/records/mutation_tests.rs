@@ -296,8 +296,9 @@ mod afterwards {
         spot.clean.chapter().source.at(spot.step().first + at).to_string()
     }
 
-    /// Finds the commands whose output has `least` or more lines, all different from each other.
-    /// Returns the first output line of each of these commands.
+    /// Finds the commands whose output is long enough and has no duplicate lines. The parameter
+    /// `least` is the minimum number of lines. Returns the first output line of each of these
+    /// commands.
     fn long<'a>(literal: &'a [Spot<'a>], least: usize) -> Vec<&'a Spot<'a>> {
         let many = |spot: &&Spot<'_>| {
             let distinct: std::collections::BTreeSet<&String> = spot.got().iter().collect();

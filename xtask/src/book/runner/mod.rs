@@ -82,9 +82,9 @@ pub(crate) struct Left {
     /// The values that `capture=` has extracted from command output, by name. Later commands refer
     /// to such a value as `${NAME}`.
     captured: BTreeMap<String, String>,
-    /// The events to show in timeline pictures: one for each visible block that has run outside the
-    /// nodes (a `host` block). An event holds the block's start time (Unix time in milliseconds)
-    /// and the block's label.
+    /// The events to show in timeline pictures. A block with the attribute `host` runs outside the
+    /// nodes. Each such block adds one event when it runs, unless the block is hidden. An event
+    /// holds the block's start time (Unix time in milliseconds) and the block's label.
     events: Vec<(u64, String)>,
 }
 

@@ -17,7 +17,8 @@ pub(crate) struct Rule {
     pub(crate) name: String,
     /// A regular expression whose only capture group matches the text to redact.
     regex: Regex,
-    /// The name in the placeholder that replaces the redacted text, such as `ID` in `[ID1]`.
+    /// The word that the rule's placeholders show. For example, with the stem `ID`, the rule
+    /// replaces the redacted text with a placeholder such as `[ID1]`.
     pub(crate) stem: String,
     /// Whether each distinct value gets its own number, as in `[ID1]` and `[ID2]`. Otherwise, all
     /// placeholders of the rule are the same.

@@ -206,8 +206,10 @@ impl Author<'_> {
         self.owed.insert(chapter.name.clone(), chapter.blocks[at].digest.clone());
     }
 
-    /// The first block to run: the first edited block, or an earlier block whose output differed in
-    /// the last run.
+    /// Returns the index of the block at which the run must start. Normally, this is the first
+    /// edited block. The run starts earlier if the last run printed unexpected output at an earlier
+    /// block, or started there and did not finish. It starts at block 0 if there is no `old` text,
+    /// or if the chapter's header has changed.
     fn first(&self, (page, files): &Text, old: Option<&Text>) -> anyhow::Result<usize> {
         let chapter = &page.chapter;
         if old.is_none_or(|(old, _)| old.chapter.header != chapter.header) {
@@ -306,9 +308,9 @@ impl Author<'_> {
 /// as changed if it shows a changed file. If nothing has changed, returns the number of blocks.
 ///
 /// The index refers to `chapter.blocks`. That list contains only the blocks that have attributes,
-/// such as `{node=h1}`. So a deleted block, or a block without attributes, has no index. If such a
-/// block is the first change, the function returns the index of the first listed block after that
-/// change.
+/// such as `{node=h1}`. So the earliest change may affect a block that has no index: a deleted
+/// block, or a block without attributes. In that case, the function returns the index of the next
+/// block that is in `chapter.blocks`, or the number of blocks if none follows.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
     let same = chapter.fences.iter().zip(&record.fences);
     let same = same.take_while(|(now, then)| now.digest == **then).count();

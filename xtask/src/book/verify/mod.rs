@@ -291,8 +291,8 @@ struct Memory {
     around: Option<Around>,
     /// Whether to skip the chapters that the cache lists as passed.
     trusted: bool,
-    /// The names of the redaction rules that matched in the skipped chapters, according to the
-    /// cache. These rules must not be reported as unused.
+    /// The names of the redaction rules that matched during earlier runs of the chapters that are
+    /// now skipped. The names come from the cache. These rules must not be reported as unused.
     fired: Vec<String>,
     /// Number of chapters that were skipped because they had passed before.
     passed: usize,

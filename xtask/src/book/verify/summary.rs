@@ -10,8 +10,8 @@ use crate::book::records::compare::Drift;
 /// How many blocks passed and how many failed. A block that fails several checks counts once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counts {
-    /// The number of blocks. This leaves out `provenance` blocks, which only show when the book was
-    /// last verified and with which program versions.
+    /// The number of blocks. This leaves out `provenance` blocks. Such a block runs nothing. It
+    /// displays details of the book's last verification, such as the time and the program versions.
     total: usize,
     /// Blocks that failed a check. A block fails if its output is unexpected. It also fails if the
     /// block, or a file that it shows, has changed since the last `book bless`.

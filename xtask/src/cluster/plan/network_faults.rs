@@ -39,8 +39,8 @@ const LOSS_PROBES: u32 = 200;
 const DELAY_PROBES: u32 = 11;
 /// Approximate duration of the probe that measures a rate limit, in milliseconds.
 const RATE_PROBE_MS: u32 = 300;
-/// The large ping that measures a rate limit is split into several packets. These are the header
-/// size and the maximum payload size of each packet, in bytes.
+/// The header size and the maximum payload size of one packet, in bytes. The large ping that
+/// measures a rate limit is split into several such packets.
 const PACKET: (u32, u32) = (34, 1480);
 
 /// The kind of fault.

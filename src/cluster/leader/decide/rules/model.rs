@@ -9,7 +9,8 @@
 //! - I3: only one change is under way.
 //! - I4: there is at least one voter.
 //! - I5: a voter is removed only if it is dead, leaving, manually added, or surplus.
-//! - I6: only the removal of a reachable voter may reduce the failure tolerance.
+//! - I6: the failure tolerance does not drop, unless the change removes a reachable voter. Such a
+//!   removal can be unavoidable, for example if the voter has asked to leave.
 //! - I7: the leader is not removed.
 //! - I8: the changes come to an end, with the right number of voters.
 //!
@@ -370,9 +371,9 @@ fn each_cluster(
     }
 }
 
-/// Tests all clusters up to a maximum number of hosts (`sizes`). Each cluster is tested once for
-/// each entry in `policies`. The work runs on all cores. Returns how many clusters were tested, and
-/// how many actions were taken.
+/// Tests every cluster that has 1 to `sizes` hosts and at most one learner. Each cluster is tested
+/// with each entry in `policies` and with each possible leader. The work runs on all cores. Returns
+/// how many of these combinations were tested, and how many actions were taken.
 fn exhaust(sizes: usize, zones: u8, policies: &[Policy]) -> (usize, usize) {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let share = |n: usize| policies.iter().copied().skip(n).step_by(threads).collect::<Vec<_>>();
