@@ -60,7 +60,8 @@ pub(in crate::cluster::shell) async fn mint_shared(
     })?;
     // The token must name the CA that issues certificates. While the CA is being replaced, the file
     // `AUTHORITY_CERT` holds two CAs, and the issuing CA comes first.
-    let authority = check::certificates(&authority)?;
+    let authority = check::certificates(&authority)
+        .map_err(|why| format!("cannot use {}: {why}", file.display()))?;
     let authority = authority.first().ok_or("there is no CA certificate")?;
     let mut random = [0; 22];
     getrandom::fill(&mut random).map_err(|why| format!("cannot get random numbers: {why}"))?;
@@ -103,4 +104,22 @@ pub(super) fn operator(material: &Material, key: &Secret) -> Option<String> {
     let authority = Authority::load(material.authority.clone(), key).ok()?;
     let public = authority::public(&material.own.as_ref()?.1).ok()?;
     authority.operator(&public, material.validity()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::memory::MemoryStore;
+
+    #[tokio::test]
+    async fn error_names_the_damaged_ca_file() {
+        let state = tempfile::tempdir().unwrap();
+        let file = folder(state.path()).join(AUTHORITY_CERT);
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(&file, "").unwrap();
+        let minted = mint(&MemoryStore::new(), state.path(), "h1", (REMEMBERED, 1)).await;
+        let wanted =
+            format!("cannot use {}: it contains no certificate in PEM format", file.display());
+        assert_eq!(minted.err(), Some(wanted));
+    }
 }
