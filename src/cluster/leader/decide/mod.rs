@@ -103,6 +103,16 @@ impl RemovalReason {
         }
     }
 
+    /// Rewords the stored reason of a membership change for a log line that already names the host.
+    /// Only the texts of [`Self::FAILURES`] are reworded.
+    pub(crate) fn for_log(stored: &str) -> &str {
+        match Self::FAILURES.into_iter().find(|reason| reason.why() == stored) {
+            Some(RemovalReason::Silent) => "it did not become ready in time",
+            Some(RemovalReason::Stuck) => "it did not catch up with the leader",
+            _ => stored,
+        }
+    }
+
     /// The removal reasons that count as a failed join. After such a removal, the host must wait
     /// before it joins again, since an immediate retry would probably fail too.
     pub const FAILURES: [RemovalReason; 2] = [RemovalReason::Silent, RemovalReason::Stuck];

@@ -15,7 +15,7 @@ use super::{Context, Serving, fault, now_seconds};
 use crate::cluster::leader::change::TicketOutcome;
 use crate::cluster::leader::clocks;
 use crate::cluster::leader::clocks::Clocks;
-use crate::cluster::leader::decide::{Action, Decision, DecisionInput};
+use crate::cluster::leader::decide::{Action, Decision, DecisionInput, RemovalReason};
 use crate::cluster::leader::explanation::Explanation;
 use crate::cluster::leader::space::SpaceHistory;
 use crate::cluster::leader::writes::LeaderClaim;
@@ -491,10 +491,7 @@ async fn order_one(
         return Ok(None);
     }
     let (rpc, url, id) = (&look.agent.rpc, &look.agent.own_url, ticket.member);
-    // The log line already names the host, so write "it" instead of "the new member". Leave
-    // `ticket.why` unchanged, because controllers recognise a failed join by that exact text.
-    let why = ticket.why.replacen("the new member", "it", 1);
-    let why = why.replacen("does not catch up", "did not catch up with the leader", 1);
+    let why = RemovalReason::for_log(&ticket.why);
     tracing::info!("{} {}: {why}", ticket.kind.doing(), ticket.host);
     let outcome = match ticket.kind {
         ChangeKind::Add => rpc

@@ -339,3 +339,11 @@ fn hosts_with_the_same_reason_share_a_line() {
     let blocked = [("h4".to_owned(), "waiting for a leader".to_owned())];
     assert_eq!(summed_up(&blocked), ["h4 is waiting for a leader"]);
 }
+
+#[test]
+fn log_line_of_a_removal_calls_the_host_it() {
+    let logged = |reason: RemovalReason| RemovalReason::for_log(reason.why());
+    assert_eq!(logged(RemovalReason::Silent), "it did not become ready in time");
+    assert_eq!(logged(RemovalReason::Stuck), "it did not catch up with the leader");
+    assert_eq!(logged(RemovalReason::Leaving), "it was asked to leave");
+}
