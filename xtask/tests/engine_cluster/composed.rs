@@ -54,9 +54,13 @@ fn engine_compose_takes_the_files_and_three_nodes_get_healthy() {
     let healthy = up.status.success() && all_healthy(start);
     let took = start.elapsed();
     let listed = Command::new(env!("CARGO_BIN_EXE_xtask")).args(["cluster", "ls"]).output();
+    let [states, logs] = [&["ps"][..], &["logs", "--no-color", "--tail=20"]].map(|arguments| {
+        let output = run(&form, "quorate-test", "3-node.yaml", arguments);
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    });
     let down = run(&form, "quorate-test", "3-node.yaml", &["down", "-v"]);
-    assert!(healthy, "{up:?}");
-    assert!(took < Duration::from_secs(15), "{took:?}");
+    assert!(healthy, "{up:?}\n{states}\n{logs}");
+    assert!(took < Duration::from_secs(15), "{took:?}\n{states}\n{logs}");
     eprintln!("healthy after {:.1} s", took.as_secs_f64());
     let listed = String::from_utf8_lossy(&listed.unwrap().stdout).into_owned();
     assert!(listed.contains("foreign (compose)"), "{listed}");
@@ -73,6 +77,8 @@ fn all_healthy(start: Instant) -> bool {
         if seen.as_array().is_some_and(|all| all.len() == 3) {
             return true;
         }
+        // Pause, so that the nodes get processor time to start.
+        std::thread::sleep(Duration::from_millis(100));
     }
     false
 }
