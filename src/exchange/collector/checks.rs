@@ -130,7 +130,7 @@ fn got(value: &Value) -> &'static str {
 
 /// Describes the risk of a kind such as `exec`.
 pub(super) fn risk_of(kind: &Kind) -> String {
-    format!("`{}` has the power to harm this host", kind.name())
+    format!("`{}` resources can harm this host", kind.name())
 }
 
 /// The error for a dangerous kind that the rule does not allow.

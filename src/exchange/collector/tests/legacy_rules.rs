@@ -235,7 +235,7 @@ fn legacy_rule_refuses_powerful_kinds() {
         let collection =
             collect(&[exec(from), export("h1", "/tmp/x", &[])], &[plain("exec"), plain("file")]);
         let wanted = format!(
-            "XC06 exec[x] from {from} is not applied: `exec` has the power to harm this host. To \
+            "XC06 exec[x] from {from} is not applied: `exec` resources can harm this host. To \
              accept it, replace the mgmt-style collect rule with a rule that has `allow: [power]`"
         );
         assert_eq!(collection.messages, [wanted]);

@@ -208,7 +208,7 @@ fn unchecked_rule_consents_to_nothing() {
     let wanted = [
         "XC04 file[a] from web1 is rejected by rule `r`: the rule has no target directory; set \
          one with `within`",
-        "XC06 exec[x] from deploy1 is rejected by rule `r`: `exec` has the power to harm this \
+        "XC06 exec[x] from deploy1 is rejected by rule `r`: `exec` resources can harm this \
          host, so the rule needs `allow: [power]`",
     ];
     assert_eq!(site.run().messages, wanted);
