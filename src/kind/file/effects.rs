@@ -110,7 +110,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
             Trouble::Raced(error)
         });
     }
-    let mut words = describe(&actions, wanted) + unlinked;
+    let mut words = describe(&observed, &actions, wanted) + unlinked;
     if let Body::Tree { purge, .. } = wanted.body {
         let source = if let Material::Tree(source) = material { Some(source) } else { None };
         let stays = matches!(observed, Observed::Directory { .. });

@@ -402,8 +402,15 @@ pub(super) fn in_turn(actions: &[Action]) -> impl Iterator<Item = (Option<&Actio
 }
 
 /// Describes the steps for the user, for example `content written, mode set to 0644 (was 0600)`.
-pub(super) fn describe(actions: &[Action], wanted: &Wanted) -> String {
+pub(super) fn describe(observed: &Observed, actions: &[Action], wanted: &Wanted) -> String {
     let words = actions.iter().map(|action| match action {
+        // A file and a link replace each other in one step. The user must still see the removal.
+        Action::MakeLink { new: false, .. } if matches!(observed, Observed::File { .. }) => {
+            "old file removed, link created".to_owned()
+        }
+        Action::Write { new: false, .. } if matches!(observed, Observed::Link { .. }) => {
+            "old link removed, file created".to_owned()
+        }
         // If there are several steps, each step names its object. For example, when a file replaces
         // a directory, the message is `empty directory removed, file created`.
         Action::MakeFile(_) | Action::Write { new: true, .. } if actions[0] != *action => {

@@ -297,7 +297,7 @@ async fn planted_link_is_never_followed() {
         assert!(scene.refused("f", fields).await.contains("is a symbolic link"));
     }
     let fields = [("content", "mine"), ("mode", "0666")];
-    assert_eq!(changed(scene.run("f", &fields).await), "content written");
+    assert_eq!(changed(scene.run("f", &fields).await), "old link removed, file created");
     assert!(fs::symlink_metadata(scene.path("f")).unwrap().is_file());
     assert_eq!(fs::read_to_string(scene.path("secret")).unwrap(), "untouched");
     assert_eq!(mode(&scene.path("secret")), 0o600);

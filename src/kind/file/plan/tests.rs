@@ -140,7 +140,10 @@ fn steps_are_described_in_words() {
     let mut file = wanted(false, Exists, None, Some(0o4755));
     file.owner = Some("daemon".to_owned());
     let actions = plan(&FILE, &file, Ids { uid: Some(9), gid: None }).unwrap();
-    assert_eq!(describe(&actions, &file), "owner set to daemon, mode set to 4755 (was 0644)");
+    assert_eq!(
+        describe(&FILE, &actions, &file),
+        "owner set to daemon, mode set to 4755 (was 0644)"
+    );
 }
 
 #[test]

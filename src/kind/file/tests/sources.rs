@@ -332,6 +332,15 @@ async fn link_is_created_and_then_changed() {
 }
 
 #[tokio::test]
+async fn log_says_when_a_link_replaces_a_file_or_a_file_replaces_a_link() {
+    let scene = Scene::new();
+    fs::write(scene.path("l"), "precious").unwrap();
+    let link = [("source", "/"), ("symlink", "true")];
+    assert_eq!(changed(scene.go("l", &link).await), "old file removed, link created");
+    assert_eq!(changed(scene.go("l", &[("content", "x")]).await), "old link removed, file created");
+}
+
+#[tokio::test]
 async fn missing_parents_are_an_error_without_parents() {
     let scene = Scene::new();
     let error = scene.go("a/b/f", &[("content", "x")]).await.unwrap_err();
