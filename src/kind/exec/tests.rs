@@ -157,6 +157,32 @@ async fn command_that_cannot_start_is_reported() {
 }
 
 #[tokio::test]
+async fn error_hides_the_value_of_a_leading_variable() {
+    let error = run(&[("cmd", text("PASSWORD=hunter2 ls"))]).await.unwrap_err();
+    assert!(error.starts_with("cannot run `PASSWORD=…`: only a shell can"), "{error}");
+}
+
+#[tokio::test]
+async fn script_that_exists_is_not_reported_as_missing() {
+    let folder = TempDir::new().unwrap();
+    let cwd = text(folder.path().to_str().unwrap());
+    for (script, wanted) in [
+        (r"#!/bin/sh\r\n", "the script has Windows line endings; convert them"),
+        (r"#!/no/shell\n", "the interpreter in its `#!` line does not exist; install the"),
+        (r"true\n", "it is not a program for this host; a script must start with a line"),
+    ] {
+        // A child process writes the script. If this process did, a process that another test
+        // starts could inherit the open file, and the kernel would then not run the script.
+        changed(
+            shell(&format!("cd {} && printf '{script}' >s && chmod +x s", folder.path().display()))
+                .await,
+        );
+        let error = run(&[("cmd", text("./s")), ("cwd", cwd.clone())]).await.unwrap_err();
+        assert!(error.starts_with(&format!("cannot run `./s`: {wanted}")), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn guard_failure_skips_the_command_unless_it_cannot_start() {
     let guarded = |guard: &str| {
         let guard = text(guard);

@@ -2,6 +2,7 @@
 
 use super::super::FieldError;
 use super::super::fields::{Reader, mistake};
+use super::super::process::assigned_variable;
 use crate::ident::ResourceId;
 use crate::spec::Fields;
 
@@ -27,6 +28,15 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
             let help = format!("to run the command in a shell, add `{shell}: /bin/sh`");
             doubts.push(FieldError { field: Some(field), message, help: Some(help) });
         }
+        doubts.extend(command.filter(|_| split).and_then(|text| not_a_program(field, shell, text)));
+        doubts.extend(reader.text(shell).and_then(|text| not_a_shell(shell, text)));
+    }
+    if reader.has("args")
+        && reader.text("shell").is_none()
+        && reader.text("cmd").is_some_and(has_option)
+    {
+        let message = "`args` is set, so quorate reads all of `cmd` as the name of a program";
+        doubts.push(mistake("cmd", message.to_owned(), "move the options from `cmd` to `args`"));
     }
     if let Some(path) = reader.text("creates").filter(|path| path.contains('*')) {
         let message =
@@ -43,6 +53,37 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         }
     }
     doubts
+}
+
+/// Warns if a command without a shell starts with `cd` or with an assignment such as `LANG=C`.
+fn not_a_program(field: &'static str, shell: &str, command: &str) -> Option<FieldError> {
+    let word = command.split_whitespace().next()?;
+    let (start, instead) = match assigned_variable(word) {
+        // Do not show the value, which may be secret.
+        Some(name) => (format!("{name}="), "env".to_owned()),
+        None if word == "cd" => (word.to_owned(), field.replace("cmd", "cwd")),
+        None => return None,
+    };
+    let message = format!("`{field}` starts with `{start}`, which works only in a shell");
+    Some(mistake(field, message, &format!("use `{instead}` instead, or add `{shell}: /bin/sh`")))
+}
+
+/// Warns if a field such as `shell` holds a boolean or a command line instead of a program.
+fn not_a_shell(field: &'static str, text: &str) -> Option<FieldError> {
+    if ["true", "false", "yes", "no", "on", "off"].contains(&text.to_ascii_lowercase().as_str()) {
+        let message = format!("`{field}` takes a program, so quorate runs `{text}` as the shell");
+        let help = format!("write `{field}: /bin/sh` to use a shell, or remove `{field}`");
+        return Some(mistake(field, message, &help));
+    }
+    let message = format!("`{field}` takes only the path of a shell, without options");
+    let help =
+        "quorate adds `-c` itself; set other options in the command, as in `set -e; COMMAND`";
+    has_option(text).then(|| mistake(field, message, help))
+}
+
+/// Whether a program's name is followed by an option. A space alone may be part of a path.
+fn has_option(text: &str) -> bool {
+    text.split_whitespace().skip(1).any(|word| word.starts_with('-') && word != "-")
 }
 
 /// Searches the arguments of `command` for shell syntax, such as `|` or `~`. Returns the first such

@@ -88,8 +88,19 @@ impl Line {
 impl fmt::Display for Line {
     /// Shows only the program. The arguments may contain secrets, and other users may read logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&in_short(&self.program))
+        match assigned_variable(&self.program) {
+            // Without a shell, `PASSWORD=x` in `PASSWORD=x backup` counts as the program.
+            Some(name) => write!(f, "{}=…", in_short(name)),
+            None => f.write_str(&in_short(&self.program)),
+        }
     }
+}
+
+/// If `word` is a shell assignment such as `LANG=C`, returns the name of the variable.
+pub(super) fn assigned_variable(word: &str) -> Option<&str> {
+    let (name, _) = word.split_once('=')?;
+    let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    is_name.then_some(name)
 }
 
 /// Formats a command for messages. If the command is long or has several lines, only its start is
@@ -240,8 +251,14 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
         let cwd = cwd.display();
         return format!("cannot run `{line}`: the directory {cwd} does not exist; create it");
     }
+    if let Some(why) = script_fault(line, error) {
+        return format!("cannot run `{line}`: {why}");
+    }
     let program = &line.program;
     match error.kind() {
+        _ if assigned_variable(program).is_some() => format!(
+            "cannot run `{line}`: only a shell can set a variable in this way; use `env` instead"
+        ),
         ErrorKind::NotFound => format!(
             "cannot find the program `{program}`; install it, or give its \
              full path"
@@ -257,6 +274,36 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
         ),
         _ => format!("cannot run `{line}`: {error}"),
     }
+}
+
+/// Explains why a file that exists does not start. If a script's interpreter is missing, the kernel
+/// returns the same error as for a missing script.
+fn script_fault(line: &Line, error: &std::io::Error) -> Option<&'static str> {
+    /// The kernel reads only this many bytes of a `#!` line.
+    const FIRST_LINE_MAX: u64 = 256;
+    if error.raw_os_error() == Some(Errno::ENOEXEC as i32) {
+        return Some(
+            "it is not a program for this host; a script must start with a line such as \
+             `#!/bin/sh`, without a byte order mark",
+        );
+    }
+    let path = line.cwd.as_deref().unwrap_or(Path::new("")).join(&line.program);
+    if error.kind() != ErrorKind::NotFound || !line.program.contains('/') || !path.is_file() {
+        return None;
+    }
+    let mut start = Vec::new();
+    let mut file = std::io::Read::take(std::fs::File::open(path).ok()?, FIRST_LINE_MAX);
+    std::io::Read::read_to_end(&mut file, &mut start).ok()?;
+    Some(match start.split(|byte| *byte == b'\n').next()? {
+        [b'#', b'!', .., b'\r'] => {
+            "the script has Windows line endings; convert them to Unix line endings"
+        }
+        [b'#', b'!', ..] => {
+            "the interpreter in its `#!` line does not exist; install the interpreter, or correct \
+             the line"
+        }
+        _ => "its dynamic loader is missing; use a program that was built for this host",
+    })
 }
 
 /// A started process in its own process group. If this value is dropped before the process has
