@@ -213,9 +213,8 @@ fn second_interrupt_cancels_step_and_exits_with_130() {
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
     wait_for(10, "the first step runs", || site.read("started"));
     agent.signal(Signal::SIGINT);
-    wait_for(5, "the first signal is seen", || {
-        Some(()).filter(|()| agent.log().contains("stopping"))
-    });
+    let waiting = "waiting for exec[one] to finish; press Ctrl-C or send SIGTERM to stop sooner";
+    wait_for(10, "the agent says why it waits", || agent.log().contains(waiting).then_some(()));
     agent.signal(Signal::SIGINT);
     assert_eq!(agent.end(5).code(), Some(130));
     assert_eq!(site.read("first"), None);
@@ -314,7 +313,21 @@ fn command_fails_after_its_timeout() {
     site.write("site.yaml", &exec("sleep 600", "{timeout: 200}"));
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let status = agent.status_where(10, "it fails", |one| state_of(one, "exec[e]") == "failed");
-    assert_eq!(status["resources"][0]["error"], "no result within 200 ms");
+    assert_eq!(status["resources"][0]["error"], "the run exceeded its `meta.timeout` of 200 ms");
+}
+
+#[test]
+fn status_says_that_an_edited_resource_waits_for_its_old_run() {
+    let site = Site::new();
+    site.write("site.yaml", &exec("sleep 600", "{}"));
+    let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
+    agent.until(10, |one| one["waits_for"][0] == "exec[e] is running");
+    site.write("site.yaml", &exec("echo fixed", "{}"));
+    agent.until(10, |one| one["waits_for"][0] == "exec[e] is still running with its old settings");
+    agent.signal(Signal::SIGTERM);
+    wait_for(5, "the signal is seen", || agent.log().contains("stopping").then_some(()));
+    agent.signal(Signal::SIGTERM);
+    assert_eq!(agent.end(10).code(), Some(143));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! exports with other hosts must be complete. With `--durable`, all changes must also be on the
 //! disks.
 
+use std::collections::HashSet;
 use std::sync::{Mutex, PoisonError};
 
 use super::event_loop::Agent;
@@ -109,9 +110,13 @@ impl Agent {
         let retried = |one: &VertexView<'_>| one.retry.is_some_and(|next| next.left.is_some());
         let open = (self.executor.engine.vertices())
             .filter(|one| matches!(one.state, State::Pending | State::Running) || retried(one));
+        let running: HashSet<_> = self.executor.engine.running().map(|one| &one.resource).collect();
         for one in open {
             let what = match one.state {
                 State::Running => "is running",
+                State::Pending if running.contains(&one.id.resource) => {
+                    "is still running with its old settings"
+                }
                 State::Pending => "is waiting to run",
                 _ => "will be retried",
             };

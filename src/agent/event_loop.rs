@@ -161,6 +161,7 @@ impl Agent {
 
     async fn time_came(&mut self) {
         let now = Instant::now();
+        self.shutdown.explain_wait(now, self.executor.engine.running());
         match self.shutdown.limit_reached(now) {
             Some(TimeLimit::MaxRuntime) => {
                 let event = self.shutdown.out_of_time(now);

@@ -29,7 +29,7 @@ pub(super) struct RunEnd {
 
 /// The error of a run that exceeded its timeout.
 pub fn timeout_message(limit: Duration) -> String {
-    format!("no result within {} ms", limit.as_millis())
+    format!("the run exceeded its `meta.timeout` of {} ms", limit.as_millis())
 }
 
 impl Engine {

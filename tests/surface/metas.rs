@@ -139,7 +139,10 @@ fn log_shows_exceeded_timeout() {
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
     assert_eq!(agent.end(20).code(), Some(5), "{}", agent.log());
     let log = agent.log();
-    assert!(log.contains("exec[slow] failed: no result within 300 ms"), "{log}");
+    assert!(
+        log.contains("exec[slow] failed: the run exceeded its `meta.timeout` of 300 ms"),
+        "{log}"
+    );
 }
 
 #[test]

@@ -12,11 +12,15 @@ use self::stages::{ShutdownStage, StopSignal};
 use super::settings::Settings;
 use super::{EXIT_DONE, EXIT_TIME};
 use crate::cluster::shell::AgentOrder;
-use crate::engine::Event;
+use crate::engine::{Event, VertexId};
+use crate::ident::listed;
 
 /// When `--max-runtime` expires, the agent cancels all runs and waits at most this long for them to
 /// end. The limit is needed because a run can hang on a dead disk and ignore the cancellation.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+/// If a shutdown takes this long after a signal, the agent logs which resources it is waiting for.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 
 /// The state of the shutdown. The methods that move the shutdown to a later stage return an event
 /// for the engine.
@@ -30,6 +34,8 @@ pub(super) struct Shutdown {
     out_of_time: Option<Instant>,
     /// The deadline for cancelled runs. After this time, the agent no longer waits for them to end.
     gives_up: Option<Instant>,
+    /// The time at which the agent logs which resources delay the shutdown.
+    explains: Option<Instant>,
     leaves: LeavesOn,
     is_member: bool,
 }
@@ -61,6 +67,7 @@ impl Shutdown {
             restart: None,
             out_of_time: settings.max_runtime.and_then(|limit| start.checked_add(limit)),
             gives_up: None,
+            explains: None,
             leaves: LeavesOn {
                 interrupt: settings.leaves(StopSignal::Interrupt),
                 terminate: settings.leaves(StopSignal::Terminate),
@@ -88,13 +95,32 @@ impl Shutdown {
         stage.exit_code(self.code)
     }
 
-    /// Returns the next deadline, which is one of these two:
+    /// Returns the next deadline, which is one of these:
     ///
     /// - While the agent is running: the time at which `--max-runtime` expires.
+    /// - After a signal: the time at which the agent logs what it is waiting for.
     /// - After `--max-runtime` has expired: the time at which the agent stops waiting for the
     ///   resource runs that it has cancelled.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.out_of_time.filter(|_| self.is_running()).into_iter().chain(self.gives_up).min()
+        let out_of_time = self.out_of_time.filter(|_| self.is_running());
+        [out_of_time, self.explains, self.gives_up].into_iter().flatten().min()
+    }
+
+    /// Logs the resources that are still `running` if the shutdown is slow. Logs at most once.
+    pub(super) fn explain_wait<'a>(
+        &mut self,
+        now: Instant,
+        running: impl Iterator<Item = &'a VertexId>,
+    ) {
+        if self.explains.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        let names = listed(running.map(|one| &one.resource));
+        if !names.is_empty() && matches!(self.stage, ShutdownStage::Stopping { .. }) {
+            tracing::info!(
+                "waiting for {names} to finish; press Ctrl-C or send SIGTERM to stop sooner"
+            );
+        }
     }
 
     /// Returns the [`TimeLimit`] that has expired by `now`, if any.
@@ -125,6 +151,7 @@ impl Shutdown {
                     true => tracing::info!("stopping; this host stays a member of the cluster"),
                     false => tracing::info!("stopping"),
                 }
+                self.explains = Instant::now().checked_add(EXPLAIN_AFTER);
                 Some(Event::Stop)
             }
             ShutdownStage::Hurrying { .. } => Some(Event::Hurry),

@@ -374,7 +374,10 @@ fn run_fails_after_its_timeout_whatever_its_result() {
     world.send(Event::Hurry);
     assert_eq!(world.commands(), "", "the run is already cancelled");
     world.changed("a");
-    assert_eq!(world.engine.summary().failed[0].error, "no result within 250 ms");
+    assert_eq!(
+        world.engine.summary().failed[0].error,
+        "the run exceeded its `meta.timeout` of 250 ms"
+    );
 }
 
 #[test]
