@@ -1,6 +1,7 @@
 //! Finds the agent on this host that a command should talk to, and sends requests to that agent. If
 //! several agents run, the user has to select one.
 
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -109,7 +110,22 @@ fn belongs_to(folder: &Path, name: &str) -> bool {
 fn ask(folder: &Path, topic: Topic) -> Result<(PathBuf, String), String> {
     socket::ask(folder, topic)
         .map(|answer| (folder.to_owned(), answer))
-        .map_err(|why| format!("no agent answers in {}: {why}", folder.display()))
+        .map_err(|why| no_answer(folder, &why))
+}
+
+/// The error message for a failed request to the agent whose state directory is `folder`.
+pub(super) fn no_answer(folder: &Path, error: &io::Error) -> String {
+    let why = match error.kind() {
+        ErrorKind::NotFound if !folder.exists() => {
+            "the directory does not exist; check --prefix or --hostname".to_owned()
+        }
+        // If an agent was killed, its socket remains and refuses connections.
+        ErrorKind::NotFound | ErrorKind::ConnectionRefused => {
+            "no agent is running there; start one with `quorate run`".to_owned()
+        }
+        _ => error.to_string(),
+    };
+    format!("no agent answers in {}: {why}", folder.display())
 }
 
 /// Directories where an agent of this user may have its socket.

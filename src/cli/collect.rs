@@ -161,7 +161,7 @@ fn accept(args: &AcceptArgs) -> ExitCode {
     let result = args.which.folder().and_then(|folder| {
         let what = args.rule.clone().map_or(Accept::Store, Accept::Rule);
         let answer = socket::ask_to_accept(&folder, what);
-        answer.map_err(|why| format!("no agent answers in {}: {why}", folder.display()))
+        answer.map_err(|why| super::agents::no_answer(&folder, &why))
     });
     match result {
         Ok(answer) => {

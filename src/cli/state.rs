@@ -6,6 +6,7 @@ use clap::Subcommand;
 
 use super::agents::Which;
 use crate::agent::{EXIT_FAILED, EXIT_REFUSED};
+use crate::cluster::StartError;
 use crate::cluster::shell::state_folder::reset;
 use crate::cluster::shell::state_folder::reset::Keep;
 
@@ -75,7 +76,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
                 "cluster": cluster})
             .to_string()
         }
-        false => format!("the data of the cluster was moved to {archive}"),
+        false => format!("the old state was moved to {archive}"),
     };
     super::exit_after(std::io::Write::write_all(&mut std::io::stdout(), (text + "\n").as_bytes()))
 }
@@ -84,5 +85,14 @@ pub(super) fn run(args: &Args) -> ExitCode {
 pub(super) fn reset(which: &Which, why: &str, keep: Keep) -> Result<reset::Reset, (u8, String)> {
     let folder = which.state_folder().map_err(|why| (EXIT_FAILED, why))?;
     let host = reset::owner(&folder).map_err(|why| (EXIT_REFUSED, why))?;
-    reset::forget(&folder, &host, why, keep).map_err(|why| (why.exit_code(), why.to_string()))
+    reset::forget(&folder, &host, why, keep).map_err(|error| {
+        let message = match &error {
+            StartError::FolderInUse { folder, holder } => format!(
+                "state directory {} is in use by {holder}; stop that agent first",
+                folder.display()
+            ),
+            other => other.to_string(),
+        };
+        (error.exit_code(), message)
+    })
 }

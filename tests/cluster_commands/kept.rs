@@ -302,6 +302,7 @@ fn state_reset_needs_stopped_agent_and_archives_data() {
     let running: Said = state_reset(&hosts[0], &[]);
     assert_eq!(running.code, 3, "{}", running.all());
     assert!(running.err.contains("is in use by h1"), "{}", running.err);
+    assert!(running.err.contains("; stop that agent first"), "{}", running.err);
     let before = hosts[0].cluster(&["status", "--json"]).json();
     hosts[0].kill();
     let done = state_reset(&hosts[0], &["--new-identity", "--json"]);

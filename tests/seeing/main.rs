@@ -146,7 +146,12 @@ fn graph_without_file_shows_states_of_the_agent() {
     assert_eq!(one("file[/out]")["state"], Value::Null);
     let none = quorate(&["graph", "--prefix", "/nonexistent"]);
     assert_eq!(none.status.code(), Some(1));
-    assert!(stderr(&none).contains("no agent answers"), "{}", stderr(&none));
+    let wanted = "no agent answers in /nonexistent: the directory does not exist; check --prefix";
+    assert!(stderr(&none).contains(wanted), "{}", stderr(&none));
+    let unused = tempfile::tempdir().unwrap();
+    let none = quorate(&["graph", "--prefix", unused.path().to_str().unwrap()]);
+    let wanted = ": no agent is running there; start one with `quorate run`";
+    assert!(stderr(&none).contains(wanted), "{}", stderr(&none));
 }
 
 #[test]
