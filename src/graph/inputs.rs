@@ -41,7 +41,13 @@ impl ResourceSpec {
                     "other hosts might not have this file; use `content`",
                 )),
                 false => replaced(value, &|path| path_of(&inside(path)?)).map_err(|why| {
-                    (format!("`{field}`: {why}"), "correct the path, or use an absolute path")
+                    let help = match value {
+                        Value::Str(text) if field == "template" && text.contains("{{") => {
+                            "`template` takes a fixed path; use `{{ }}` only inside that file"
+                        }
+                        _ => "correct the path, or use an absolute path",
+                    };
+                    (format!("`{field}`: {why}"), help)
                 }),
             };
             match path {
@@ -168,6 +174,15 @@ mod tests {
         let link = "  file:\n  - name: /a\n    source: b\n    symlink: true\n";
         let fields = located(link).unwrap();
         assert!(fields.contains(&"source: Str(\"b\")".to_owned()), "{fields:?}");
+    }
+
+    #[test]
+    fn template_text_instead_of_a_path_gets_a_hint() {
+        let text = "graph: g\nresources:\n  file:\n  - {name: /a, template: 'Hi {{ me.host }}'}\n";
+        let mut program = yaml::parse(text).0.unwrap();
+        let found = program.resources[0].locate(&|_| Err("it does not exist".to_owned()));
+        let wanted = "`template` takes a fixed path; use `{{ }}` only inside that file";
+        assert_eq!(found[0].help.as_deref(), Some(wanted));
     }
 
     #[test]

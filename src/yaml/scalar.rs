@@ -3,12 +3,13 @@
 //! Numbers are neither rounded nor truncated. A quoted number is read as a string.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::tree::node::{Data, Node};
 use super::tree::syntax_errors;
 use super::tree::syntax_errors::brief;
 use crate::diag::Diagnostic;
-use crate::kind::FieldType;
+use crate::kind::{FieldDef, FieldType};
 use crate::spec::Value;
 use crate::yaml::findings::Findings;
 
@@ -25,6 +26,36 @@ pub(super) fn value(ty: FieldType, name: &str, node: &Node, sink: &mut Findings)
         FieldType::StrList => list(name, node, sink),
         FieldType::StrMap => map(name, node, sink),
     }
+}
+
+/// Like [`value`], for a field of a resource. If a field counts seconds and the value has a unit,
+/// such as `5m`, the error shows the number to write.
+pub(super) fn field(field: &FieldDef, node: &Node, sink: &mut Findings) -> Option<Value> {
+    let counts_seconds = field.ty == FieldType::Int && field.doc.starts_with("seconds");
+    match counts_seconds.then(|| in_units(node, Duration::from_secs(1))).flatten() {
+        Some(count) => {
+            let help = format!("`{}` counts seconds: write {count}", field.name);
+            integer_or(field.name, node, Some(&help), sink).map(Value::Int)
+        }
+        None => value(field.ty, field.name, node, sink),
+    }
+}
+
+/// Parses a duration such as `30s`, and divides it by `unit`. Rounds up, because 0 often means
+/// "no limit".
+pub(super) fn in_units(value: &Node, unit: Duration) -> Option<u128> {
+    let Data::Scalar { text, .. } = &value.data else { return None };
+    let digits = text.find(|c: char| !c.is_ascii_digit())?;
+    let (number, word) = text.split_at(digits);
+    let number: u64 = number.parse().ok()?;
+    let time = match word.trim() {
+        "ms" => Duration::from_millis(number),
+        "s" | "sec" | "seconds" => Duration::from_secs(number),
+        "m" | "min" | "minutes" => Duration::from_secs(number.checked_mul(60)?),
+        "h" | "hours" => Duration::from_secs(number.checked_mul(3600)?),
+        _ => return None,
+    };
+    Some(time.as_millis().div_ceil(unit.as_millis()))
 }
 
 /// The raw text of a scalar.

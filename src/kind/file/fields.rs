@@ -125,7 +125,12 @@ fn check_state(fields: &Fields, errors: &mut Vec<FieldError>) -> State {
         Some("absent") => State::Absent,
         Some(other) => {
             let message = format!("`state` cannot be `{other}`");
-            errors.push(mistake("state", message, "write `exists`, `absent` or `undefined`"));
+            let help = match other {
+                "directory" => "write `state: exists`, and end the path with a slash",
+                "link" => "remove `state`, add `symlink: true`, and put the target in `source`",
+                _ => "write `exists`, `absent` or `undefined`",
+            };
+            errors.push(mistake("state", message, help));
             State::Undefined
         }
     }

@@ -27,8 +27,13 @@ pub(crate) fn fill(
     }
     let labels = labels.cloned().unwrap_or_default();
     let me = ThisHost { labels, ..ThisHost::new(host.clone()) };
-    let filled = Template::new(text, Scope::Host)?.text(&Vars::of_host(&me));
-    filled.map_err(|why| why.to_string())
+    let template = Template::new(text, Scope::Host).map_err(|why| match why {
+        why if why.starts_with("unknown variable") => {
+            format!("{why}; use `me.host` or `me.labels`")
+        }
+        why => why,
+    })?;
+    template.text(&Vars::of_host(&me)).map_err(|why| why.to_string())
 }
 
 #[cfg(test)]
@@ -58,6 +63,8 @@ mod tests {
             let invalid = filled(text, None).unwrap_err();
             assert!(invalid.ends_with("(template line 3)"), "{invalid}");
         }
+        let misnamed = filled("{{ hostname }}", None).unwrap_err();
+        assert_eq!(misnamed, "unknown variable hostname; use `me.host` or `me.labels`");
         let long = filled(&"x".repeat(TEXT_BYTES_MAX + 1), None).unwrap_err();
         assert!(long.contains("64 KiB"), "{long}");
     }

@@ -132,6 +132,9 @@ pub(crate) fn template(source: &str, scope: Scope) -> Result<Vec<Part>, String> 
 
 /// Compiles a single expression.
 pub(crate) fn expression(source: &str, scope: Scope) -> Result<Expr, String> {
+    if source.trim_start().starts_with("{{") {
+        return Err("expected an expression, not a template; remove `{{` and `}}`".to_owned());
+    }
     measure(source, true)?;
     Reader::new(scope).expr(&parse_expr(source).map_err(|error| wrong(&error))?)
 }

@@ -131,7 +131,7 @@ fn number(
     sink: &mut Findings,
 ) -> Option<i64> {
     let unit = if name == "poll" { Duration::from_secs(1) } else { Duration::from_millis(1) };
-    let meant = in_units(value, unit);
+    let meant = scalar::in_units(value, unit);
     let meant = meant.filter(|_| help.contains("seconds")).map(|count| {
         let what = if name == "poll" { "seconds" } else { "milliseconds" };
         format!("`{name}` counts {what}: write {count}")
@@ -147,22 +147,6 @@ fn number(
     let message = format!("`{name}` is {found}; it has to be {bounds}");
     sink.add(Diagnostic::error(value.span, message).with_help(help));
     None
-}
-
-/// Parses a duration such as `30s`, and divides it by `unit`.
-fn in_units(value: &Node, unit: Duration) -> Option<u128> {
-    let Data::Scalar { text, .. } = &value.data else { return None };
-    let digits = text.find(|c: char| !c.is_ascii_digit())?;
-    let (number, word) = text.split_at(digits);
-    let number: u64 = number.parse().ok()?;
-    let time = match word.trim() {
-        "ms" => Duration::from_millis(number),
-        "s" | "sec" | "seconds" => Duration::from_secs(number),
-        "m" | "min" | "minutes" => Duration::from_secs(number.checked_mul(60)?),
-        "h" | "hours" => Duration::from_secs(number.checked_mul(3600)?),
-        _ => return None,
-    };
-    Some(time.as_millis() / unit.as_millis())
 }
 
 /// Converts milliseconds to a duration. Zero gives `None`.

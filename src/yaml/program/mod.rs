@@ -113,6 +113,11 @@ fn resources(
         expect::owned_map(value, "`resources`", shape, sink).unwrap_or_default()
     {
         let kind = kinds.iter().find(|kind| kind.name() == &*key.text);
+        if kind.is_none() && KEYS.contains(&&*key.text) {
+            let found = Diagnostic::error(key.span, format!("`{}` is under `resources`", key.text));
+            sink.add(found.with_help("move it to the top level of the file, without indentation"));
+            continue;
+        }
         if kind.is_none() {
             expect::refuse_kind(kinds, "", &key.text, key.span, sink);
             shelf.unknown_kinds.insert(key.text.to_string());

@@ -22,7 +22,13 @@ pub(crate) fn read(
 ) -> BTreeMap<String, ReceiveSpec> {
     let mut found = BTreeMap::new();
     let shape = "from field names to `{kind: KIND, name: NAME, key: KEY}`";
-    for Entry { key, value } in expect::map(value, "`recv`", shape, sink).unwrap_or_default() {
+    let entries = expect::map(value, "`recv`", shape, sink).unwrap_or_default();
+    if !entries.is_empty() && entries.iter().all(|one| KEYS.contains(&&*one.key.text)) {
+        let missing = Diagnostic::error(value.span, "`recv` does not name the field to fill");
+        sink.add(missing.with_help("write `recv: {FIELD: {kind: KIND, name: NAME, key: KEY}}`"));
+        return found;
+    }
+    for Entry { key, value } in entries {
         let field = kind.fields().iter().find(|field| field.name == &*key.text);
         if field.is_none() {
             unknown_field(kind, key, sink);

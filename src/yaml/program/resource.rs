@@ -12,7 +12,7 @@ use crate::kind::Kind;
 use crate::spec::{Export, Fields, HostSelector, Meta, ReceiveSpec, Terms};
 use crate::yaml::findings::Findings;
 use crate::yaml::rules::select;
-use crate::yaml::tree::node::{Entry, Key, Node};
+use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::{expect, scalar};
 
 /// Data about the resources that were read so far.
@@ -151,7 +151,7 @@ impl Draft {
     fn take(&mut self, kinds: &[&Kind], kind: &Kind, key: &Key, value: &Node, sink: &mut Findings) {
         let name = &*key.text;
         if let Some(field) = kind.fields().iter().find(|field| field.name == name) {
-            if let Some(read) = scalar::value(field.ty, name, value, sink) {
+            if let Some(read) = scalar::field(field, value, sink) {
                 self.fields.insert(field.name, read);
                 self.field_spans.push((field.name, value.span));
             }
@@ -169,10 +169,13 @@ impl Draft {
                 self.hidden = scalar::boolean(name, value, sink).map(|set| (set, value.span));
             }
             "export" => {
-                if let crate::yaml::tree::node::Data::Map(entries) = &value.data {
+                if let Data::Map(entries) = &value.data {
                     self.terms = Some(export::read(kind, entries, sink));
                     self.ready = export::says_ready(entries);
                     self.exported = Some((true, value.span));
+                } else if matches!(value.data, Data::List(_)) {
+                    let found = Diagnostic::error(value.span, "`export` does not take a list");
+                    sink.add(found.with_help("write `export: true`, or `export: {to: [HOST]}`"));
                 } else {
                     self.exported =
                         scalar::boolean("export", value, sink).map(|set| (set, value.span));

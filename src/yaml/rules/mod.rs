@@ -169,11 +169,10 @@ fn check_kind(
 ) -> Option<()> {
     let kind = expect::kind(kinds, &format!("{rule}: "), name, span, sink)?;
     if kind.power() == Power::Powerful {
-        let message = format!(
-            "this rule has no effect: to collect `{name}` resources, write a rule with `allow: \
-             [power]`"
-        );
-        sink.add(Diagnostic::warning(span, message).with_help("remove the rule"));
+        let message =
+            format!("this rule has no effect: it lacks permission to collect `{name}` resources");
+        let help = "replace it with a rule that has `allow: [power]` and `where: {host: NAME}`";
+        sink.add(Diagnostic::warning(span, message).with_help(help));
     }
     Some(())
 }

@@ -54,8 +54,35 @@ pub(crate) fn syntax(text: &str, span: Span, info: &str) -> Diagnostic {
         None if lines.last().is_some_and(tabbed) => {
             plain.with_help("this line is indented with a tab; YAML allows only spaces")
         }
-        None => plain,
+        None => Diagnostic { help: usual_remedy(info).map(str::to_owned), ..plain },
     }
+}
+
+/// Returns advice for the usual causes of the parser error `info`.
+fn usual_remedy(info: &str) -> Option<&'static str> {
+    const REMEDIES: [(&str, &str); 6] = [
+        (
+            "trailing content",
+            "text follows the closing quote; remove that text, or put the whole value in the other \
+             kind of quotes",
+        ),
+        ("indentation in quoted scalar", "close the quote, or indent the lines that continue it"),
+        ("quoted scalar, found unexpected end", "close the quote"),
+        (
+            "flow sequence",
+            "separate items with commas and close the list with `]`; put an item such as \
+             \"exec[reload]\" in quotes",
+        ),
+        (
+            "simple key",
+            "write `KEY: VALUE`; if the line continues a text, indent it further than its key",
+        ),
+        (
+            "did not find expected key",
+            "check the indentation; if a text starts with `[` or `{`, put it in quotes",
+        ),
+    ];
+    REMEDIES.iter().find(|(error, _)| info.contains(error)).map(|(_, remedy)| *remedy)
 }
 
 /// Searches an invalid file for a character that looks like a space but is not one.
@@ -264,5 +291,22 @@ mod tests {
         ] {
             assert_eq!(first(line), wanted, "{line:?}");
         }
+    }
+
+    #[test]
+    fn parser_error_gets_a_next_step() {
+        for (line, wanted) in [
+            ("content: \"x", "close the quote, or indent the lines that continue it"),
+            ("content: 'it's'", "put the whole value in the other kind of quotes"),
+            ("content: [ -f /x ] && true", "if a text starts with `[` or `{`, put it in quotes"),
+            ("content: [exec[reload]]", "put an item such as \"exec[reload]\" in quotes"),
+            ("content: |\n    one\n    two", "indent it further than its key"),
+            ("owner: a\n   content: x", "check the indentation;"),
+        ] {
+            let said = first(line);
+            assert!(said.contains(wanted), "{line:?}: {said}");
+        }
+        let escape = first(r#"content: "C:\Users""#);
+        assert!(!escape.contains("close the quote"), "{escape}");
     }
 }
