@@ -90,6 +90,9 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
         let start = Instant::now();
         let mut image = prepare(&engine, &build.given, &ui).await?;
         let loaded = ensure(&engine, &mut image).await?;
+        // The Compose files use the tag `latest`. If the engine already had this image, the tag may
+        // point to an image that was loaded later.
+        engine.tag_image(&image.tag, NODE_IMAGE, "latest").await?;
         report(&ui, &image, &loaded, start);
         Ok(ExitCode::SUCCESS)
     })

@@ -45,10 +45,13 @@ fn engine_compose_takes_the_files_and_three_nodes_get_healthy() {
         let checked = run(&form, "quorate-test", file, &["config", "-q"]);
         assert!(checked.status.success(), "{file}: {checked:?}");
     }
-    // Build the image that the Compose files refer to.
-    let mut image = Command::new(env!("CARGO_BIN_EXE_xtask"));
-    let built = image.args(["image", "build"]).output().unwrap();
-    assert!(built.status.success(), "{built:?}");
+    // The Compose files must get the image from the last `image build`. That must hold even if the
+    // engine already has this image, and has loaded another image since.
+    for options in [&[][..], &["--agent", "/bin/false"], &[]] {
+        let mut image = Command::new(env!("CARGO_BIN_EXE_xtask"));
+        let built = image.args(["image", "build"]).args(options).output().unwrap();
+        assert!(built.status.success(), "{built:?}");
+    }
     let start = Instant::now();
     let up = run(&form, "quorate-test", "3-node.yaml", &["up", "-d"]);
     let healthy = up.status.success() && all_healthy(start);
