@@ -139,7 +139,7 @@ impl Stage for Real {
     fn generalise(&self, text: &str) -> String {
         let text = as_usual(text, self.lab.name());
         match self.subnet() {
-            Some(own) => replace_padded(&text, &own, BOOK_SUBNET),
+            Some(own) => with_book_subnet(&text, &own),
             None => text,
         }
     }
@@ -150,6 +150,14 @@ impl Stage for Real {
 fn as_usual(text: &str, own: &str) -> String {
     let text = text.replace(&format!(" --name {own}"), "");
     text.replace(own, BOOK_NAME)
+}
+
+/// Replaces the address prefix `own` with the prefix that the book shows.
+fn with_book_subnet(text: &str, own: &str) -> String {
+    // The help names this range. It starts with `own` if the cluster has the first subnet.
+    const ALL_SUBNETS: &str = "10.91.0.0/16";
+    let parts = text.split(ALL_SUBNETS).map(|part| replace_padded(part, own, BOOK_SUBNET));
+    parts.collect::<Vec<_>>().join(ALL_SUBNETS)
 }
 
 /// Builds a cluster name of at most 20 characters. The name contains the first 10 characters of the
@@ -288,6 +296,13 @@ mod tests {
         let table = "10.91.123.11  voter\nat 10.91.123.12.";
         let expected = "10.91.1.11    voter\nat 10.91.1.12.";
         assert_eq!(replace_padded(table, "10.91.123.", "10.91.1."), expected);
+    }
+
+    #[test]
+    fn range_of_all_subnets_is_not_an_address_of_the_cluster() {
+        let text = "10.91.0.0/24 is in 10.91.0.0/16; h1 has 10.91.0.11";
+        let expected = "10.91.1.0/24 is in 10.91.0.0/16; h1 has 10.91.1.11";
+        assert_eq!(with_book_subnet(text, "10.91.0."), expected);
     }
 
     #[test]
