@@ -73,11 +73,13 @@ const MEASURE: &str = "figures::";
 
 /// Tests that check a tight time limit, each with the name of its test program. They would miss the
 /// limit while other tests keep the processors busy, so they run alone.
-const TIMED: [(&str, &str); 5] = [
+const TIMED: [(&str, &str); 7] = [
     ("deploy", "largest_deploy_delays_no_other_write_by_a_second"),
+    ("engine_cluster", "engine_cluster_is_created_repaired_and_removed"),
     ("engine_cluster", "engine_compose_takes_the_files_and_three_nodes_get_healthy"),
     ("engine_cluster", "engine_delay_to_one_node_is_exact_and_ends"),
     ("etcd", "full_store_accepts_writes_again_within_5_seconds"),
+    ("etcd", "three_agents_form_a_cluster_within_5_seconds"),
     ("etcd_tls", "three_agents_join_by_tokens_within_5_seconds"),
 ];
 
