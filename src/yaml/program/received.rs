@@ -23,7 +23,9 @@ pub(crate) fn read(
     let mut found = BTreeMap::new();
     let shape = "from field names to `{kind: KIND, name: NAME, key: KEY}`";
     let entries = expect::map(value, "`recv`", shape, sink).unwrap_or_default();
-    if !entries.is_empty() && entries.iter().all(|one| KEYS.contains(&&*one.key.text)) {
+    // `key` alone is not enough to detect this mistake, because `kv` has a field of that name.
+    let has_kind = entries.iter().any(|one| &*one.key.text == "kind");
+    if has_kind && entries.iter().all(|one| KEYS.contains(&&*one.key.text)) {
         let missing = Diagnostic::error(value.span, "`recv` does not name the field to fill");
         sink.add(missing.with_help("write `recv: {FIELD: {kind: KIND, name: NAME, key: KEY}}`"));
         return found;
