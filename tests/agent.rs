@@ -213,6 +213,7 @@ fn second_interrupt_cancels_step_and_exits_with_130() {
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
     wait_for(10, "the first step runs", || site.read("started"));
     agent.signal(Signal::SIGINT);
+    wait_for(5, "the first signal is seen", || agent.log().contains("stopping").then_some(()));
     let waiting = "waiting for exec[one] to finish; press Ctrl-C or send SIGTERM to stop sooner";
     wait_for(10, "the agent says why it waits", || agent.log().contains(waiting).then_some(()));
     agent.signal(Signal::SIGINT);

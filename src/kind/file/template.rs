@@ -27,11 +27,9 @@ pub(crate) fn fill(
     }
     let labels = labels.cloned().unwrap_or_default();
     let me = ThisHost { labels, ..ThisHost::new(host.clone()) };
-    let template = Template::new(text, Scope::Host).map_err(|why| match why {
-        why if why.starts_with("unknown variable") => {
-            format!("{why}; use `me.host` or `me.labels`")
-        }
-        why => why,
+    let template = Template::new(text, Scope::Host).map_err(|why| {
+        let is_misnamed = why.starts_with("unknown variable");
+        if is_misnamed { why + "; use `me.host` or `me.labels`" } else { why }
     })?;
     template.text(&Vars::of_host(&me)).map_err(|why| why.to_string())
 }

@@ -1,5 +1,6 @@
 //! Tests that Docker Compose accepts the generated Compose files and can start their clusters.
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
@@ -75,13 +76,17 @@ fn all_healthy(start: Instant) -> bool {
     let filter = "%7B%22health%22%3A%5B%22healthy%22%5D%2C%22label%22%3A%5B%22com.docker.compose.\
         project%3Dquorate-test%22%5D%7D";
     let path = format!("/containers/json?filters={filter}");
-    while start.elapsed() < Duration::from_secs(30) {
+    let mut events = super::send("GET", "/events", &serde_json::Value::Null).unwrap();
+    while let Some(left) = Duration::from_secs(30).checked_sub(start.elapsed()) {
         let (_, seen) = super::ask("GET", &path, &serde_json::Value::Null).unwrap();
         if seen.as_array().is_some_and(|all| all.len() == 3) {
             return true;
         }
-        // Pause, so that the nodes get processor time to start.
-        std::thread::sleep(Duration::from_millis(100));
+        // Wait for the engine's next event, such as a change of health.
+        events.set_read_timeout(Some(left)).unwrap();
+        if !events.read(&mut [0; 4096]).is_ok_and(|bytes| bytes > 0) {
+            break;
+        }
     }
     false
 }

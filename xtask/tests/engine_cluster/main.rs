@@ -49,6 +49,15 @@ fn ask(method: &str, path: &str, body: &Value) -> std::io::Result<(u16, Value)> 
 
 /// Like `ask`, but returns the response body as text.
 fn ask_text(method: &str, path: &str, body: &Value) -> std::io::Result<(u16, String)> {
+    let mut text = String::new();
+    send(method, path, body)?.read_to_string(&mut text)?;
+    let status = text.split(' ').nth(1).and_then(|s| s.parse().ok()).unwrap_or(0);
+    let body = text.split_once("\r\n\r\n").map_or("", |(_, body)| body);
+    Ok((status, body.to_owned()))
+}
+
+/// Sends one request to the container engine. Returns the connection, which delivers the response.
+fn send(method: &str, path: &str, body: &Value) -> std::io::Result<UnixStream> {
     let socket = std::env::var("DOCKER_HOST").unwrap_or_default();
     let socket = socket.strip_prefix("unix://").unwrap_or("/var/run/docker.sock").to_owned();
     let mut stream = UnixStream::connect(socket)?;
@@ -59,11 +68,7 @@ fn ask_text(method: &str, path: &str, body: &Value) -> std::io::Result<(u16, Str
          Content-Length: {}\r\n\r\n{body}",
         body.len()
     )?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text)?;
-    let status = text.split(' ').nth(1).and_then(|s| s.parse().ok()).unwrap_or(0);
-    let body = text.split_once("\r\n\r\n").map_or("", |(_, body)| body);
-    Ok((status, body.to_owned()))
+    Ok(stream)
 }
 
 /// Whether a container engine is available. If there is no engine, the function normally prints
