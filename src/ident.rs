@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// The percent-encoding for a key segment. Letters, digits and `._~:-` stay as they are.
@@ -161,6 +162,54 @@ pub(crate) fn listed<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> Str
     let mut items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     let last = items.pop().unwrap_or_default();
     if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }
+}
+
+/// A word from the closed set `T`, as another version of quorate may have sent it.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Lenient<T> {
+    /// A word that this version knows.
+    Known(T),
+    /// Any other word. It is empty if the sender left the word out.
+    Unknown(String),
+}
+
+impl<T: Copy> Lenient<T> {
+    /// Returns the word if this version knows it.
+    pub fn known(&self) -> Option<T> {
+        match self {
+            Lenient::Known(word) => Some(*word),
+            Lenient::Unknown(_) => None,
+        }
+    }
+}
+
+impl<T> Default for Lenient<T> {
+    fn default() -> Self {
+        Lenient::Unknown(String::new())
+    }
+}
+
+impl<T> From<T> for Lenient<T> {
+    fn from(word: T) -> Self {
+        Lenient::Known(word)
+    }
+}
+
+impl<T: PartialEq> PartialEq<T> for Lenient<T> {
+    fn eq(&self, other: &T) -> bool {
+        matches!(self, Lenient::Known(word) if word == other)
+    }
+}
+
+impl<T: fmt::Display> fmt::Display for Lenient<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Lenient::Known(word) => word.fmt(f),
+            Lenient::Unknown(word) => f.pad(word),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -25,6 +25,10 @@
 //! );
 //! ```
 //!
+//! A crate that depends on this library needs the program `protoc` to build, because the dependency
+//! `etcd-client` runs it. On Debian, install `protobuf-compiler` and `libprotobuf-dev`. quorate's
+//! own build avoids `protoc` with a patch, but cargo does not apply that patch to other workspaces.
+//!
 //! Some public modules are not listed on this page. They are meant only for the project's own
 //! programs and tests, and can change at any time. `ARCHITECTURE.md` describes all modules.
 

@@ -55,8 +55,14 @@ const BOUNDS_MS: [u32; 10] = [1, 5, 10, 50, 100, 500, 1_000, 5_000, 30_000, 120_
 /// The number and duration of resource runs since the agent started.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
-    runs: BTreeMap<(String, &'static str), u64>,
-    durations: BTreeMap<String, Histogram>,
+    kinds: BTreeMap<String, KindCounters>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct KindCounters {
+    /// The number of runs for each result.
+    runs: BTreeMap<&'static str, u64>,
+    durations: Histogram,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -70,13 +76,17 @@ struct Histogram {
 impl Counters {
     /// How many runs have ended.
     pub fn runs(&self) -> u64 {
-        self.durations.values().map(|one| one.count).sum()
+        self.kinds.values().map(|kind| kind.durations.count).sum()
     }
 
     /// Adds one finished resource run to the metrics of the resource kind `kind`.
     pub fn record_run(&mut self, kind: &str, result: &'static str, took: Duration) {
-        *self.runs.entry((kind.to_owned(), result)).or_default() += 1;
-        let histogram = self.durations.entry(kind.to_owned()).or_default();
+        let counters = match self.kinds.get_mut(kind) {
+            Some(known) => known,
+            None => self.kinds.entry(kind.to_owned()).or_default(),
+        };
+        *counters.runs.entry(result).or_default() += 1;
+        let histogram = &mut counters.durations;
         histogram.count += 1;
         histogram.sum = histogram.sum.saturating_add(took);
         let bound = |ms: &u32| took <= Duration::from_millis(u64::from(*ms));
@@ -130,8 +140,10 @@ pub fn render(version: &str, counters: &Counters, now: &Reading) -> String {
     for ((kind, state), n) in &now.resources {
         one("quorate_resources", &[("kind", kind), ("state", state)], n);
     }
-    for ((kind, result), n) in &counters.runs {
-        one("quorate_runs_total", &[("kind", kind), ("result", result)], n);
+    for (kind, KindCounters { runs, .. }) in &counters.kinds {
+        for (result, n) in runs {
+            one("quorate_runs_total", &[("kind", kind), ("result", result)], n);
+        }
     }
     one("quorate_graph_generation", &[], &now.generation);
     one("quorate_graph_start_time_seconds", &[], &now.graph_since.as_secs_f64());
@@ -150,7 +162,7 @@ pub fn render(version: &str, counters: &Counters, now: &Reading) -> String {
         }
         one("quorate_cluster_quorum", &[], &u8::from(cluster.quorum));
     }
-    for (kind, histogram) in &counters.durations {
+    for (kind, KindCounters { durations: histogram, .. }) in &counters.kinds {
         samples.push(("quorate_run_seconds", histogram.samples("quorate_run_seconds", kind)));
     }
     let mut out = String::new();

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::diag::Diagnostic;
-use crate::exchange::collector::{self, Collector, KnownExports, trace};
+use crate::exchange::collector::{self, Collector, KnownExports, Problems, trace};
 use crate::exchange::publish::plan;
 use crate::exchange::publish::plan::WantedExport;
 use crate::exchange::{Collection, Export, Policy, Site};
@@ -68,6 +68,8 @@ pub(crate) struct Plan {
     pub(crate) is_amended: bool,
     /// One line for each warning, and one for each export that is not applied.
     pub(crate) messages: Vec<String>,
+    /// The problems that `messages` reports.
+    pub(crate) problems: Problems,
     /// Automatic edges that were omitted, with the reasons.
     pub(crate) notes: Vec<String>,
     /// The collected resources that must be removed when their exports are withdrawn. An export may
@@ -172,14 +174,17 @@ impl Planner {
         let amended = amended.flatten();
         let is_amended = amended.is_some();
         let mut messages = collection.messages;
+        let mut problems = collection.problems;
         let (graph, notes) = match amended {
             Some(graph) => (graph, Vec::new()),
             None => {
                 let here = self.collector.program_here(program);
                 let resources = &collection.resources;
-                let mut compiled = compile(&here, resources, &collection.edges, overrides)?;
+                let (mut compiled, invalid) =
+                    compile(&here, resources, &collection.edges, overrides)?;
                 compiled.graph.keep(&self.graph);
                 messages.extend(compiled.messages);
+                problems.count += invalid;
                 self.misnamed = misnamed(program, me);
                 let is_other = compiled.graph != *self.graph;
                 let graph = match is_other {
@@ -194,7 +199,7 @@ impl Planner {
         self.graph = Arc::clone(&graph);
         self.collected = collection.resources;
         let (is_whole, pending_removals) = (!collection.is_withheld, collection.pending_removals);
-        Ok(Plan { graph, is_whole, is_amended, messages, notes, pending_removals })
+        Ok(Plan { graph, is_whole, is_amended, messages, problems, notes, pending_removals })
     }
 
     /// Updates the collected resources in the current graph. Returns `None` if the whole graph must
@@ -314,20 +319,20 @@ fn compile(
     collected: &[Collected],
     edges: &[EdgeSpec],
     overrides: &Overrides,
-) -> Result<Compiled, Vec<Diagnostic>> {
+) -> Result<(Compiled, usize), Vec<Diagnostic>> {
     if edges.is_empty() && overrides.is_usual() {
-        return graph::compile(here, collected);
+        return graph::compile_counting(here, collected);
     }
     let mut program = Program::clone(here);
     program.edges.extend(edges.iter().cloned());
     if overrides.is_usual() {
-        return graph::compile(&program, collected);
+        return graph::compile_counting(&program, collected);
     }
     let mut collected = collected.to_vec();
     let resources = program.resources.iter_mut().map(|one| &mut one.meta);
     let metas = resources.chain(collected.iter_mut().map(|one| &mut one.meta));
     metas.for_each(|meta| overrides.apply(Arc::make_mut(meta)));
-    graph::compile(&program, &collected)
+    graph::compile_counting(&program, &collected)
 }
 
 /// Returns the exports that this host should publish.

@@ -31,10 +31,12 @@ pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Resu
         _ => {}
     }
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
-    file.write_all(content)?;
-    if survives == Survives::PowerFailure {
-        file.sync_all()?;
-    }
+    let written = file.write_all(content).and_then(|()| match survives {
+        Survives::Restart => Ok(()),
+        Survives::PowerFailure => file.sync_all(),
+    });
+    // On a full disk, a partial file would take the last space from smaller files.
+    written.inspect_err(|_| drop(std::fs::remove_file(&draft)))?;
     std::fs::rename(&draft, path)?;
     if survives == Survives::PowerFailure {
         File::open(folder)?.sync_all()?;

@@ -1,10 +1,9 @@
 //! One agent on one host.
 
 mod cost;
-mod support;
 
 use nix::sys::signal::Signal;
-use support::{Site, state_of, wait_for};
+use support::{Site, State, StatusExt, wait_for};
 
 const ONE_FILE: &str = "graph: one\nresources:\n  file:\n  - name: DIR/f\n    content: hello\n";
 
@@ -13,7 +12,7 @@ fn agent_applies_graph_and_exits_once_converged() {
     let site = Site::new();
     site.write("site.yaml", ONE_FILE);
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(10).code(), Some(0));
+    assert_eq!(agent.end().code(), Some(0));
     assert_eq!(site.read("f").as_deref(), Some("hello"));
 }
 
@@ -23,14 +22,14 @@ fn managed_file_is_restored_after_each_of_100_changes() {
     site.write("site.yaml", ONE_FILE);
     let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let right = || site.read("f").filter(|text| text == "hello");
-    wait_for(10, "the file is made", right);
+    wait_for("the file is made", right);
     for round in 0..100 {
         if round % 2 == 0 {
             std::fs::remove_file(site.path("f")).unwrap();
         } else {
             std::fs::write(site.path("f"), "vandalism").unwrap();
         }
-        wait_for(5, "the file is back", right);
+        wait_for("the file is back", right);
     }
 }
 
@@ -44,12 +43,12 @@ fn file_fails_without_parent_and_heals_after_mkdir() {
     );
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let id = site.fill("file[DIR/a/b/f]");
-    let status = agent.status_where(10, "the file fails", |one| state_of(one, &id) == "failed");
-    let error = status["resources"].to_string();
+    let status = agent.status_where("the file fails", |one| one.is(&id, State::Failed));
+    let error = status.errors();
     assert!(error.contains(&site.fill("DIR/a")), "names the directory: {error}");
-    wait_for(5, "the other file is made", || site.read("g"));
+    wait_for("the other file is made", || site.read("g"));
     std::fs::create_dir_all(site.path("a/b")).unwrap();
-    wait_for(1, "the file is made after mkdir", || site.read("a/b/f").filter(|text| text == "x"));
+    wait_for("the file is made after mkdir", || site.read("a/b/f").filter(|text| text == "x"));
 }
 
 #[test]
@@ -61,7 +60,7 @@ fn managed_directory_is_created_before_its_files() {
         path: DIR/d/\n    state: exists\n",
     );
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(10).code(), Some(0), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
     assert_eq!(site.read("d/f").as_deref(), Some("x"));
 }
 
@@ -70,18 +69,15 @@ fn edit_replaces_graph_unless_file_is_invalid() {
     let site = Site::new();
     site.write("site.yaml", ONE_FILE);
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(10, "the file is made", || site.read("f"));
+    wait_for("the file is made", || site.read("f"));
     site.write("site.yaml", "graph: one\nresources:\n  file:\n  - nam: x\n");
-    let status =
-        agent.status_where(5, "the mistake is shown", |one| one["graph"]["error"].is_string());
-    assert!(status["graph"]["error"].as_str().is_some_and(|why| why.contains("site.yaml:4:5")));
+    let status = agent.status_where("the mistake is shown", |one| one.graph.error.is_some());
+    assert!(status.graph.error.is_some_and(|why| why.contains("site.yaml:4:5")));
     std::fs::remove_file(site.path("f")).unwrap();
-    wait_for(5, "the old graph still heals", || site.read("f"));
+    wait_for("the old graph still heals", || site.read("f"));
     site.write("site.yaml", &ONE_FILE.replace("hello", "good bye"));
-    wait_for(5, "the corrected file is loaded", || {
-        site.read("f").filter(|text| text == "good bye")
-    });
-    agent.status_where(5, "the mistake is gone", |one| one["graph"]["error"].is_null());
+    wait_for("the corrected file is loaded", || site.read("f").filter(|text| text == "good bye"));
+    agent.status_where("the mistake is gone", |one| one.graph.error.is_none());
 }
 
 /// A fake etcd that waits until `DIR/go` exists, and then reports its version. The wait pauses the
@@ -102,10 +98,10 @@ fn edit_during_start_is_applied() {
     let words = ["--client-urls", "http://127.0.0.1:1", "--server-urls", "http://127.0.0.1:2"];
     let words = [&words[..], &["yaml", "DIR/site.yaml"]].concat();
     let _agent = site.agent_with(Some(("QUORATE_ETCD", "DIR/etcd")), &words);
-    wait_for(10, "the agent asks for etcd's version", || site.read("asked"));
+    wait_for("the agent asks for etcd's version", || site.read("asked"));
     site.write("site.yaml", &ONE_FILE.replace("hello", "changed"));
     site.write("go", "");
-    wait_for(10, "the edit", || site.read("f").filter(|text| text == "changed"));
+    wait_for("the edit", || site.read("f").filter(|text| text == "changed"));
 }
 
 #[test]
@@ -119,11 +115,11 @@ fn last_of_many_fast_edits_is_applied() {
     };
     site.write("site.yaml", &text(0));
     let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(30, "the file is made", || site.read("f"));
+    wait_for("the file is made", || site.read("f"));
     for value in 1..=20 {
         site.write("site.yaml", &text(value));
     }
-    wait_for(30, "the last edit is applied", || site.read("f").filter(|text| text == "20"));
+    wait_for("the last edit is applied", || site.read("f").filter(|text| text == "20"));
 }
 
 #[test]
@@ -134,7 +130,7 @@ fn run_lists_all_mistakes_and_exits_with_1() {
         "graph: g\nresources:\n  fil:\n  - name: a\n  noop:\n  - name: n\n    meta: {nop: true}\n",
     );
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(10).code(), Some(1));
+    assert_eq!(agent.end().code(), Some(1));
     let log = agent.log();
     assert!(log.contains("site.yaml:3:3") && log.contains("site.yaml:7:12"), "{log}");
     assert!(!site.path("state").exists(), "no state folder was made");
@@ -150,7 +146,7 @@ fn command_with_meta_noop_never_runs() {
         shell: /bin/sh\n    meta:\n      noop: true\n",
     );
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(10).code(), Some(0), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
     assert_eq!(site.read("precious").as_deref(), Some("data"));
 }
 
@@ -159,14 +155,14 @@ fn agent_exits_with_5_if_converged_with_failed_resource() {
     let site = Site::new();
     site.write("site.yaml", "graph: g\nresources:\n  exec:\n  - name: e\n    cmd: \"false\"\n");
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(10).code(), Some(5), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(5), "{}", agent.log());
 }
 
 #[test]
 fn agent_exits_with_4_after_max_runtime() {
     let site = Site::new();
     let mut agent = site.agent(&["--max-runtime", "1", "empty"]);
-    assert_eq!(agent.end(10).code(), Some(4));
+    assert_eq!(agent.end().code(), Some(4));
 }
 
 #[test]
@@ -174,9 +170,11 @@ fn first_signal_finishes_running_step_and_starts_no_other() {
     let site = Site::new();
     site.write("site.yaml", TWO_STEPS);
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(10, "the first step runs", || site.read("started"));
+    wait_for("the first step runs", || site.read("started"));
     agent.signal(Signal::SIGTERM);
-    assert_eq!(agent.end(10).code(), Some(0));
+    wait_for("the signal is seen", || agent.log().contains("stopping").then_some(()));
+    site.write("go", "");
+    assert_eq!(agent.end().code(), Some(0));
     assert_eq!(site.read("first").as_deref(), Some("done\n"), "the running step was finished");
     assert_eq!(site.read("second"), None, "the next step was not started");
 }
@@ -193,15 +191,15 @@ fn refresh_pending_at_exit_runs_once_at_next_start() {
          reload}\n  notify: true\n",
     );
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(10, "the change begins", || site.read("started"));
+    wait_for("the change begins", || site.read("started"));
     agent.signal(Signal::SIGTERM);
-    wait_for(5, "the signal is seen", || agent.log().contains("stopping").then_some(()));
+    wait_for("the signal is seen", || agent.log().contains("stopping").then_some(()));
     site.write("go", "");
-    assert_eq!(agent.end(10).code(), Some(0));
+    assert_eq!(agent.end().code(), Some(0));
     assert_eq!((site.read("made").is_some(), site.read("reloads")), (true, None));
     for _ in 0..2 {
         let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-        assert_eq!(agent.end(10).code(), Some(0), "{}", agent.log());
+        assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
         assert_eq!(site.read("reloads").as_deref(), Some("reloaded\n"), "once");
     }
 }
@@ -209,15 +207,15 @@ fn refresh_pending_at_exit_runs_once_at_next_start() {
 #[test]
 fn second_interrupt_cancels_step_and_exits_with_130() {
     let site = Site::new();
-    site.write("site.yaml", &TWO_STEPS.replace("sleep 1", "sleep 600"));
+    site.write("site.yaml", TWO_STEPS);
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(10, "the first step runs", || site.read("started"));
+    wait_for("the first step runs", || site.read("started"));
     agent.signal(Signal::SIGINT);
-    wait_for(5, "the first signal is seen", || agent.log().contains("stopping").then_some(()));
+    wait_for("the first signal is seen", || agent.log().contains("stopping").then_some(()));
     let waiting = "waiting for exec[one] to finish; press Ctrl-C or send SIGTERM to stop sooner";
-    wait_for(10, "the agent says why it waits", || agent.log().contains(waiting).then_some(()));
+    wait_for("the agent says why it waits", || agent.log().contains(waiting).then_some(()));
     agent.signal(Signal::SIGINT);
-    assert_eq!(agent.end(5).code(), Some(130));
+    assert_eq!(agent.end().code(), Some(130));
     assert_eq!(site.read("first"), None);
 }
 
@@ -226,7 +224,7 @@ graph: g
 resources:
   exec:
   - name: one
-    cmd: echo x > DIR/started; sleep 1; echo done > DIR/first
+    cmd: echo x > DIR/started; until test -e DIR/go; do sleep 0.05; done; echo done > DIR/first
     shell: /bin/sh
   - name: two
     cmd: echo done > DIR/second
@@ -262,7 +260,7 @@ fn timer_runs_exec_repeatedly() {
          edges:\n- from: {kind: timer, name: t}\n  to: {kind: exec, name: e}\n  notify: true\n",
     );
     let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(10, "three ticks", || site.read("ticks").filter(|text| text.lines().count() >= 3));
+    wait_for("three ticks", || site.read("ticks").filter(|text| text.lines().count() >= 3));
 }
 
 #[test]
@@ -276,9 +274,9 @@ fn own_export_is_collected_at_legacy_path() {
          collect:\n- kind: file\n  pattern: DIR/in/\n",
     );
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(10, "the export is collected", || site.read("in/x").filter(|text| text == "mine"));
-    agent.status_where(5, "all is well", |one| {
-        ["kv[hello]", "file[/tmp/x]"].iter().all(|id| state_of(one, id) == "ok")
+    wait_for("the export is collected", || site.read("in/x").filter(|text| text == "mine"));
+    agent.status_where("all is well", |one| {
+        ["kv[hello]", "file[/tmp/x]"].iter().all(|id| one.is(id, State::Ok))
     });
 }
 
@@ -296,7 +294,7 @@ fn failed_command_retries_before_agent_converges() {
     let site = Site::new();
     site.write("site.yaml", &exec("echo x >> DIR/tries; false", "{retry: 3, delay: 100}"));
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(10).code(), Some(5), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(5), "{}", agent.log());
     assert_eq!(site.read("tries").map(|text| text.lines().count()), Some(4), "1 and 3 more");
 }
 
@@ -305,7 +303,7 @@ fn endless_retry_counts_as_failure_once_converged() {
     let site = Site::new();
     site.write("site.yaml", &exec("\"false\"", "{retry: -1}"));
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(10).code(), Some(5), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(5), "{}", agent.log());
 }
 
 #[test]
@@ -313,8 +311,8 @@ fn command_fails_after_its_timeout() {
     let site = Site::new();
     site.write("site.yaml", &exec("sleep 600", "{timeout: 200}"));
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    let status = agent.status_where(10, "it fails", |one| state_of(one, "exec[e]") == "failed");
-    assert_eq!(status["resources"][0]["error"], "the run exceeded its `meta.timeout` of 200 ms");
+    let status = agent.status_where("it fails", |one| one.is("exec[e]", State::Failed));
+    assert_eq!(status.errors(), "the run exceeded its `meta.timeout` of 200 ms");
 }
 
 #[test]
@@ -322,13 +320,17 @@ fn status_says_that_an_edited_resource_waits_for_its_old_run() {
     let site = Site::new();
     site.write("site.yaml", &exec("sleep 600", "{}"));
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    agent.until(10, |one| one["waits_for"][0] == "exec[e] is running");
+    agent.until(|one| one.waits_for.first().is_some_and(|why| why == "exec[e] is running"));
     site.write("site.yaml", &exec("echo fixed", "{}"));
-    agent.until(10, |one| one["waits_for"][0] == "exec[e] is still running with its old settings");
+    agent.until(|one| {
+        one.waits_for
+            .first()
+            .is_some_and(|why| why == "exec[e] is still running with its old settings")
+    });
     agent.signal(Signal::SIGTERM);
-    wait_for(5, "the signal is seen", || agent.log().contains("stopping").then_some(()));
+    wait_for("the signal is seen", || agent.log().contains("stopping").then_some(()));
     agent.signal(Signal::SIGTERM);
-    assert_eq!(agent.end(10).code(), Some(143));
+    assert_eq!(agent.end().code(), Some(143));
 }
 
 #[test]
@@ -337,39 +339,22 @@ fn polled_file_is_restored_without_a_watch() {
     site.write("site.yaml", &format!("{ONE_FILE}    meta: {{poll: 1}}\n"));
     let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let right = || site.read("f").filter(|text| text == "hello");
-    wait_for(10, "the file is made", right);
+    wait_for("the file is made", right);
     for _ in 0..2 {
         std::fs::write(site.path("f"), "vandalism").unwrap();
-        wait_for(3, "the file is back", right);
+        wait_for("the file is back", right);
     }
-}
-
-#[test]
-fn changes_beyond_burst_are_healed_one_at_a_time() {
-    let site = Site::new();
-    site.write("site.yaml", &format!("{ONE_FILE}    meta: {{limit: 1, burst: 3}}\n"));
-    let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    let right = || site.read("f").filter(|text| text == "hello");
-    wait_for(10, "the file is made", right);
-    let started = std::time::Instant::now();
-    for _ in 0..5 {
-        std::fs::remove_file(site.path("f")).unwrap();
-        wait_for(5, "the file is back", right);
-    }
-    let took = started.elapsed().as_secs_f64();
-    // With `burst: 3`, the first three repairs happen without delay. After that, `limit` allows one
-    // repair per second.
-    assert!((0.8..5.0).contains(&took), "{took} s");
 }
 
 /// Returns a graph with four commands. Each command counts how many of the four are running, and
-/// appends that number to `DIR/seen`.
-fn crowd(meta: &str) -> String {
+/// appends that number to `DIR/seen`. No command ends before `together` commands have started.
+fn crowd(meta: &str, together: u32) -> String {
     let mut text = String::from("graph: g\nresources:\n  exec:\n");
     for n in 0..4 {
         text.push_str(&format!(
-            "  - name: e{n}\n    cmd: touch DIR/in{n}; ls DIR | grep -c '^in' >> DIR/seen; sleep \
-             0.2; rm DIR/in{n}\n    shell: /bin/sh\n    meta: {meta}\n"
+            "  - name: e{n}\n    cmd: touch DIR/in{n}; ls DIR | grep -c '^in' >> DIR/seen; until \
+             test $(wc -l < DIR/seen) -ge {together}; do sleep 0.02; done; sleep 0.2; \
+             rm DIR/in{n}\n    shell: /bin/sh\n    meta: {meta}\n"
         ));
     }
     text
@@ -388,9 +373,9 @@ fn semaphore_limits_commands_that_run_at_once() {
         [("{sema: [a]}", "0", 1), ("{sema: ['a:2']}", "-1", 2), ("{}", "1", 1), ("{}", "2", 2)]
     {
         let site = Site::new();
-        site.write("site.yaml", &crowd(meta));
+        site.write("site.yaml", &crowd(meta, expected));
         let words = ["--sema", flag, "--converged-timeout", "0", "yaml", "DIR/site.yaml"];
-        assert_eq!(site.agent(&words).end(20).code(), Some(0));
+        assert_eq!(site.agent(&words).end().code(), Some(0));
         assert_eq!(most(&site), expected, "{meta} {flag}");
     }
 }
@@ -400,51 +385,10 @@ fn sighup_retries_failed_resources() {
     let site = Site::new();
     site.write("site.yaml", &exec("test -e DIR/there", "{}"));
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    agent.status_where(10, "it fails", |one| state_of(one, "exec[e]") == "failed");
+    agent.status_where("it fails", |one| one.is("exec[e]", State::Failed));
     std::fs::write(site.path("there"), "").unwrap();
     agent.signal(Signal::SIGHUP);
-    agent.status_where(5, "it is well", |one| state_of(one, "exec[e]") == "ok");
-}
-
-/// Each graph has eight commands that take one second each. The longest path through a graph has at
-/// most three commands. This test is coarse; `cargo xtask bench` measures the overhead precisely.
-#[test]
-fn graph_takes_as_long_as_its_longest_path() {
-    let graphs = [
-        ("chain", &["1 2", "2 3"][..], 3.0),
-        ("diamond", &["1 2", "1 3", "2 4", "3 4"][..], 3.0),
-        ("join", &["1 4", "2 4", "3 4"][..], 2.0),
-        ("fork and join", &["1 4", "2 4", "3 4", "4 5", "4 6", "4 7"][..], 3.0),
-    ];
-    std::thread::scope(|scope| {
-        for (name, edges, path) in graphs {
-            scope.spawn(move || {
-                let took = seconds_of_steps(edges);
-                assert!((path..path + 3.0).contains(&took), "{name}: {took} s, not {path}");
-            });
-        }
-    });
-}
-
-/// Runs a graph of eight one-second commands, ordered by `edges`. Returns the seconds that the
-/// agent took.
-fn seconds_of_steps(edges: &[&str]) -> f64 {
-    let site = Site::new();
-    let mut text = String::from("graph: g\nresources:\n  exec:\n");
-    for n in 1..=8 {
-        text.push_str(&format!("  - name: e{n}\n    cmd: sleep 1\n    shell: /bin/sh\n"));
-    }
-    text.push_str("edges:\n");
-    for (from, to) in edges.iter().filter_map(|edge| edge.split_once(' ')) {
-        text.push_str(&format!(
-            "- from: {{kind: exec, name: e{from}}}\n  to: {{kind: exec, name: e{to}}}\n"
-        ));
-    }
-    site.write("site.yaml", &text);
-    let started = std::time::Instant::now();
-    let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(20).code(), Some(0));
-    started.elapsed().as_secs_f64()
+    agent.status_where("it is well", |one| one.is("exec[e]", State::Ok));
 }
 
 #[test]
@@ -457,20 +401,20 @@ fn source_tree_is_mirrored_after_changes_on_both_sides() {
     );
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let id = site.fill("file[DIR/dst/]");
-    let status = agent.status_where(10, "no source fails", |one| state_of(one, &id) == "failed");
-    let error = status["resources"].to_string();
+    let status = agent.status_where("no source fails", |one| one.is(&id, State::Failed));
+    let error = status.errors();
     assert!(error.contains(&site.fill("the source DIR/src/ does not exist")), "{error}");
     std::fs::create_dir_all(site.path("src/a/b")).unwrap();
     let write = |name: &str, text: &str| std::fs::write(site.path(name), text).unwrap();
     let holds = |text: &str| site.read("dst/a/b/f").filter(|found| found == text);
     write("src/a/b/f", "one");
-    wait_for(5, "the tree is copied", || holds("one"));
+    wait_for("the tree is copied", || holds("one"));
     write("src/a/b/f", "two");
-    wait_for(5, "the source's change is copied", || holds("two"));
+    wait_for("the source's change is copied", || holds("two"));
     write("dst/a/b/f", "vandalism");
-    wait_for(5, "the copy is healed", || holds("two"));
+    wait_for("the copy is healed", || holds("two"));
     std::fs::rename(site.path("dst"), site.path("elsewhere")).unwrap();
-    wait_for(5, "a moved copy is made again", || holds("two"));
+    wait_for("a moved copy is made again", || holds("two"));
 }
 
 #[test]
@@ -481,12 +425,12 @@ fn purged_directory_loses_files_that_left_the_graph() {
     let files = "  - name: DIR/d/a\n    content: a\n  - name: DIR/d/b\n    content: b\n";
     site.write("site.yaml", &format!("{purged}{files}"));
     let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(10, "both are made", || site.read("d/a").and(site.read("d/b")));
+    wait_for("both are made", || site.read("d/a").and(site.read("d/b")));
     std::fs::write(site.path("d/stray"), "").unwrap();
-    wait_for(5, "an unmanaged file is removed", || site.read("d/stray").is_none().then_some(()));
+    wait_for("an unmanaged file is removed", || site.read("d/stray").is_none().then_some(()));
     let (kept, _) = files.split_at(files.find("  - name: DIR/d/b").unwrap());
     site.write("site.yaml", &format!("{purged}{kept}"));
-    wait_for(5, "the undeclared file is removed", || site.read("d/b").is_none().then_some(()));
+    wait_for("the undeclared file is removed", || site.read("d/b").is_none().then_some(()));
     assert_eq!(site.read("d/a").as_deref(), Some("a"));
 }
 
@@ -499,9 +443,9 @@ fn purge_keeps_a_subdirectory_that_another_resource_copies() {
     let copied = "  - {name: DIR/d/v1/, state: exists, recurse: true, source: DIR/v1/}\n";
     site.write("site.yaml", &format!("graph: g\nresources:\n  file:\n{purged}{copied}"));
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(10, "the directory is copied", || site.read("d/v1/bin/run"));
+    wait_for("the directory is copied", || site.read("d/v1/bin/run"));
     std::fs::write(site.path("d/stray"), "").unwrap();
-    let log = wait_for(10, "the purge has run", || {
+    let log = wait_for("the purge has run", || {
         Some(agent.log()).filter(|log| log.contains("stray removed"))
     });
     assert!(!log.contains("v1/bin removed"), "{log}");
@@ -526,7 +470,7 @@ fn restart_leaves_own_collected_files_untouched() {
             std::fs::write(&stray, "").unwrap();
         }
         let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-        assert_eq!(agent.end(20).code(), Some(0), "{}", agent.log());
+        assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
         assert_eq!(
             (site.read("list").as_deref(), site.read("d/a").as_deref()),
             (Some("a"), Some("a"))
@@ -552,9 +496,9 @@ fn sent_value_is_written_by_receiving_resource() {
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
     for value in ["one", "two"] {
         site.write("source", value);
-        wait_for(10, "the value arrives", || site.read("f").filter(|text| text.trim() == value));
+        wait_for("the value arrives", || site.read("f").filter(|text| text.trim() == value));
     }
-    agent.status_where(5, "all is well", |one| state_of(one, &site.fill("file[DIR/f]")) == "ok");
+    agent.status_where("all is well", |one| one.is(&site.fill("file[DIR/f]"), State::Ok));
 }
 
 #[test]
@@ -562,9 +506,73 @@ fn status_shows_time_of_next_retry() {
     let site = Site::new();
     site.write("site.yaml", &exec("\"false\"", "{retry: 2, delay: 60000}"));
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    let status = agent.status_where(10, "it fails", |one| state_of(one, "exec[e]") == "failed");
-    let one = &status["resources"][0];
-    assert_eq!(one["retries_left"], 2);
-    assert!(one["next_retry_ms"].as_u64() > one["since_ms"].as_u64(), "{one}");
-    assert_eq!(status["converged"], false, "another attempt comes");
+    let status = agent.status_where("it fails", |one| one.is("exec[e]", State::Failed));
+    let resource = &status.resources[0];
+    assert_eq!(resource.retries_left, Some(2));
+    assert!(resource.next_retry_ms > resource.since_ms, "{resource:?}");
+    assert!(!status.converged, "another attempt comes");
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn changes_beyond_burst_are_healed_one_at_a_time() {
+        let site = Site::new();
+        site.write("site.yaml", &format!("{ONE_FILE}    meta: {{limit: 1, burst: 3}}\n"));
+        let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
+        let right = || site.read("f").filter(|text| text == "hello");
+        wait_for("the file is made", right);
+        let started = std::time::Instant::now();
+        for _ in 0..5 {
+            std::fs::remove_file(site.path("f")).unwrap();
+            wait_for("the file is back", right);
+        }
+        let took = started.elapsed().as_secs_f64();
+        // With `burst: 3`, the first three repairs happen without delay. After that, `limit` allows
+        // one repair per second.
+        assert!((0.8..5.0).contains(&took), "{took} s");
+    }
+
+    /// Each graph has eight commands that take one second each. The longest path through a graph
+    /// has at most three commands. This test is coarse; `cargo xtask bench` measures the overhead
+    /// precisely.
+    #[test]
+    fn graph_takes_as_long_as_its_longest_path() {
+        let graphs = [
+            ("chain", &["1 2", "2 3"][..], 3.0),
+            ("diamond", &["1 2", "1 3", "2 4", "3 4"][..], 3.0),
+            ("join", &["1 4", "2 4", "3 4"][..], 2.0),
+            ("fork and join", &["1 4", "2 4", "3 4", "4 5", "4 6", "4 7"][..], 3.0),
+        ];
+        std::thread::scope(|scope| {
+            for (name, edges, path) in graphs {
+                scope.spawn(move || {
+                    let took = seconds_of_steps(edges);
+                    assert!((path..path + 3.0).contains(&took), "{name}: {took} s, not {path}");
+                });
+            }
+        });
+    }
+
+    /// Runs a graph of eight one-second commands, ordered by `edges`. Returns the seconds that the
+    /// agent took.
+    fn seconds_of_steps(edges: &[&str]) -> f64 {
+        let site = Site::new();
+        let mut text = String::from("graph: g\nresources:\n  exec:\n");
+        for n in 1..=8 {
+            text.push_str(&format!("  - name: e{n}\n    cmd: sleep 1\n    shell: /bin/sh\n"));
+        }
+        text.push_str("edges:\n");
+        for (from, to) in edges.iter().filter_map(|edge| edge.split_once(' ')) {
+            text.push_str(&format!(
+                "- from: {{kind: exec, name: e{from}}}\n  to: {{kind: exec, name: e{to}}}\n"
+            ));
+        }
+        site.write("site.yaml", &text);
+        let started = std::time::Instant::now();
+        let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
+        assert_eq!(agent.end().code(), Some(0));
+        started.elapsed().as_secs_f64()
+    }
 }

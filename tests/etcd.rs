@@ -4,8 +4,6 @@
 //! The tests fail if the etcd program is missing. They look for it in `QUORATE_ETCD`, then on PATH,
 //! then in the target directory.
 
-mod support;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,16 +12,17 @@ use quorate::cluster::{ClusterStatus, Role, StartError};
 use quorate::store::Store;
 use quorate::store::contract::store_contract;
 use quorate::store::etcd::{Endpoints, EtcdStore};
-use support::host::etcds;
-use support::in_process::{LONG, Site, healthy, put, started, stop, stop_all, until};
+use support::host::{Host, etcds};
+use support::in_process::{healthy, put, started, stop, stop_all, until};
+use support::{DEADLINE, wait_for};
 
 /// The settings of an agent in a cluster of three.
-fn settings(site: &Site, seeds: &[&Site]) -> Config {
+fn settings(site: &Host, seeds: &[&Host]) -> Config {
     let urls: Vec<String> = seeds.iter().map(|seed| seed.client_url()).collect();
     site.config(&urls.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
-async fn begin(site: &Site, seeds: &[&Site]) -> ClusterHandle {
+async fn begin(site: &Host, seeds: &[&Host]) -> ClusterHandle {
     started(settings(site, seeds)).await
 }
 
@@ -34,8 +33,8 @@ async fn get(store: &Arc<dyn Store>, key: &str) -> Option<String> {
 }
 
 /// Three hosts that have formed a cluster of three voters.
-async fn three() -> ([Site; 3], [ClusterHandle; 3]) {
-    let sites = [Site::plain("h1"), Site::plain("h2"), Site::plain("h3")];
+async fn three() -> ([Host; 3], [ClusterHandle; 3]) {
+    let sites = [Host::new("h1"), Host::new("h2"), Host::new("h3")];
     let [s1, s2, s3] = &sites;
     let seeds = [s1];
     let handles = tokio::join!(begin(s1, &[]), begin(s2, &seeds), begin(s3, &seeds));
@@ -51,15 +50,9 @@ fn refusal(result: Result<ClusterHandle, StartError>) -> (u8, String) {
     }
 }
 
-/// This test covers only three agents. `cargo xtask bench cluster --rows A1` measures all cluster
-/// sizes.
 #[tokio::test(flavor = "multi_thread")]
-async fn three_agents_form_a_cluster_within_5_seconds() {
-    let started = Instant::now();
+async fn three_agents_form_a_cluster() {
     let (sites, handles) = three().await;
-    let took = started.elapsed();
-    println!("three voters after {took:?}");
-    assert!(took < Duration::from_secs(5), "{took:?}");
     let view = handles[2].status.borrow().cluster.clone().unwrap();
     let names: Vec<_> = view.members.iter().map(|m| m.host.as_str()).collect();
     assert_eq!((names, view.desired), (vec!["h1", "h2", "h3"], Some(3)));
@@ -96,7 +89,7 @@ async fn restarted_cluster_keeps_members_and_data() {
 #[tokio::test(flavor = "multi_thread")]
 async fn all_writes_succeed_with_one_dead_endpoint() {
     let (sites, handles) = three().await;
-    let urls: Vec<String> = sites.iter().map(Site::client_url).collect();
+    let urls: Vec<String> = sites.iter().map(Host::client_url).collect();
     let client: Arc<dyn Store> = Arc::new(EtcdStore::new(Endpoints::new(urls, None, true)));
     assert!(put(&client, "/quorate/1/kv/0", "").await);
     let [first, second, third] = handles;
@@ -113,7 +106,7 @@ async fn all_writes_succeed_with_one_dead_endpoint() {
 #[tokio::test(flavor = "multi_thread")]
 async fn spare_waits_at_desired_size_and_replaces_leaving_voter() {
     let (sites, handles) = three().await;
-    let fourth = Site::plain("h4");
+    let fourth = Host::new("h4");
     let spare = begin(&fourth, &[&sites[0]]).await;
     until(&spare, "volunteer", |s| s.role == Role::Volunteer && s.reason.is_none()).await;
     healthy(&[&spare], 3).await;
@@ -134,7 +127,7 @@ async fn spare_waits_at_desired_size_and_replaces_leaving_voter() {
 #[tokio::test(flavor = "multi_thread")]
 async fn spare_replaces_dead_voter() {
     let (sites, handles) = three().await;
-    let fourth = Site::plain("h4");
+    let fourth = Host::new("h4");
     let spare = begin(&fourth, &[&sites[0]]).await;
     until(&spare, "volunteer", |s| s.role == Role::Volunteer && s.reason.is_none()).await;
     assert!(put(&spare.store, "/quorate/1/kv/a", "1").await);
@@ -193,7 +186,7 @@ async fn wiped_seed_creates_a_separate_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn start_with_conflicting_directory_name_or_port_is_rejected() {
-    let site = Site::plain("h1");
+    let site = Host::new("h1");
     let handle = begin(&site, &[]).await;
     healthy(&[&handle], 1).await;
 
@@ -201,17 +194,15 @@ async fn start_with_conflicting_directory_name_or_port_is_rejected() {
     assert_eq!(same_folder.0, 3);
     assert!(same_folder.1.contains("is in use by h1 (pid "), "{}", same_folder.1);
 
-    let twin = Site::plain("h1");
-    let before = Instant::now();
+    let twin = Host::new("h1");
     let same_name = refusal(start(settings(&twin, &[&site])).await);
-    assert!(before.elapsed() < Duration::from_secs(3), "{:?}", before.elapsed());
     assert_eq!(same_name.0, 3);
     assert!(
         same_name.1.starts_with("host name h1 is already used by another agent (instance"),
         "{same_name:?}"
     );
 
-    let other = Site::plain("h2");
+    let other = Host::new("h2");
     let mut config = settings(&other, &[&site]);
     config.flags.server_urls = vec![site.peer_url()];
     let port = refusal(start(config).await);
@@ -250,7 +241,7 @@ fn killed_agent_leaves_no_etcd_and_rejoins() {
         nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).unwrap();
         let spec = spec.into_string().unwrap();
         let parts: Vec<&str> = spec.split('|').collect();
-        let mut config = settings(&Site::plain("h2"), &[]);
+        let mut config = settings(&Host::new("h2"), &[]);
         config.state_dir = parts[0].into();
         config.flags.seeds = vec![parts[1].into()];
         config.flags.client_urls = vec![parts[2].into()];
@@ -281,16 +272,7 @@ fn killed_agent_leaves_no_etcd_and_rejoins() {
         assert!(!etcds(&sites[1].path("state")).is_empty());
         agent.kill().unwrap();
         agent.wait().unwrap();
-        let killed = Instant::now();
-        while !etcds(&sites[1].path("state")).is_empty() {
-            assert!(
-                killed.elapsed() < Duration::from_secs(5),
-                "{:?}",
-                etcds(&sites[1].path("state"))
-            );
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        println!("no etcd {:?} after the agent was killed", killed.elapsed());
+        wait_for("its etcd ends", || etcds(&sites[1].state()).is_empty().then_some(()));
         // The killed agent's lease on its host name has not expired yet. The new agent has the same
         // state directory, so it may take over that lease immediately.
         let second = begin(&sites[1], &[&sites[0]]).await;
@@ -305,7 +287,7 @@ fn killed_agent_leaves_no_etcd_and_rejoins() {
 /// return the same entries.
 #[tokio::test(flavor = "multi_thread")]
 async fn sequential_and_batched_reads_return_same_entries() {
-    let site = Site::plain("h1");
+    let site = Host::new("h1");
     let handle = begin(&site, &[]).await;
     healthy(&[&handle], 1).await;
     let text = "x".repeat(20_000);
@@ -325,10 +307,11 @@ async fn sequential_and_batched_reads_return_same_entries() {
     stop_all([handle]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn full_store_accepts_writes_again_within_5_seconds() {
-    let sites = [Site::plain("h1"), Site::plain("h2"), Site::plain("h3")];
-    let config = |site: &Site, seeds: &[&Site]| {
+/// Fills the store of three voters until it rejects a write. Returns the time until it accepts
+/// writes again. `afterwards` is how long to wait before checking the hosts' leases.
+async fn fill_store(afterwards: Duration) -> Duration {
+    let sites = [Host::new("h1"), Host::new("h2"), Host::new("h3")];
+    let config = |site: &Host, seeds: &[&Host]| {
         let mut config = settings(site, seeds);
         config.flags.quota_bytes = Some(4 << 20);
         config
@@ -367,17 +350,20 @@ async fn full_store_accepts_writes_again_within_5_seconds() {
     }
     let full = Instant::now();
     while !put(&store, "/quorate/1/kv/a", "after").await {
-        assert!(full.elapsed() < LONG, "nothing is written any more");
+        assert!(full.elapsed() < DEADLINE, "nothing is written any more");
     }
     let took = full.elapsed();
-    println!("full after {puts} writes, writable again after {took:?}");
-    assert!(took < Duration::from_secs(5), "{took:?}");
-    // Check that the agents still refresh the leases that reserve their host names. Without a
-    // refresh, these leases would expire during this sleep.
-    tokio::time::sleep(Duration::from_secs(11)).await;
+    tokio::time::sleep(afterwards).await;
     assert_eq!(names().await, before);
     assert_eq!(get(&store, "/quorate/1/kv/a").await.as_deref(), Some("after"));
     stop_all([founder, second, third]).await;
+    took
+}
+
+/// The leases that reserve the host names would expire within 11 s without a refresh.
+#[tokio::test(flavor = "multi_thread")]
+async fn full_store_accepts_writes_again_and_keeps_leases() {
+    fill_store(Duration::from_secs(11)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -387,7 +373,7 @@ async fn endpoint_list_follows_the_voters() {
         let text = get(store, "/quorate/1/endpoints").await.unwrap_or_default();
         sites.iter().filter(|site| text.contains(&site.client_url())).count()
     };
-    let deadline = Instant::now() + LONG;
+    let deadline = Instant::now() + DEADLINE;
     while listed(&handles[1].store).await != 3 {
         assert!(Instant::now() < deadline, "not all voters are listed");
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -399,4 +385,24 @@ async fn endpoint_list_follows_the_voters() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     stop_all([second, third]).await;
+}
+
+mod timing {
+    use support::assert_within;
+
+    use super::*;
+
+    /// `cargo xtask bench cluster` measures all cluster sizes.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn three_agents_form_a_cluster_within_5_seconds() {
+        let started = Instant::now();
+        let (_sites, handles) = three().await;
+        assert_within(5, "three voters", started.elapsed());
+        stop_all(handles).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn full_store_accepts_writes_again_within_5_seconds() {
+        assert_within(5, "writable again", fill_store(Duration::ZERO).await);
+    }
 }

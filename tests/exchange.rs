@@ -37,13 +37,9 @@ mod coming;
 mod presence;
 #[path = "exchange/sealed.rs"]
 mod sealed;
-mod support;
 
 use support::etcd::{etcd, ports};
-use support::process::Process;
-
-/// A time limit that is long enough for every step, even on a loaded machine with two cores.
-const LONG: Duration = Duration::from_secs(60);
+use support::{Agent, DEADLINE, PROGRAM, Said, wait_with};
 
 /// An etcd with one member on loopback.
 struct Etcd {
@@ -273,7 +269,7 @@ fn exporter(store: Arc<Counted>, folder: &Path, name: &str, all: &[WantedExport]
 
 async fn until(exchange: &ExchangeTasks, what: &str, good: impl Fn(&ExportsView) -> bool) {
     let mut views = exchange.exports.clone();
-    let found = timeout(LONG, views.wait_for(|view| good(view))).await;
+    let found = timeout(DEADLINE, views.wait_for(|view| good(view))).await;
     let view = exchange.exports.borrow();
     assert!(found.is_ok(), "{what}: {} exports, {:?}", view.exports.len(), view.state);
 }
@@ -322,11 +318,9 @@ async fn exports_are_read_once_and_then_only_their_changes() {
     thousand(&*writing, 10_000).await;
     let one = exporter(etcd.store(), folder.path(), "one", &[published("file", "a", "1")]);
     let (store, idle) = (etcd.store(), etcd.store());
-    let began = Instant::now();
     let two = collector(store.clone(), folder.path(), "two", &["file"]);
     let none = collector(idle.clone(), folder.path(), "none", &["kv"]);
     until(&two, "all", |view| view.exports.len() == 10_001).await;
-    eprintln!("10,001 exports are known after {} ms", began.elapsed().as_millis());
     until(&none, "nothing of it", |view| view.state == StoreState::Live).await;
     store.forget();
     idle.forget();
@@ -355,7 +349,10 @@ async fn changes_during_an_outage_are_read_after_compaction() {
     changed[7] = published("file", "f8", "2");
     one.publish.send_replace(Some(changed));
     let mut seen = one.published.clone();
-    timeout(LONG, seen.wait_for(|view| view.exports == 49)).await.expect("in time").expect("runs");
+    timeout(DEADLINE, seen.wait_for(|view| view.exports == 49))
+        .await
+        .expect("in time")
+        .expect("runs");
     let now = etcd.store().range("/quorate/1/xo/").await.expect("etcd answers").revision;
     etcd.compact(now);
     store.forget();
@@ -403,14 +400,14 @@ async fn two_hundred_changes_are_seen_at_once() {
     for round in 1..=5 {
         one.publish.send_replace(Some(set(&round.to_string())));
         let mut seen = one.published.clone();
-        timeout(LONG, seen.wait_for(|view| view.exports == 200))
+        timeout(DEADLINE, seen.wait_for(|view| view.exports == 200))
             .await
             .expect("time")
             .expect("runs");
         let late = collector(etcd.store(), folder.path(), &format!("late{round}"), &["file", "kv"]);
         until(&late, "a whole set", |view| view.exports.len() == 200).await;
     }
-    timeout(LONG, watching).await.expect("in time").expect("no mix");
+    timeout(DEADLINE, watching).await.expect("in time").expect("no mix");
     assert!(publishing.txns.load(Ordering::SeqCst) >= 2);
 }
 
@@ -425,7 +422,7 @@ async fn large_field_arrives_and_its_pieces_go_with_it() {
     one.publish.send_replace(Some(vec![published("file", "a", "small")]));
     until(&two, "the small one", |view| content(view, "a").as_deref() == Some("small")).await;
     let store = etcd.store();
-    let deadline = Instant::now() + LONG;
+    let deadline = Instant::now() + DEADLINE;
     while !store.keys("/quorate/1/xb/").await.expect("etcd answers").entries.is_empty() {
         assert!(Instant::now() < deadline, "its pieces are removed");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -464,47 +461,35 @@ async fn empty_store_withdraws_nothing() {
     .await;
 }
 
-/// A real agent that uses an existing etcd.
-struct Agent {
-    process: Process,
-    log: PathBuf,
+/// Starts a real agent that uses an existing etcd.
+fn agent(folder: &Path, etcd: &Etcd, name: &str, graph: &str) -> Agent {
+    agent_with(folder, etcd, name, graph, &[])
 }
 
-impl Agent {
-    fn start(folder: &Path, etcd: &Etcd, name: &str, graph: &str) -> Agent {
-        Agent::start_with(folder, etcd, name, graph, &[])
-    }
-
-    fn start_with(folder: &Path, etcd: &Etcd, name: &str, graph: &str, flags: &[&str]) -> Agent {
-        let file = folder.join(format!("{name}.yaml"));
-        std::fs::write(&file, graph.replace("DIR", &folder.display().to_string())).expect("a file");
-        let log = folder.join(format!("{name}.log"));
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command
-            .args(["run", "--hostname", name, "--no-server", "--seeds", &etcd.url(), "--prefix"])
-            .arg(folder.join(format!("state-{name}")))
-            .args(flags)
-            .arg("yaml")
-            .arg(&file)
-            .env("QUORATE_LOG", "info,quorate::cluster=debug")
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(std::fs::File::create(&log).expect("a log"));
-        Agent { process: Process::start(&mut command), log }
-    }
-
-    fn log(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
-    }
+fn agent_with(folder: &Path, etcd: &Etcd, name: &str, graph: &str, flags: &[&str]) -> Agent {
+    let file = folder.join(format!("{name}.yaml"));
+    std::fs::write(&file, graph.replace("DIR", &folder.display().to_string())).expect("a file");
+    let mut command = PROGRAM.command();
+    command.args(["run", "--hostname", name, "--no-server", "--seeds", &etcd.url(), "--prefix"]);
+    command.arg(state(folder, name)).args(flags).arg("yaml").arg(&file);
+    command.env("QUORATE_LOG", "info,quorate::cluster=debug");
+    Agent::spawn(command, state(folder, name), folder.join(format!("{name}.log")))
 }
 
+/// The state directory of the agent `name`.
+fn state(folder: &Path, name: &str) -> PathBuf {
+    folder.join(format!("state-{name}"))
+}
+
+/// Runs `quorate WORDS` for the agent `name`.
+fn ask(folder: &Path, name: &str, words: &[&str]) -> Said {
+    Said::run(PROGRAM.command().args(words).arg("--prefix").arg(state(folder, name)))
+}
+
+#[track_caller]
 fn wait_for(what: &str, agents: &[Agent], condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + LONG;
-    while !condition() {
-        let logs: Vec<String> = agents.iter().map(Agent::log).collect();
-        assert!(Instant::now() < deadline, "{what}:\n{}", logs.join("\n--\n"));
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    let logs = || agents.iter().map(Agent::log).collect::<Vec<_>>().join("\n--\n");
+    wait_with(|| format!("{what}:\n{}", logs()), || condition().then_some(()));
 }
 
 #[test]
@@ -528,8 +513,7 @@ fn three_agents_collect_the_files_of_all() {
     for name in names {
         std::fs::create_dir(folder.path().join(name)).expect("a folder");
     }
-    let began = Instant::now();
-    let agents = names.map(|name| Agent::start(folder.path(), &etcd, name, &graph(name)));
+    let agents = names.map(|name| agent(folder.path(), &etcd, name, &graph(name)));
     let right = || {
         names.iter().all(|at| {
             let path = |name: String| folder.path().join(at).join(name);
@@ -542,82 +526,18 @@ fn three_agents_collect_the_files_of_all() {
         })
     };
     wait_for("the files of all", &agents, right);
-    eprintln!("{} ms after the start of the first of three", began.elapsed().as_millis());
     let count = |at: &str| std::fs::read_dir(folder.path().join(at)).expect("a folder").count();
     assert_eq!(names.map(count), [8; 3], "there are no other files");
 }
 
 #[test]
-fn files_fail_alone_until_their_directory_exists() {
-    let (etcd, folder) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
-    let dirs: String = ["A", "B", "C", "D", "E"]
-        .map(|n| format!("  - name: \"@@dir_{n}\"\n    path: /tmp/mgmt{n}/\n    state: exists\n"))
-        .concat();
-    let graph = format!(
-        "graph: g\nresources:\n  file:\n  - name: \"@@filea\"\n    path: /tmp/mgmtA/fA\n    \
-         content: x\n{dirs}collect:\n- kind: file\n  pattern: DIR/mgmtA/\n"
-    );
-    let agents = [Agent::start(folder.path(), &etcd, "A", &graph)];
-    let failed = || agents[0].log().matches(" failed: ").count() >= 6;
-    wait_for("six errors", &agents, failed);
-    let made = folder.path().join("mgmtA");
-    std::fs::create_dir(&made).expect("a folder");
-    let began = Instant::now();
-    let names = ["mgmtA", "mgmtB", "mgmtC", "mgmtD", "mgmtE"];
-    wait_for("all six", &agents, || {
-        made.join("fA").is_file() && names.iter().all(|name| made.join(name).is_dir())
-    });
-    assert!(began.elapsed() < Duration::from_secs(20), "within one retry");
-}
-
-#[test]
-fn edited_export_arrives_soon_and_goes_with_withdraw() {
-    let (etcd, folder) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
-    let one = |content: &str| {
-        format!(
-            "graph: g\nresources:\n  kv:\n  - name: \"@@k\"\n    key: k\n    value: {content}\n"
-        )
-    };
-    let gather = "graph: g\nresources: {}\ncollect:\n- rule: up\n  kind: kv\n  gather:\n    kind: \
-        file\n    name: up\n    path: DIR/up\n    content: \"{% for e in exports %}{{ e.host }} {{ \
-        e.fields.value }}\\n{% endfor %}\"\n  within: DIR/\n";
-    let mut agents = vec![
-        Agent::start(folder.path(), &etcd, "two", gather),
-        Agent::start(folder.path(), &etcd, "one", &one("1")),
-    ];
-    let holds = |text: &str| {
-        std::fs::read_to_string(folder.path().join("up")).is_ok_and(|found| found == text)
-    };
-    wait_for("the first", &agents, || holds("one 1\n"));
-    std::fs::write(folder.path().join("one.yaml"), one("2")).expect("an edit");
-    wait_for("the edit", &agents, || holds("one 2\n"));
-    drop(agents.pop());
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    runtime.block_on(async {
-        let put = Op::Put {
-            key: "/quorate/1/h/one".to_owned(),
-            value: br#"{"v":1,"labels":{},"decommissioned":true}"#.to_vec(),
-            lease: None,
-        };
-        etcd.store().txn(Txn { when: vec![], then: vec![put] }).await.expect("etcd answers");
-    });
-    let began = Instant::now();
-    wait_for("nothing is left of it", &agents, || holds(""));
-    assert!(began.elapsed() < Duration::from_secs(10));
-}
-
-#[test]
 fn foreign_etcd_that_ends_early_is_reported_with_members() {
     let (mut etcd, folder) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
-    let agents = [Agent::start(folder.path(), &etcd, "h1", "graph: empty\n")];
+    let agents = [agent(folder.path(), &etcd, "h1", "graph: empty\n")];
     let found = "cluster members found | members=1";
     wait_for("the client", &agents, || agents[0].log().contains(found));
     etcd.kill();
-    let status = || {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        let command = command.arg("status").arg("--prefix").arg(folder.path().join("state-h1"));
-        String::from_utf8_lossy(&command.output().expect("the program starts").stdout).into_owned()
-    };
+    let status = || ask(folder.path(), "h1", &["status"]).out;
     wait_for("the loss", &agents, || status().contains("no member of the cluster answers"));
     let report = status();
     assert!(report.contains("0 of 1 voter up"), "{report}");
@@ -627,21 +547,83 @@ fn foreign_etcd_that_ends_early_is_reported_with_members() {
 #[test]
 fn member_changes_are_rejected_on_external_etcd() {
     let (etcd, folder) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
-    let agents = [Agent::start(folder.path(), &etcd, "h1", "graph: empty\n")];
-    let ask = |words: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["cluster"]).args(words).arg("--prefix");
-        command.arg(folder.path().join("state-h1")).output().expect("the program starts")
-    };
-    let seen = || String::from_utf8_lossy(&ask(&["status"]).stdout).contains("leader ");
+    let agents = [agent(folder.path(), &etcd, "h1", "graph: empty\n")];
+    let ask = |words: &[&str]| ask(folder.path(), "h1", &[&["cluster"], words].concat());
+    let seen = || ask(&["status"]).out.contains("leader ");
     wait_for("the client sees the cluster", &agents, seen);
     for words in [&["size"][..], &["size", "5"], &["remove", "h9"]] {
         let said = ask(words);
-        assert_eq!(said.status.code(), Some(3), "{words:?} {said:?}");
+        assert_eq!(said.code, 3, "{words:?} {said:?}");
         assert_eq!(
-            String::from_utf8_lossy(&said.stderr),
+            said.err,
             "error: quorate does not manage the members of this external etcd cluster; change them \
              with `etcdctl member`\n"
         );
+    }
+}
+
+mod timing {
+    use support::{assert_within, timed};
+
+    use super::*;
+
+    #[test]
+    fn files_fail_alone_until_their_directory_exists() {
+        let (etcd, folder) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
+        let dirs: String = ["A", "B", "C", "D", "E"]
+            .map(|n| {
+                format!("  - name: \"@@dir_{n}\"\n    path: /tmp/mgmt{n}/\n    state: exists\n")
+            })
+            .concat();
+        let graph = format!(
+            "graph: g\nresources:\n  file:\n  - name: \"@@filea\"\n    path: /tmp/mgmtA/fA\n    \
+             content: x\n{dirs}collect:\n- kind: file\n  pattern: DIR/mgmtA/\n"
+        );
+        let agents = [agent(folder.path(), &etcd, "A", &graph)];
+        let failed = || agents[0].log().matches(" failed: ").count() >= 6;
+        wait_for("six errors", &agents, failed);
+        let made = folder.path().join("mgmtA");
+        std::fs::create_dir(&made).expect("a folder");
+        let names = ["mgmtA", "mgmtB", "mgmtC", "mgmtD", "mgmtE"];
+        let began = Instant::now();
+        wait_for("all six", &agents, || {
+            made.join("fA").is_file() && names.iter().all(|name| made.join(name).is_dir())
+        });
+        assert_within(20, "one retry", began.elapsed());
+    }
+
+    #[test]
+    fn edited_export_arrives_soon_and_goes_with_withdraw() {
+        let (etcd, folder) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
+        let one = |content: &str| {
+            format!(
+                "graph: g\nresources:\n  kv:\n  - name: \"@@k\"\n    key: k\n    value: {content}\n"
+            )
+        };
+        let gather = "graph: g\nresources: {}\ncollect:\n- rule: up\n  kind: \
+            kv\n  gather:\n    kind: file\n    name: up\n    path: DIR/up\n    content: \"{% for \
+            e in exports %}{{ e.host }} {{ e.fields.value }}\\n{% endfor %}\"\n  within: DIR/\n";
+        let mut agents = vec![
+            agent(folder.path(), &etcd, "two", gather),
+            agent(folder.path(), &etcd, "one", &one("1")),
+        ];
+        let holds = |text: &str| {
+            std::fs::read_to_string(folder.path().join("up")).is_ok_and(|found| found == text)
+        };
+        wait_for("the first", &agents, || holds("one 1\n"));
+        std::fs::write(folder.path().join("one.yaml"), one("2")).expect("an edit");
+        wait_for("the edit", &agents, || holds("one 2\n"));
+        drop(agents.pop());
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        runtime.block_on(async {
+            let put = Op::Put {
+                key: "/quorate/1/h/one".to_owned(),
+                value: br#"{"v":1,"labels":{},"decommissioned":true}"#.to_vec(),
+                lease: None,
+            };
+            etcd.store().txn(Txn { when: vec![], then: vec![put] }).await.expect("etcd answers");
+        });
+        let (_, took) = timed(|| wait_for("nothing is left of it", &agents, || holds("")));
+        assert_within(10, "the withdrawal", took);
     }
 }

@@ -2,26 +2,20 @@
 //! with a message. An agent that is already running must do the same. No file may make the program
 //! exceed a time limit or a memory limit.
 
-mod support;
-
 use std::fs::File;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Output};
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
-use support::{PROGRAM, Site, state_of, wait_for};
+use support::{PROGRAM, Site, State, Status, StatusExt, wait_for};
 
 /// The limit for the peak memory of a process, in KiB. An agent that manages one file needs a tenth
 /// of this limit. The program makes a few copies of a graph file in memory while reading it. The
 /// limit leaves room for these copies, even with the largest graph file.
 const MEMORY_MAX_KIB: u64 = 256 << 10;
-
-/// Time limit for the program's response on a busy machine, in seconds.
-const ANSWER_MAX: u64 = 30;
 
 /// A malicious input that replaces the graph file.
 struct Hostile {
@@ -178,14 +172,9 @@ fn put(site: &Site, hostile: &Hostile) {
     std::fs::rename(&draft, site.path("site.yaml")).expect("it takes the file's place");
 }
 
-/// Runs the program to its end within the allowed time.
-fn answer(hostile: &Hostile, words: &[&str]) -> Output {
-    let started = Instant::now();
-    let mut command = Command::new(PROGRAM);
-    let output = command.args(words).stdin(Stdio::null()).output().expect("the program starts");
-    let limit = Duration::from_secs(ANSWER_MAX);
-    assert!(started.elapsed() < limit, "{}: {:?}", hostile.name, started.elapsed());
-    output
+/// Runs the program to its end.
+fn answer(words: &[&str]) -> Output {
+    PROGRAM.command().args(words).output().expect("the program starts")
 }
 
 fn is_refused(hostile: &Hostile, output: &Output) {
@@ -207,7 +196,7 @@ fn check_rejects_hostile_files_in_bounded_memory() {
     for hostile in &ALL {
         let site = Site::new();
         put(&site, hostile);
-        let output = answer(hostile, &["check", &site.fill("DIR/site.yaml")]);
+        let output = answer(&["check", &site.fill("DIR/site.yaml")]);
         is_refused(hostile, &output);
     }
 }
@@ -219,7 +208,7 @@ fn run_rejects_hostile_files_before_start() {
         put(&site, hostile);
         let (state, file) = (site.fill("DIR/state"), site.fill("DIR/site.yaml"));
         let words = ["run", "--hostname", "h1", "--prefix", &state, "yaml", &file];
-        is_refused(hostile, &answer(hostile, &words));
+        is_refused(hostile, &answer(&words));
         assert!(!site.path("state").exists(), "{}", hostile.name);
     }
 }
@@ -232,30 +221,30 @@ fn running_agent_keeps_its_graph_after_hostile_edits() {
     site.write("site.yaml", GOOD);
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let right = || site.read("f").filter(|text| text == "x");
-    wait_for(10, "the file is made", right);
+    wait_for("the file is made", right);
     for hostile in &ALL {
         let name = hostile.name;
         // Remove the graph file first. One of the inputs is a directory, and a directory cannot be
         // renamed over a file.
         std::fs::remove_file(site.path("site.yaml")).expect("the file goes");
         put(&site, hostile);
-        let error = |status: &serde_json::Value| {
-            let error = status["graph"]["error"].as_str().unwrap_or_default();
+        let error = |status: &Status| {
+            let error = status.graph.error.as_deref().unwrap_or_default();
             error.contains("site.yaml") && error.contains(hostile.said)
         };
-        let status = agent.status_where(ANSWER_MAX, &format!("{name}: it is refused"), error);
-        assert_eq!(status["graph"]["name"], "good", "{name}");
+        let status = agent.status_where(&format!("{name}: it is refused"), error);
+        assert_eq!(status.graph.name.as_deref(), Some("good"), "{name}");
         std::fs::remove_file(site.path("f")).expect("the managed file goes");
-        wait_for(5, &format!("{name}: the old graph still heals"), right);
+        wait_for(&format!("{name}: the old graph still heals"), right);
         if std::fs::remove_dir(site.path("site.yaml")).is_err() {
             std::fs::remove_file(site.path("site.yaml")).expect("it goes");
         }
         site.write("site.yaml", GOOD);
-        agent.status_where(10, &format!("{name}: the good file is back"), |one| {
-            one["graph"]["error"].is_null() && state_of(one, &site.fill("file[DIR/f]")) == "ok"
+        agent.status_where(&format!("{name}: the good file is back"), |one| {
+            one.graph.error.is_none() && one.is(&site.fill("file[DIR/f]"), State::Ok)
         });
     }
-    let pid = agent.status()["pid"].as_u64().expect("a process id");
+    let pid = agent.pid();
     let about = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
     let peak =
         about.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a high water mark");
@@ -264,7 +253,7 @@ fn running_agent_keeps_its_graph_after_hostile_edits() {
     assert!(kib < MEMORY_MAX_KIB, "{kib} KiB");
     assert!(!agent.log().contains("panicked"), "{}", agent.log());
     agent.signal(Signal::SIGTERM);
-    assert_eq!(agent.end(10).code(), Some(0));
+    assert_eq!(agent.end().code(), Some(0));
 }
 
 #[test]
@@ -286,4 +275,20 @@ fn longest_possible_chain_is_accepted() {
     // The file must be accepted. If it were rejected as too large, the long chain of edges would
     // never be checked.
     assert_eq!(output.status.code(), Some(0), "{said:.2000}");
+}
+
+mod timing {
+    use support::{assert_within, timed};
+
+    use super::*;
+
+    #[test]
+    fn check_rejects_each_hostile_file_within_30_seconds() {
+        for hostile in &ALL {
+            let site = Site::new();
+            put(&site, hostile);
+            let (_, took) = timed(|| answer(&["check", &site.fill("DIR/site.yaml")]));
+            assert_within(30, hostile.name, took);
+        }
+    }
 }

@@ -1,11 +1,9 @@
 //! Tests resource kinds in a running agent. Each test needs an agent that watches for changes, uses
 //! its state directory, or restarts.
 
-mod support;
-
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use support::{Site, state_of, wait_for};
+use support::{Site, State, StatusExt, wait_for};
 
 /// A graph with one exec. Its `watchcmd` writes its own process ID to the file `pid`, and then
 /// echoes every line that it reads from `pipe`.
@@ -50,21 +48,21 @@ fn watchcmd_output_runs_exec_until_it_leaves_the_graph() {
     // on, each line written to the pipe triggers the exec.
     let open = || std::fs::OpenOptions::new().write(true).open(site.path("pipe")).unwrap();
     let mut pipe = open();
-    wait_for(5, "the exec runs at the start", || runs(&site, 1));
+    wait_for("the exec runs at the start", || runs(&site, 1));
     for wanted in 2..5 {
         use std::io::Write;
         pipe.write_all(b"line\n").unwrap();
-        wait_for(5, "a line triggers the exec", || runs(&site, wanted));
+        wait_for("a line triggers the exec", || runs(&site, wanted));
     }
     let first = pid(&site).unwrap();
     site.write("site.yaml", "graph: g\nresources:\n  noop:\n  - name: n\n");
-    wait_for(5, "a swap ends the command", || kill(first, None).is_err().then_some(()));
+    wait_for("a swap ends the command", || kill(first, None).is_err().then_some(()));
     site.write("site.yaml", WATCHING);
     drop(pipe);
     drop(open());
-    let second = wait_for(5, "it is started again", || pid(&site).filter(|pid| *pid != first));
+    let second = wait_for("it is started again", || pid(&site).filter(|pid| *pid != first));
     agent.signal(Signal::SIGTERM);
-    assert_eq!(agent.end(10).code(), Some(0));
+    assert_eq!(agent.end().code(), Some(0));
     assert!(kill(second, None).is_err(), "the end of the agent is the end of the command");
 }
 
@@ -73,13 +71,13 @@ fn failed_watchcmd_fails_its_resource_until_it_restarts() {
     let site = Site::new();
     site.write("site.yaml", FAILING);
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    let status = agent.status_where(5, "it fails", |one| state_of(one, "exec[x]") == "failed");
-    let error = status["resources"].to_string();
+    let status = agent.status_where("it fails", |one| one.is("exec[x]", State::Failed));
+    let error = status.errors();
     assert!(error.contains("exited with code 3; its last output: broken"), "{error}");
     std::fs::write(site.path("good"), "").unwrap();
-    agent.status_where(10, "it is well again", |one| state_of(one, "exec[x]") == "ok");
+    agent.status_where("it is well again", |one| one.is("exec[x]", State::Ok));
     agent.signal(Signal::SIGTERM);
-    assert_eq!(agent.end(10).code(), Some(0), "nothing of it is left behind");
+    assert_eq!(agent.end().code(), Some(0), "nothing of it is left behind");
 }
 
 #[test]
@@ -90,7 +88,7 @@ fn saved_password_survives_restart_and_stays_out_of_logs() {
     for _ in 0..2 {
         let words = ["--converged-timeout", "0", "yaml", "DIR/site.yaml"];
         let mut agent = site.agent(&words);
-        assert_eq!(agent.end(10).code(), Some(0));
+        assert_eq!(agent.end().code(), Some(0));
         let kept = std::fs::read_dir(site.path("state/kinds/password")).unwrap();
         let files: Vec<_> = kept.map(|entry| entry.unwrap().path()).collect();
         let [file] = files.as_slice() else { panic!("{files:?}") };
@@ -130,13 +128,13 @@ fn receiving_resource_waits_for_missing_value() {
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let line = site.fill("line[DIR/lines]");
     for id in [line.as_str(), "kv[k]"] {
-        let status = agent.status_where(5, "it waits", |one| state_of(one, id) == "failed");
-        assert!(status["resources"].to_string().contains("exec[x] has not sent its `stdout`"));
+        let status = agent.status_where("it waits", |one| one.is(id, State::Failed));
+        assert!(status.errors().contains("exec[x] has not sent its `stdout`"));
     }
     assert_eq!(site.read("lines"), None);
     std::fs::remove_file(site.path("made")).unwrap();
     for id in [line.as_str(), "kv[k]"] {
-        agent.status_where(5, "it has it", |one| state_of(one, id) == "ok");
+        agent.status_where("it has it", |one| one.is(id, State::Ok));
     }
     assert_eq!(site.read("lines").as_deref(), Some("received\n"));
 }
@@ -161,20 +159,20 @@ fn watchfiles_runs_exec_and_archive_follows_its_inputs() {
     std::fs::write(site.path("several/deep/f"), "old").unwrap();
     site.write("site.yaml", WATCHING_FILES);
     let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(5, "the exec runs at the start", || runs(&site, 1));
+    wait_for("the exec runs at the start", || runs(&site, 1));
     let archive = |text: &str| {
         let bytes = std::fs::read(site.path("tree.tar")).unwrap_or_default();
         bytes.windows(text.len()).any(|part| part == text.as_bytes()).then_some(())
     };
-    wait_for(5, "the archive is made", || archive("old"));
+    wait_for("the archive is made", || archive("old"));
     std::fs::create_dir(site.path("one")).unwrap();
-    wait_for(5, "a new path triggers the exec", || runs(&site, 2));
+    wait_for("a new path triggers the exec", || runs(&site, 2));
     std::fs::remove_dir(site.path("one")).unwrap();
-    wait_for(5, "a removed path triggers the exec", || runs(&site, 3));
+    wait_for("a removed path triggers the exec", || runs(&site, 3));
     std::fs::create_dir(site.path("several/new")).unwrap();
-    wait_for(5, "a new directory entry triggers the exec", || runs(&site, 4));
+    wait_for("a new directory entry triggers the exec", || runs(&site, 4));
     std::fs::write(site.path("several/deep/f"), "fresh").unwrap();
-    wait_for(5, "the archive follows", || archive("fresh"));
+    wait_for("the archive follows", || archive("fresh"));
 }
 
 #[test]
@@ -184,7 +182,7 @@ fn each_of_many_lines_in_one_file_is_written_once() {
     let lines: String = (0..100).map(line).collect();
     site.write("site.yaml", &format!("graph: g\nresources:\n  line:\n{lines}"));
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.exit_code(support::LONG), 0, "{}", agent.log());
+    assert_eq!(agent.exit_code(), 0, "{}", agent.log());
     assert_eq!(site.read("out").unwrap().lines().count(), 100);
     assert_eq!(agent.log().matches("line added").count(), 100, "{}", agent.log());
 }
@@ -201,7 +199,7 @@ fn debug_log_names_each_entry_that_a_purge_removes() {
     for (flags, verb) in [(&["--noop"][..], "would remove"), (&[], "removed")] {
         let debug = Some(("QUORATE_LOG", "quorate=debug"));
         let mut agent = site.agent_with(debug, &[flags, &once].concat());
-        assert_eq!(agent.exit_code(10), 0);
+        assert_eq!(agent.exit_code(), 0);
         let log = agent.log();
         for name in files.into_iter().chain(["d/tree/ with all its content"]) {
             assert!(log.contains(&site.fill(&format!("{verb} DIR/{name}"))), "{name}: {log}");

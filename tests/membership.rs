@@ -16,7 +16,9 @@ mod world;
 
 use world::World;
 
-/// The number of seeds to try if `QUORATE_SEEDS` is not set.
+/// The number of seeds to try in the quick tier.
+const FIRST_SEEDS: u64 = 40;
+/// The number of seeds to try in all, if `QUORATE_SEEDS` is not set.
 const SEEDS: u64 = 200;
 
 fn asked(name: &str) -> Option<u64> {
@@ -26,10 +28,17 @@ fn asked(name: &str) -> Option<u64> {
 
 #[test]
 fn hosts_form_one_cluster_of_the_desired_size() {
-    let seeds = match asked("QUORATE_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..asked("QUORATE_SEEDS").unwrap_or(SEEDS),
-    };
+    live(asked("QUORATE_SEED").map_or(0..FIRST_SEEDS, |seed| seed..seed + 1));
+}
+
+#[test]
+fn hosts_form_one_cluster_with_further_seeds() {
+    if asked("QUORATE_SEED").is_none() {
+        live(FIRST_SEEDS..asked("QUORATE_SEEDS").unwrap_or(SEEDS));
+    }
+}
+
+fn live(seeds: std::ops::Range<u64>) {
     println!("seeds {seeds:?}");
     let (mut changes, mut plans) = (0, 0);
     for seed in seeds {

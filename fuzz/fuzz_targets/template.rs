@@ -55,6 +55,7 @@ fuzz_target!(|text: &str| {
 
 /// Checks that two evaluations give the same value, and that the value is within the limits.
 fn bounded(template: &Template, vars: &Vars<'_>) {
+    assert_eq!(template.findings(Scope::Gather), template.findings(Scope::Gather));
     let value = template.value(vars);
     assert_eq!(template.value(vars), value);
     if let Ok(value) = &value {

@@ -16,7 +16,7 @@ use super::graph_file::{AfterRead, Change, GraphFile, Loaded, warn_each};
 use crate::diag::Diagnostic;
 use crate::engine::Event;
 use crate::exchange::collector::KnownExports;
-use crate::exchange::requests::health;
+use crate::exchange::collector::Problems;
 use crate::graph::{Collected, Graph};
 use crate::planner::{self, Input, Plan};
 use crate::yaml::Edit;
@@ -108,11 +108,12 @@ impl Agent {
     /// Runs the compiled graph in `plan`, unless that graph is already running. `view` holds the
     /// exports that the graph was compiled from.
     async fn run_plan(&mut self, view: &ExportsView, plan: Plan) {
-        let Plan { graph, is_whole, is_amended, messages, notes, pending_removals } = plan;
+        let Plan { graph, is_whole, is_amended, messages, problems, notes, pending_removals } =
+            plan;
         for note in &notes {
             tracing::debug!("{note}");
         }
-        self.note_collected(view, messages, pending_removals).await;
+        self.note_collected(view, messages, problems, pending_removals).await;
         // Let the engine know whether exports are still missing, so that it does not report
         // convergence too early.
         self.report_completeness().await;
@@ -318,6 +319,7 @@ impl Agent {
         &mut self,
         view: &ExportsView,
         messages: Vec<String>,
+        problems: Problems,
         pending_removals: Vec<Collected>,
     ) {
         for message in messages.iter().filter(|one| !self.desired.messages.contains(one)) {
@@ -329,7 +331,7 @@ impl Agent {
         collected_before::note(before, collected, host, &self.state_dir, noop).await;
         let gone = collected.iter().filter(|one| one.gone).map(|one| one.id.clone());
         self.executor.report_removals(gone.collect::<BTreeSet<_>>());
-        desired.template_failures = health::template_failures(&messages);
+        desired.problems = problems;
         desired.messages = messages;
         (desired.store_state, desired.exports_digest) = (view.state, view.digest.clone());
         if !noop && self.store.leases_expire() {

@@ -4,14 +4,21 @@
 
 use std::collections::HashSet;
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::event_loop::Agent;
 use super::exchange::StoreState;
 use super::executor::disk_sync::DiskSync;
 use super::{EXIT_DONE, EXIT_PARTIAL};
 use crate::engine::{Event, State, VertexView};
-use crate::exchange::convergence::{ConvergenceRecord, DeployStatus, FAILED_MAX};
-use crate::ident::{counted, shown};
+use crate::exchange::convergence::{ConvergenceRecord, DeployStatus, FAILED_MAX, Problem, WHY_MAX};
+use crate::ident::{counted, shown, shown_up_to};
+
+/// A busy host reports what it waits for after this delay. Finding the reason takes a look at all
+/// resources, which would be too slow after every event.
+const WAIT_DELAY: Duration = Duration::from_millis(500);
 
 /// Remembers the convergence state that the agent last sent to the engine or logged.
 pub(super) struct Convergence {
@@ -21,6 +28,10 @@ pub(super) struct Convergence {
     /// Whether the agent has logged its convergence and has been idle since then.
     is_logged: bool,
     failed: Mutex<FailedResources>,
+    /// The reason for not converging that the host reports to the cluster.
+    waits: Option<String>,
+    /// When to update `waits`.
+    pub(super) waits_due: Option<Instant>,
 }
 
 /// The cached names of failed resources. The list is rebuilt only after a resource has run or the
@@ -47,7 +58,13 @@ impl FailedResources {
 
 impl Default for Convergence {
     fn default() -> Self {
-        Convergence { is_complete: true, is_logged: false, failed: Mutex::default() }
+        Convergence {
+            is_complete: true,
+            is_logged: false,
+            failed: Mutex::default(),
+            waits: None,
+            waits_due: None,
+        }
     }
 }
 
@@ -55,7 +72,10 @@ impl Agent {
     /// Tells the engine whether the agent has finished exchanging exports and writing to disk. The
     /// engine starts its convergence timer only after both are finished.
     pub(super) async fn report_completeness(&mut self) {
-        let complete = self.has_exchanged() && self.is_on_disk() && self.is_deploy_saved();
+        let complete = self.has_exchanged()
+            && self.is_on_disk()
+            && self.is_deploy_saved()
+            && self.deploys.as_ref().is_none_or(|deploys| deploys.trouble().is_none());
         if complete != self.convergence.is_complete {
             self.convergence.is_complete = complete;
             self.feed(Event::Complete(complete)).await;
@@ -107,10 +127,15 @@ impl Agent {
         if self.has_settled() {
             return all;
         }
+        let trouble = self.deploys.as_ref().and_then(|deploys| deploys.trouble());
+        all.extend(trouble.map(|why| format!("cannot get the newest deploy, retrying: {why}")));
         let retried = |one: &VertexView<'_>| one.retry.is_some_and(|next| next.left.is_some());
         let open = (self.executor.engine.vertices())
             .filter(|one| matches!(one.state, State::Pending | State::Running) || retried(one));
         let running: HashSet<_> = self.executor.engine.running().map(|one| &one.resource).collect();
+        // The running resources come first, because the others usually wait for them.
+        let mut open: Vec<_> = open.collect();
+        open.sort_by_key(|one| !running.contains(&one.id.resource));
         for one in open {
             let what = match one.state {
                 State::Running => "is running",
@@ -155,23 +180,53 @@ impl Agent {
     }
 
     /// Publishes in the store whether this host has converged.
-    pub(super) fn publish_convergence(&self) {
+    pub(super) fn publish_convergence(&mut self) {
         // A restarted agent keeps its old status in the store until it knows which deploy to run.
         // But if the agent rejects a deploy, it publishes a new status immediately.
         let rejects = self.deploys.as_ref().is_some_and(|deploys| deploys.rejected.is_some());
         if self.cluster.is_none() || (self.is_undecided() && !rejects) {
+            self.convergence.waits_due = None;
             return;
         }
+        self.update_wait();
         let (generation, digest) = (self.executor.running.generation, &self.desired.exports_digest);
         let record = ConvergenceRecord::new(generation, digest, self.has_settled());
         self.exchange.publish_convergence(record.with_deploy(self.deploy_status()));
+    }
+
+    fn update_wait(&mut self) {
+        if self.has_settled() || self.deploys.is_none() {
+            (self.convergence.waits, self.convergence.waits_due) = (None, None);
+            return;
+        }
+        let now = Instant::now();
+        if *self.convergence.waits_due.get_or_insert(now + WAIT_DELAY) <= now {
+            let first = self.waits_for().into_iter().next();
+            self.convergence.waits = first.map(|why| shown_up_to(&why, WHY_MAX));
+            self.convergence.waits_due = None;
+        }
+    }
+
+    /// The number of exports that are not applied or not published.
+    pub(super) fn export_problems(&self) -> usize {
+        self.desired.problems.count + self.exchange.tasks.published.borrow().problems
+    }
+
+    /// The most important reason why `quorate status` fails on this host.
+    fn problem(&self) -> Option<Problem> {
+        match () {
+            () if self.exchange.distrusts_store() => Some(Problem::Store),
+            () if self.graph_file.error.is_some() => Some(Problem::Graph),
+            () if self.executor.engine.bad() > 0 => Some(Problem::Resources),
+            () => (self.export_problems() > 0).then_some(Problem::Exports),
+        }
     }
 
     /// Describes which deploy this host runs, and which resources failed. Failures are listed only
     /// once the host has converged. Until then, a failure may be temporary.
     pub(super) fn deploy_status(&self) -> DeployStatus {
         let (engine, follows) = (&self.executor.engine, self.deploys.is_some());
-        let unrendered = &self.desired.template_failures;
+        let unrendered = &self.desired.problems.template_failures;
         let is_final = follows && self.has_settled();
         let failures = if is_final { engine.bad() + unrendered.len() } else { 0 };
         let failed = match failures {
@@ -182,13 +237,17 @@ impl Agent {
                 failed.into_iter().chain(unrendered.iter().cloned()).take(FAILED_MAX).collect()
             }
         };
+        let running = self.graph_file.source.deploy.as_ref();
         DeployStatus {
             follows,
-            id: self.graph_file.source.deploy.as_ref().map(|one| one.id),
+            id: running.map(|one| one.id),
+            sha256: running.map(|one| one.sha256.clone()),
             rolled_back: self.deploys.as_ref().and_then(|deploys| deploys.rolled_back),
             rejected: self.deploys.as_ref().and_then(|deploys| deploys.rejected.clone()),
             failed,
             failures,
+            problem: self.problem().map(Into::into),
+            waits: self.convergence.waits.clone(),
         }
     }
 

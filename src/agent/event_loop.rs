@@ -7,7 +7,6 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::EXIT_FAILED;
 use super::convergence::Convergence;
 use super::deploys::{DeployEvent, DeployFollower};
 use super::desired::DesiredState;
@@ -20,6 +19,7 @@ use super::settings::Settings;
 use super::shutdown::signals::{SignalMeaning, Signals};
 use super::shutdown::stages::ShutdownStage;
 use super::shutdown::{Shutdown, TimeLimit};
+use super::{EXIT_FAILED, systemd};
 use crate::cluster::ClusterStatus;
 use crate::cluster::shell::AgentOrder;
 use crate::engine::Event;
@@ -136,6 +136,10 @@ impl Agent {
             }
             LoopEvent::Order(order) => self.take_order(order).await,
             LoopEvent::Signal(SignalMeaning::End(signal)) => {
+                if systemd::is_service() {
+                    systemd::ask_for_time();
+                    self.shutdown.limit_wait(Instant::now() + systemd::LONGEST_WAIT);
+                }
                 let event = self.shutdown.signal(signal);
                 self.feed_all(event).await;
             }
@@ -156,7 +160,11 @@ impl Agent {
     /// The time when the next timer of any component expires.
     fn next_due(&self) -> Option<Instant> {
         let look = self.desired.next_look(self.executor.clock.start);
-        [self.executor.next_due(), look, self.shutdown.deadline()].into_iter().flatten().min()
+        let waits = self.convergence.waits_due;
+        [self.executor.next_due(), look, waits, self.shutdown.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     async fn time_came(&mut self) {
@@ -166,6 +174,10 @@ impl Agent {
             Some(TimeLimit::MaxRuntime) => {
                 let event = self.shutdown.out_of_time(now);
                 self.feed_all(event).await;
+            }
+            Some(TimeLimit::Stop) => {
+                let event = self.shutdown.waited_too_long(now);
+                self.feed(event).await;
             }
             Some(TimeLimit::Runs) => self.executor.abandon(),
             None => {}

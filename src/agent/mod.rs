@@ -18,8 +18,9 @@ mod restart;
 mod settings;
 mod shutdown;
 mod startup;
+pub mod status;
 mod systemd;
-mod temporary_state;
+pub(crate) mod temporary_state;
 pub mod watch;
 
 pub use settings::{
@@ -49,6 +50,9 @@ pub const EXIT_PARTIAL: u8 = 5;
 const IDLE_THREAD: std::time::Duration = std::time::Duration::from_millis(100);
 /// How long a restart of the agent waits for Tokio's blocking tasks to end.
 const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);
+
+/// How often a write is tried again while the disk is full. No event reports free space.
+const FULL_DISK_RETRY: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Writes a text to standard error. Errors are ignored, since standard error may be closed.
 pub(crate) fn tell(text: impl std::fmt::Display) {

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::{EXIT_FAILED, tell, temporary_state};
+use crate::cluster::shell::etcd::process::THIS_PROGRAM;
 use crate::cluster::shell::{AgentOrder, recovery};
 use crate::ident::HostName;
 
@@ -31,11 +32,19 @@ pub(super) fn start(order: &AgentOrder, folder: &Path, host: &HostName) -> u8 {
     };
     tracing::info!("restarting the agent");
     let folder = temporary_state::hand_over_to(std::process::id(), folder);
-    let mut agent = Command::new(&program);
-    let why = agent
-        .args(std::env::args_os().skip(1))
-        .env(temporary_state::STATE_DIR_VARIABLE, folder)
-        .exec();
+    let exec = |file: &Path| {
+        Command::new(file)
+            .arg0(&program)
+            .args(std::env::args_os().skip(1))
+            .env(temporary_state::STATE_DIR_VARIABLE, &folder)
+            .exec()
+    };
+    let mut why = exec(&program);
+    // A recovered cluster has no other member, so its agent must come back in any case.
+    if matches!(order, AgentOrder::Recover { .. }) {
+        tracing::warn!(error = %why, "cannot start {}; keeping this version", program.display());
+        why = exec(Path::new(THIS_PROGRAM));
+    }
     tell(format_args!("error: cannot restart {}: {why}\n", program.display()));
     EXIT_FAILED
 }

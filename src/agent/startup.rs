@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -15,7 +15,7 @@ use super::desired::DesiredState;
 use super::event_loop::Agent;
 use super::exchange::{self, Exchange, ExchangeTasks, site};
 use super::executor::threads::relay::Relay;
-use super::executor::{EventSources, Executor, RunSurroundings, pending_refreshes};
+use super::executor::{EventSources, Executor, RunSurroundings};
 use super::graph_file::read::ParsedFile;
 use super::graph_file::{GraphFile, read};
 use super::requests::site::SiteRequests;
@@ -28,14 +28,14 @@ use super::shutdown::{Shutdown, third_signal};
 use super::temporary_state::TemporaryState;
 use super::watch::vertices::Watches;
 use super::watch::{CommandEvents, Commands, FileWatcher, WatchEvent};
-use super::{EXIT_FAILED, EXIT_REFUSED, systemd, tell};
+use super::{EXIT_FAILED, EXIT_REFUSED, FULL_DISK_RETRY, systemd, tell};
 use crate::cluster::leader::writes::NameClaim;
 use crate::cluster::shell::{StopMode, state_folder};
 use crate::cluster::{ClusterStatus, shell as cluster};
-use crate::engine::{Engine, Options};
 use crate::exchange::Site;
 use crate::exchange::convergence::ConvergenceRecord;
 use crate::ident::HostName;
+use crate::kind::process::environment;
 use crate::store::follow::{self, FollowEvent};
 use crate::store::memory::MemoryStore;
 use crate::store::{self, Store};
@@ -60,6 +60,7 @@ pub(super) enum End {
 pub(super) async fn run(settings: Settings) -> End {
     // Catch SIGHUP early, so that `systemctl reload` cannot kill an agent that is still starting.
     let _hangup = signal(SignalKind::hangup());
+    systemd::forbid_core_dumps();
     // Watch the file before reading it, so that no change during the start is missed.
     let watching = watch_sources(&settings).await;
     let source = match first_source(&settings) {
@@ -237,9 +238,10 @@ impl RunningAgent {
         log_start(&settings, &state_dir);
         let accepted = tasks.follower.accept.subscribe();
         let following = (&source.program.collect[..], accepted);
-        let deploys = DeployFollower::start(&settings, &store, &state_dir, following);
+        let cluster = membership.status();
+        let deploys = DeployFollower::start(&settings, &store, &state_dir, following, cluster);
         let desired = DesiredState::recall(&*store, &state_dir, settings.rules.is_some());
-        let engine = engine(&settings, &state_dir);
+        environment::prepare(&state_dir);
         let state_dir: Arc<Path> = Arc::from(state_dir);
         let Watching { watches, file_events, commands } = watching;
         let sources =
@@ -252,7 +254,7 @@ impl RunningAgent {
             is_graph_whole: true,
             is_graph_sure: false,
         };
-        let executor = Executor::new(&settings, engine, watches, sources, surroundings);
+        let executor = Executor::new(&settings, watches, sources, surroundings);
         let agent = Agent {
             state_dir,
             instance: folder.identity().instance,
@@ -298,7 +300,7 @@ impl RunningAgent {
         if shutdown.restart().is_none() {
             systemd::report_stop();
         }
-        executor.keep_refreshes(settings.noop).await;
+        executor.keep_refreshes().await;
         let mut stage = shutdown.stage;
         if stage == ShutdownStage::Killed {
             executor.runs.kill().await;
@@ -417,7 +419,13 @@ async fn membership(
         );
         folder.refuse_alone()?;
         folder.note_name(settings.named)?;
-        folder.keep_alone()?;
+        match folder.keep_alone() {
+            Err(error) if error.is_disk_full() => {
+                tracing::warn!("{error}. The agent keeps managing this host, and retries");
+                tokio::spawn(keep_later(Arc::downgrade(&folder)));
+            }
+            kept => kept?,
+        }
         let alone = Membership::Alone { _folder: folder.clone() };
         return Ok((alone, Arc::new(MemoryStore::standalone()), folder));
     };
@@ -425,6 +433,13 @@ async fn membership(
     let handle = handle.map_err(|refusal| explain_new_name(settings, refusal))?;
     let (store, folder) = (handle.store.clone(), handle.state.clone());
     Ok((Membership::Cluster(Box::new(handle)), store, folder))
+}
+
+/// Saves the identity of a standalone agent as soon as the disk has space.
+async fn keep_later(folder: Weak<state_folder::StateFolder>) {
+    while folder.upgrade().is_some_and(|folder| folder.keep_alone().is_err()) {
+        tokio::time::sleep(FULL_DISK_RETRY).await;
+    }
 }
 
 /// Replaces the error "the state directory belongs to another host" with "the machine was renamed".
@@ -445,7 +460,12 @@ fn explain_new_name(
 fn config(settings: &Settings, flags: ClusterSettings, state_dir: PathBuf) -> cluster::Config {
     let host = settings.host.clone();
     let named = settings.named;
-    cluster::Config { host, named, state_dir, flags, etcd_path: None, child_program: None }
+    let graph = match &settings.input {
+        Input::Yaml(path) if read::is_stream(path) => cluster::GraphSource::Stream,
+        Input::Yaml(_) => cluster::GraphSource::File,
+        Input::Empty => cluster::GraphSource::Deploys,
+    };
+    cluster::Config { host, named, state_dir, graph, flags, etcd_path: None, child_program: None }
 }
 
 /// Requires a loopback address for the metrics, unless `--insecure-network` is given. Metrics
@@ -510,15 +530,6 @@ async fn watch_sources(settings: &Settings) -> Result<Watching, Refusal> {
 fn signals() -> Result<Signals, Refusal> {
     let signals = Signals::new().and_then(|signals| third_signal::start().map(|()| signals));
     signals.map_err(|why| Refusal::failed(format!("cannot set up signal handling: {why}")))
-}
-
-fn engine(settings: &Settings, state_dir: &Path) -> Engine {
-    let mut engine =
-        Engine::new(Options { converged_after: settings.converged.map(|one| one.after) });
-    if !settings.noop {
-        engine.inherit_refreshes(pending_refreshes::recall(state_dir));
-    }
-    engine
 }
 
 fn log_start(settings: &Settings, state_dir: &Path) {

@@ -23,7 +23,7 @@ const MARK: &str = "temporary";
 
 /// During a restart through exec, this environment variable passes the temporary directory to the
 /// new agent.
-pub(super) const STATE_DIR_VARIABLE: &str = "QUORATE_STATE_AGAIN";
+pub(crate) const STATE_DIR_VARIABLE: &str = "QUORATE_STATE_AGAIN";
 
 /// How many times to try removing a directory. An attempt can fail if a task that is shutting down
 /// adds a file to the directory.

@@ -9,6 +9,7 @@ use crate::agent::Surroundings;
 use crate::agent::requests::socket;
 use crate::agent::requests::socket::Topic;
 use crate::ident::HostName;
+use crate::kind::process::environment::AGENT_VARIABLE;
 
 /// The flags that choose an agent.
 #[derive(clap::Args)]
@@ -73,6 +74,9 @@ impl Which {
             let others = socket_dirs(&around).into_iter().filter(|folder| belongs_to(folder, name));
             return usual.or_else(|why| others.flat_map(|one| ask(&one, topic)).next().ok_or(why));
         }
+        if let Some(Ok(found)) = starter().map(|folder| ask(&folder, topic)) {
+            return Ok(found);
+        }
         let mut answers: Vec<(PathBuf, String)> = socket_dirs(&around)
             .into_iter()
             .filter_map(|folder| Some((folder.clone(), socket::ask(&folder, topic).ok()?)))
@@ -92,6 +96,11 @@ impl Which {
             }
         }
     }
+}
+
+/// The state directory of the agent that has started this command, if an agent has.
+fn starter() -> Option<PathBuf> {
+    std::env::var_os(AGENT_VARIABLE).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
 /// The default state directory for this host name.
@@ -147,6 +156,7 @@ fn possible_state_dirs(around: &Surroundings) -> Vec<PathBuf> {
     let root = around.state_root();
     let mut folders = vec![root.clone()];
     folders.extend(around.state_directory.clone());
+    folders.extend(starter());
     folders.extend(subfolders(&root, ""));
     folders.extend(subfolders(&std::env::temp_dir(), "quorate-"));
     // Ignore directories that belong to other users. A socket in such a directory could send false

@@ -14,7 +14,8 @@ use super::agents::Which;
 use super::check::{self, Checked};
 use super::site;
 use crate::agent::requests::socket;
-use crate::agent::requests::socket::{Accept, Topic};
+use crate::agent::requests::socket::{Accept, Accepted, Topic};
+use crate::agent::status::Status;
 use crate::exchange::collector::trace::Explained;
 use crate::exchange::collector::{Input, trace};
 use crate::exchange::requests::document::ExportsDocument;
@@ -164,8 +165,7 @@ fn accept(args: &AcceptArgs) -> ExitCode {
         answer.map_err(|why| super::agents::no_answer(&folder, &why))
     });
     match result {
-        Ok(answer) => {
-            let doubted = answer.contains("\"doubted\":true");
+        Ok(Accepted { doubted, .. }) => {
             let text = match (&args.rule, doubted) {
                 (None, true) => {
                     "the agent now uses the current store; exports that are not in the store are \
@@ -218,8 +218,7 @@ fn explain_agent(which: &Which) -> Result<Vec<Explained>, Failure> {
 /// host, because an agent knows only its own collect rules.
 fn explain_host(which: &Which, host: &str) -> Result<Vec<Explained>, Failure> {
     let status = which.answer(Topic::Status).map_err(Some)?;
-    let status: serde_json::Value = serde_json::from_str(&status).unwrap_or_default();
-    if status["host"] == host {
+    if Status::parse(&status).is_ok_and(|status| status.host == host) {
         return explain_agent(which);
     }
     Err(Some(format!(

@@ -3,9 +3,12 @@
 use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use serde::Deserialize;
 use serde_json::Value;
 
-use crate::agent::executor::outcome::planned;
+use crate::agent::executor::outcome::describe;
+use crate::agent::status::{ResourceStatus, State, Status};
+use crate::kind::Outcome;
 
 /// A filter that limits which resources `quorate status` shows.
 #[derive(Clone, Debug, Default)]
@@ -22,17 +25,21 @@ impl Filter {
         self.failed || self.pattern.is_some()
     }
 
-    /// Removes from `status` the resources that do not match the filter.
-    pub(super) fn apply(&self, status: &mut Value) {
-        if let Some(all) = status["resources"].as_array_mut() {
-            all.retain(|one| self.shows(one));
+    /// Removes the resources that do not match the filter from a status. Works on the document, so
+    /// that keys which this version does not know are kept.
+    pub(super) fn apply(&self, document: &mut Value) {
+        if self.is_set()
+            && let Some(Value::Array(resources)) = document.get_mut("resources")
+        {
+            resources
+                .retain(|entry| self.shows(&Deserialize::deserialize(entry).unwrap_or_default()));
         }
     }
 
-    fn shows(&self, one: &Value) -> bool {
-        let id = one["id"].as_str().unwrap_or_default();
+    fn shows(&self, resource: &ResourceStatus) -> bool {
+        let id = &resource.id;
         let fits = self.pattern.as_deref().is_none_or(|pattern| matches_pattern(pattern, id));
-        fits && (!self.failed || matches!(one["state"].as_str(), Some("failed" | "blocked")))
+        fits && (!self.failed || resource.is_failed_or_blocked())
     }
 }
 
@@ -59,28 +66,30 @@ pub(super) fn now_ms() -> u64 {
 
 /// Formats the resource table. The columns are state, time in that state, next retry, origin, id,
 /// and an error or other note.
-pub(super) fn render(status: &Value, filter: &Filter, now_ms: u64) -> String {
+pub(super) fn render(status: &Status, filter: &Filter, now_ms: u64) -> String {
     let mut rows = vec![["STATE", "SINCE", "RETRY", "FROM", "RESOURCE"].map(str::to_owned)];
     let mut notes = vec![String::new()];
-    let all = status["resources"].as_array().into_iter().flatten();
-    for one in all.filter(|one| filter.shows(one)) {
-        let ago = one["since_ms"].as_u64().map(|then| span(now_ms.saturating_sub(then)));
-        let retry = one["next_retry_ms"].as_u64().map(|then| span(then.saturating_sub(now_ms)));
-        let from = names(&one["from"]);
+    for resource in status.resources.iter().filter(|resource| filter.shows(resource)) {
+        let ago = resource.since_ms.map(|then| span(now_ms.saturating_sub(then)));
+        let retry = resource.next_retry_ms.map(|then| span(then.saturating_sub(now_ms)));
+        let from = names(&resource.from);
         rows.push([
-            word(one, "state"),
+            replace_control_characters(&or_dash(&resource.state)),
             ago.unwrap_or_else(|| "-".to_owned()),
             retry.unwrap_or_else(|| "-".to_owned()),
             if from.is_empty() { "local".to_owned() } else { from },
-            word(one, "id"),
+            replace_control_characters(&or_dash(&resource.id)),
         ]);
-        let waits = names(&one["blocked_by"]);
+        let waits = names(&resource.blocked_by);
         let waits = (!waits.is_empty()).then(|| format!("waits for {waits}"));
-        let outcome = one["outcome"].as_str().map(|what| match one["state"].as_str() {
-            Some("would-change") => planned(what),
-            _ => what.to_owned(),
-        });
-        let message = one["error"].as_str().or(outcome.as_deref()).map(replace_control_characters);
+        let outcome = match &resource.outcome {
+            Some(text) if resource.state == State::WouldChange => {
+                describe(&Outcome::of_dry_run(text))
+            }
+            other => other.clone(),
+        };
+        let message = resource.error.as_deref().or(outcome.as_deref());
+        let message = message.map(replace_control_characters);
         notes.push(message.or(waits).unwrap_or_default());
     }
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
@@ -95,13 +104,13 @@ pub(super) fn render(status: &Value, filter: &Filter, now_ms: u64) -> String {
     out
 }
 
-fn word(one: &Value, key: &str) -> String {
-    replace_control_characters(one[key].as_str().unwrap_or("-"))
+/// Formats a value of the status. Returns `-` if the agent did not send the value.
+pub(super) fn or_dash(value: &impl ToString) -> String {
+    let text = value.to_string();
+    if text.is_empty() { "-".to_owned() } else { text }
 }
 
-fn names(list: &Value) -> String {
-    let names: Vec<&str> =
-        list.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+fn names(names: &[String]) -> String {
     replace_control_characters(&names.join(", "))
 }
 
@@ -150,7 +159,7 @@ mod tests {
     fn planned_change_is_not_shown_as_done() {
         let status = json!({"resources": [
             {"id": "file[/a]", "state": "would-change", "outcome": "content written"}]});
-        let table = render(&status, &Filter::default(), 0);
+        let table = render(&Status::from_json(&status), &Filter::default(), 0);
         assert!(table.ends_with("file[/a]  content would be written\n"), "{table}");
     }
 
@@ -162,12 +171,12 @@ mod tests {
             {"id": "noop[n]", "state": "ok", "error": null, "from": [], "since_ms": 14_999,
              "next_retry_ms": null, "outcome": "done"}]});
         assert_eq!(
-            render(&status, &Filter::default(), 15_000),
+            render(&Status::from_json(&status), &Filter::default(), 15_000),
             "\nSTATE   SINCE  RETRY  FROM    RESOURCE\n\
              failed  5s     1m     h2, h3  file[/a]  no \u{fffd}space\n\
              ok      0s     -      local   noop[n]   done\n"
         );
         let failed = Filter { failed: true, ..Filter::default() };
-        assert!(!render(&status, &failed, 0).contains("noop"));
+        assert!(!render(&Status::from_json(&status), &failed, 0).contains("noop"));
     }
 }

@@ -32,6 +32,7 @@ mod site;
 mod state;
 mod status;
 mod tls;
+mod variables;
 mod watch;
 
 /// The configuration was rejected, or a runtime error occurred.

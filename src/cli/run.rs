@@ -359,6 +359,9 @@ pub(super) fn run(args: Args, variables: Vec<(String, String)>) -> ExitCode {
     for advice in args.mgmt.warnings() {
         tracing::warn!("{advice}");
     }
+    for warning in super::variables::warnings() {
+        tracing::warn!("{warning}");
+    }
     match settings(args, variables) {
         Ok(settings) => ExitCode::from(agent::run(settings)),
         Err(refusal) => {

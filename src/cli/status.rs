@@ -8,9 +8,12 @@ use std::process::ExitCode;
 use serde_json::Value;
 
 use super::agents::Which;
-use super::listing::{self, Filter};
+use super::listing::{self, Filter, or_dash};
 use super::watch;
 use crate::agent::requests::socket::Topic;
+use crate::agent::status::{
+    ClusterView, Health, MemberView, ResourceStatus, State, Status, StoreState,
+};
 use crate::ident::counted;
 
 const EXAMPLES: &str = "\
@@ -87,6 +90,19 @@ pub(super) struct View {
     filter: Filter,
 }
 
+/// A status that an agent has sent.
+pub(super) struct Answer {
+    /// The whole document, including keys that this version does not know.
+    document: Value,
+    status: Status,
+}
+
+impl Answer {
+    pub(super) fn new(document: Value) -> Self {
+        Answer { status: Status::from_json(&document), document }
+    }
+}
+
 /// Runs the command.
 pub(super) fn run(args: &Args) -> ExitCode {
     let filter = Filter { pattern: args.resource.clone(), failed: args.failed };
@@ -102,51 +118,40 @@ pub(super) fn run(args: &Args) -> ExitCode {
     if args.watch {
         return watch::run(&folder, &view);
     }
-    let Ok(status) = serde_json::from_str::<Value>(&text) else {
+    let Ok(answer) = serde_json::from_str(&text).map(Answer::new) else {
         super::print_error(super::UNEXPECTED_ANSWER);
         return ExitCode::from(super::EXIT_FAILED);
     };
-    let shown = view.show(&status, listing::now_ms());
+    let shown = view.show(&answer, listing::now_ms());
     let written = super::exit_after(std::io::stdout().write_all(shown.as_bytes()));
     if written != ExitCode::SUCCESS {
         return written;
     }
-    let refused = status["graph"]["error"].is_string();
-    let bad =
-        refused || is_degraded(&status) || count(&status, "failed") + count(&status, "blocked") > 0;
+    let status = &answer.status;
+    let bad = status.graph.error.is_some()
+        || status.health == Health::Degraded
+        || status.resources.iter().any(ResourceStatus::is_failed_or_blocked);
     if bad { ExitCode::from(super::EXIT_FAILED) } else { ExitCode::SUCCESS }
 }
 
 impl View {
     /// Formats a status, with a final line break.
-    pub(super) fn show(&self, status: &Value, now_ms: u64) -> String {
+    pub(super) fn show(&self, answer: &Answer, now_ms: u64) -> String {
         if self.json {
-            let mut status = status.clone();
-            self.filter.apply(&mut status);
-            return format!("{status}\n");
+            let mut document = answer.document.clone();
+            self.filter.apply(&mut document);
+            return format!("{document}\n");
         }
-        let mut out = render(status);
+        let mut out = render(&answer.status);
         if self.wide {
-            out.push_str(&listing::render(status, &self.filter, now_ms));
+            out.push_str(&listing::render(&answer.status, &self.filter, now_ms));
         }
         out
     }
 }
 
-fn text<'a>(value: &'a Value, key: &str) -> &'a str {
-    value[key].as_str().unwrap_or("-")
-}
-
-fn count(status: &Value, state: &str) -> usize {
-    resources(status).filter(|one| one["state"] == state).count()
-}
-
-fn resources(status: &Value) -> impl Iterator<Item = &Value> {
-    status["resources"].as_array().into_iter().flatten()
-}
-
 /// Formats a status for users, with one fact per line.
-fn render(status: &Value) -> String {
+fn render(status: &Status) -> String {
     let mut out = String::new();
     let mut line = |key: &str, value: String| {
         // Replace control characters. Otherwise, text from another host could send escape sequences
@@ -155,44 +160,46 @@ fn render(status: &Value) -> String {
         // Writing to a string cannot fail.
         let _written = writeln!(out, "{key:<10} {value}");
     };
-    line("host", text(status, "host").to_owned());
-    let reason = status["reason"].as_str().map(|why| format!(" ({why})")).unwrap_or_default();
-    line("role", format!("{}{reason}", text(status, "role")));
-    if let Some(cluster) = status.get("cluster").filter(|one| !one.is_null()) {
+    line("host", or_dash(&status.host));
+    let reason = status.reason.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
+    line("role", format!("{}{reason}", or_dash(&status.role)));
+    if let Some(cluster) = &status.cluster {
         line("cluster", cluster_line(cluster));
-        for member in cluster["members"].as_array().into_iter().flatten() {
+        for member in &cluster.members {
             line("member", member_line(member));
         }
-        if let Some(note) = cluster["note"].as_str() {
-            line("note", note.to_owned());
+        if let Some(note) = &cluster.note {
+            line("note", note.clone());
         }
     }
-    let graph = &status["graph"];
-    let deploy = &status["deploy"];
-    let file = match (graph["file"].as_str(), deploy["id"].as_u64()) {
+    let graph = &status.graph;
+    let deploy = status.deploy.as_ref();
+    let file = match (&graph.file, deploy.and_then(|deploy| deploy.id)) {
         (Some(file), _) => format!(" from {file}"),
         (None, Some(id)) => format!(" from deploy {id}"),
         (None, None) => String::new(),
     };
-    line("graph", format!("{}{file}", text(graph, "name")));
-    if let Some(error) = graph["error"].as_str() {
+    line("graph", format!("{}{file}", graph.name.as_deref().unwrap_or("-")));
+    if let Some(error) = &graph.error {
         line("", format!("graph file rejected, the previous graph keeps running: {error}"));
-    } else if let Some(why) = deploy["rejected"]["why"].as_str() {
-        line("", format!("deploy {} rejected: {why}", deploy["rejected"]["id"]));
+    } else if let Some(rejected) = deploy.and_then(|deploy| deploy.rejected.as_ref()) {
+        line("", format!("deploy {} rejected: {}", rejected.id, rejected.why));
     }
     let deploys = deploys(status);
     if !deploys.is_empty() {
         line("deploys", deploys);
     }
-    if let Some(state @ ("syncing" | "stale")) = status["store"]["state"].as_str() {
+    if let Some(state @ (StoreState::Syncing | StoreState::Stale)) = status.store.state.known() {
+        let state = state.as_str();
         line("store", format!("{state}: exports of other hosts may be missing or outdated"));
     }
     line("resources", summary(status));
-    for one in resources(status).filter(|one| one["error"].is_string()) {
-        line("", format!("{} {}: {}", text(one, "id"), text(one, "state"), text(one, "error")));
+    for ResourceStatus { id, state, error, .. } in &status.resources {
+        let Some(error) = error else { continue };
+        line("", format!("{id} {state}: {error}"));
     }
-    for one in resources(status).filter(|one| one["changed_back"].is_number()) {
-        let (id, times) = (text(one, "id"), &one["changed_back"]);
+    for ResourceStatus { id, changed_back, .. } in &status.resources {
+        let Some(times) = changed_back else { continue };
         line(
             "",
             format!(
@@ -200,39 +207,34 @@ fn render(status: &Value) -> String {
             ),
         );
     }
-    for one in resources(status).filter(|one| one["state"] == "blocked") {
-        let by: Vec<&str> =
-            one["blocked_by"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-        line("", format!("{} waits for {}", text(one, "id"), by.join(", ")));
+    for resource in status.resources_in(State::Blocked) {
+        line("", format!("{} waits for {}", resource.id, resource.blocked_by.join(", ")));
     }
-    if status["exports"].as_u64().unwrap_or(0) + status["collected"].as_u64().unwrap_or(0) > 0 {
-        line(
-            "exchange",
-            format!("{} exported, {} collected", status["exports"], status["collected"]),
-        );
+    if status.exports > 0 || status.collected > 0 {
+        line("exchange", format!("{} exported, {} collected", status.exports, status.collected));
     }
-    for message in status["messages"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        line("", message.to_owned());
+    for message in &status.messages {
+        line("", message.clone());
     }
-    if is_degraded(status) {
-        let what = match status["held"].as_u64().unwrap_or(0) {
+    if status.health == Health::Degraded {
+        let what = match status.held {
             0 => "the store was replaced or went back to older data".to_owned(),
             1 => "1 export not applied or not published".to_owned(),
             n => format!("{n} exports not applied or not published"),
         };
         line("health", format!("degraded: {what}"));
     }
-    line("converged", if status["converged"] == true { "yes" } else { "no" }.to_owned());
+    line("converged", if status.converged { "yes" } else { "no" }.to_owned());
     convergence_obstacles(status).into_iter().for_each(|what| line("", what));
     out
 }
 
 /// Lists which hosts run which deploy, newest deploy first. For example, `3: h1 h2, 2: h3` means
 /// that h1 and h2 run deploy 3, and h3 runs deploy 2.
-fn deploys(status: &Value) -> String {
+fn deploys(status: &Status) -> String {
     let mut hosts: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
-    for (host, id) in status["deploys"].as_object().into_iter().flatten() {
-        hosts.entry(id.as_u64().unwrap_or_default()).or_default().push(host);
+    for (host, id) in status.deploys.iter().flatten() {
+        hosts.entry(*id).or_default().push(host);
     }
     let one = |(id, hosts): (&u64, &Vec<&str>)| match id {
         0 => format!("none: {}", hosts.join(" ")),
@@ -245,9 +247,8 @@ fn deploys(status: &Value) -> String {
 }
 
 /// Returns the first few reasons why the host has not converged.
-fn convergence_obstacles(status: &Value) -> Vec<String> {
-    let all = status["waits_for"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let mut all: Vec<String> = all.map(str::to_owned).collect();
+fn convergence_obstacles(status: &Status) -> Vec<String> {
+    let mut all = status.waits_for.clone();
     let more = all.len().saturating_sub(MAX_OBSTACLES);
     all.truncate(MAX_OBSTACLES);
     if more > 0 {
@@ -256,34 +257,34 @@ fn convergence_obstacles(status: &Value) -> Vec<String> {
     all
 }
 
-/// Whether the agent reports a problem with exports. For example, the agent could not publish an
-/// export, or did not apply a collected export.
-fn is_degraded(status: &Value) -> bool {
-    status["health"] == "degraded"
-}
-
-fn cluster_line(cluster: &Value) -> String {
-    let members = cluster["members"].as_array().map_or(&[][..], Vec::as_slice);
-    let voters = members.iter().filter(|one| one["role"] == "voter").count();
-    let up = members.iter().filter(|one| one["role"] == "voter" && one["up"] == true).count();
+fn cluster_line(cluster: &ClusterView) -> String {
+    let voters = counted(cluster.voters().count(), "voter");
+    let up = cluster.voters().filter(|voter| voter.up).count();
     // After a restart, the agent does not know the desired number of voters until the cluster has a
     // quorum.
-    let wanted = cluster["desired"].as_u64().map(|n| format!(", desired {n}")).unwrap_or_default();
-    format!("{up} of {} up{wanted}, leader {}", counted(voters, "voter"), text(cluster, "leader"))
+    let wanted = cluster.desired.map(|n| format!(", desired {n}")).unwrap_or_default();
+    format!("{up} of {voters} up{wanted}, leader {}", cluster.leader.as_deref().unwrap_or("-"))
 }
 
-fn member_line(member: &Value) -> String {
-    let client = member["client"][0].as_str().unwrap_or("-");
-    let state = if member["up"] == true { "up" } else { "down" };
-    let leader = if member["leader"] == true { ", leader" } else { "" };
-    format!("{} {} {state}{leader}, {client}", text(member, "host"), text(member, "role"))
+fn member_line(member: &MemberView) -> String {
+    let client = member.client.first().map_or("-", String::as_str);
+    let state = if member.up { "up" } else { "down" };
+    let leader = if member.leader { ", leader" } else { "" };
+    format!("{} {} {state}{leader}, {client}", member.host, or_dash(&member.role))
 }
 
-fn summary(status: &Value) -> String {
-    const STATES: [&str; 6] = ["ok", "would-change", "running", "pending", "failed", "blocked"];
+fn summary(status: &Status) -> String {
+    const STATES: [State; 6] = [
+        State::Ok,
+        State::WouldChange,
+        State::Running,
+        State::Pending,
+        State::Failed,
+        State::Blocked,
+    ];
     let parts: Vec<String> = STATES
-        .iter()
-        .map(|state| (count(status, state), state))
+        .into_iter()
+        .map(|state| (status.resources_in(state).count(), state))
         .filter(|(n, _)| *n > 0)
         .map(|(n, state)| format!("{n} {state}"))
         .collect();
@@ -296,9 +297,13 @@ mod tests {
 
     use super::*;
 
+    fn rendered(document: &Value) -> String {
+        render(&Status::from_json(document))
+    }
+
     #[test]
     fn status_shows_the_errors_of_failed_resources() {
-        let shown = render(&json!({
+        let shown = rendered(&json!({
             "host": "h1", "role": "standalone", "graph": {"name": "site", "file": "/x.yaml"},
             "converged": true, "resources": [
                 {"id": "file[/a/b]", "state": "failed",
@@ -316,7 +321,7 @@ mod tests {
     fn status_shows_conflicting_exports_after_convergence() {
         let held = "XC01 file[motd] is left unchanged, because the exports from web1 and \
                     web2 differ in content";
-        let shown = render(&json!({
+        let shown = rendered(&json!({
             "host": "h1", "converged": true, "health": "degraded", "held": 1,
             "messages": [held], "resources": []}));
         let end = "\nhealth     degraded: 1 export not applied or not published\n\
@@ -326,7 +331,7 @@ mod tests {
 
     #[test]
     fn status_shows_pending_work_and_repeated_changes() {
-        let shown = render(&json!({
+        let shown = rendered(&json!({
             "host": "h1", "converged": false, "waits_for": ["a", "b", "c", "d", "e"],
             "resources": [{"id": "kv[k]", "state": "ok", "changed_back": 12}]}));
         assert!(
@@ -342,7 +347,7 @@ mod tests {
 
     #[test]
     fn status_shows_which_host_runs_which_deploy() {
-        let shown = render(&json!({
+        let shown = rendered(&json!({
             "host": "h1", "graph": {"name": "site", "file": null}, "converged": true,
             "deploy": {"follows": true, "id": 2, "rejected": {"id": 3, "why": "no kind `x`"}},
             "deploys": {"h1": 2, "h2": 3, "h3": 2, "h4": 0}}));
@@ -353,6 +358,21 @@ mod tests {
 
     #[test]
     fn status_of_another_version_is_still_shown() {
-        assert!(render(&json!({"v": 9})).starts_with("host       -\n"));
+        assert!(rendered(&json!({"v": 9})).starts_with("host       -\n"));
+    }
+
+    #[test]
+    fn unknown_role_is_shown_as_the_agent_sent_it() {
+        assert!(rendered(&json!({"role": "witness"})).contains("\nrole       witness\n"));
+    }
+
+    #[test]
+    fn filtered_json_keeps_unknown_keys() {
+        let filter = Filter { pattern: None, failed: true };
+        let view = View { json: true, wide: true, filter };
+        let text = r#"{"new":1,"resources":[{"state":"ok"},{"new":2,"state":"failed"}]}"#;
+        let answer = Answer::new(serde_json::from_str(text).unwrap());
+        let shown = view.show(&answer, 0);
+        assert_eq!(shown, "{\"new\":1,\"resources\":[{\"new\":2,\"state\":\"failed\"}]}\n");
     }
 }

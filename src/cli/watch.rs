@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::listing::now_ms;
-use super::status::View;
+use super::status::{Answer, View};
 use crate::agent::requests::socket;
 use crate::agent::requests::socket::Topic;
 use crate::agent::tell;
@@ -71,7 +71,7 @@ async fn follow(folder: &Path, view: &View) -> std::io::Result<StreamEnd> {
                     if let Some(why) = line.get("error").and_then(Value::as_str) {
                         return Ok(StreamEnd::Rejected(why.to_owned()));
                     }
-                    screen.take(line)?;
+                    screen.take(Answer::new(line))?;
                 }
             },
             _ = interrupt.recv() => return Ok(StreamEnd::Interrupted),
@@ -117,7 +117,7 @@ impl Lines {
 struct Screen<'a> {
     view: &'a View,
     terminal: bool,
-    last: Option<Value>,
+    last: Option<Answer>,
     shown: BTreeSet<String>,
 }
 
@@ -131,7 +131,7 @@ impl<'a> Screen<'a> {
         self.terminal && self.view.wide
     }
 
-    fn take(&mut self, status: Value) -> std::io::Result<()> {
+    fn take(&mut self, status: Answer) -> std::io::Result<()> {
         self.last = Some(status);
         self.draw()
     }

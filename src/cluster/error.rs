@@ -302,6 +302,11 @@ pub enum StartError {
 }
 
 impl StartError {
+    /// Whether a write has failed because the disk or the user's quota is full.
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, StartError::Io { source, .. } if is_disk_full(source))
+    }
+
     /// The agent's exit code: 2 for wrong options, 1 for an error of the system, and 3 for all
     /// other reasons.
     pub fn exit_code(&self) -> u8 {
@@ -312,4 +317,9 @@ impl StartError {
             _ => 3,
         }
     }
+}
+
+/// Whether this error means that the disk or the user's quota is full.
+pub(crate) fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -12,6 +12,7 @@ pub mod leave;
 pub mod member_id;
 pub mod membership;
 pub mod name_claim;
+pub mod protections;
 pub mod quorum;
 pub mod records;
 pub mod recovery;
@@ -25,5 +26,6 @@ pub mod tls;
 pub mod topology;
 
 pub use error::StartError;
+pub(crate) use error::is_disk_full;
 
 pub use self::topology::status::{ClusterStatus, ClusterView, MemberView, Role};

@@ -3,6 +3,8 @@
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
+/// The longest planned absence of a host, in seconds.
+pub const LONGEST_ABSENCE: u64 = 7 * DAY;
 
 /// Formats a Unix timestamp as a time of day, such as `10:31 UTC`.
 pub fn clock(at: u64) -> String {
@@ -53,7 +55,7 @@ pub fn parse_span(text: &str) -> Result<u64, String> {
     let count: u64 =
         digits.parse().map_err(|_| "expected a number and a unit, as in 90s, 30m or 2h")?;
     match count.checked_mul(unit) {
-        Some(seconds) if seconds <= 7 * DAY => Ok(seconds),
+        Some(seconds) if seconds <= LONGEST_ABSENCE => Ok(seconds),
         _ => Err("the maximum is one week; for a longer absence, remove the host from the cluster"
             .to_owned()),
     }

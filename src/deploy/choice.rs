@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thiserror::Error;
 
-use super::record::{self, DeployRecord, RunningDeploy};
+use super::record::{self, Before, DeployRecord, RunningDeploy};
 use crate::ident::{HostName, shown};
 use crate::matching::Globs;
 use crate::store::{Change, Entry};
@@ -16,6 +16,9 @@ use crate::store::{Change, Entry};
 const KEPT: usize = 50;
 /// The maximum total size of the deploys that the store keeps, in bytes.
 const KEPT_BYTES: u64 = 256 << 20;
+/// How far a number that a host reports may lie above the stored deploys, and still count. Without
+/// this limit, one false report could use up all numbers.
+const AHEAD_MAX: u64 = 1_000_000;
 
 /// The deploys in the store, by number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,6 +26,8 @@ pub struct Deploys {
     known: BTreeMap<u64, DeployRecord>,
     /// The numbers of the deploys whose format is unknown to this version of quorate.
     unknown: BTreeSet<u64>,
+    /// The numbers of the records that are in no format at all.
+    damaged: BTreeSet<u64>,
 }
 
 /// The deploy that a host runs next.
@@ -71,6 +76,9 @@ pub enum Refused {
     /// The store holds a deploy that this version of quorate cannot read. A newer version wrote it.
     #[error("deploy {0} has a newer format; update quorate on this machine")]
     NewFormat(u64),
+    /// The highest possible number is taken.
+    #[error("no deploy number is left; restore a snapshot from before deploy {}", u64::MAX)]
+    NoNumber,
     /// An earlier deploy with the same content was rolled back.
     #[error(
         "these files match deploy {id}, which was rolled back by {}; fix the files, or pass \
@@ -103,6 +111,34 @@ pub enum RollbackRefused {
     /// The target is already the current deploy: no later deploy is left to roll back.
     #[error("cannot return to deploy {0}: it is already the current deploy")]
     Newest(u64),
+    /// This version of quorate cannot read the record of a deploy that the rollback would undo.
+    #[error(
+        "cannot roll back: the record of deploy {0} is damaged or too new; fetch the files that \
+         you want with `quorate deploy get`, and deploy them"
+    )]
+    Unreadable(u64),
+    /// A host would not get the deploy that it had.
+    #[error(
+        "cannot roll back: {host} {}, but would get {}; deploy the files that you want, or name a \
+         deploy for {host} from `quorate deploy list`, as in `quorate deploy rollback NUMBER`",
+        match had {
+            Some(id) => format!("had {}", deploy_named(*id)),
+            None => "may have had a deploy that the store no longer keeps".to_owned(),
+        },
+        deploy_named(*gets)
+    )]
+    Inexact {
+        /// The host.
+        host: HostName,
+        /// The deploy that the host had, or 0 for none. `None` if the records do not tell.
+        had: Option<u64>,
+        /// The deploy that the host would get, or 0 for none.
+        gets: u64,
+    },
+}
+
+fn deploy_named(id: u64) -> String {
+    if id == 0 { "no deploy".to_owned() } else { format!("deploy {id}") }
 }
 
 impl Deploys {
@@ -121,6 +157,7 @@ impl Deploys {
                 if let Some(id) = record::id_of(key) {
                     self.known.remove(&id);
                     self.unknown.remove(&id);
+                    self.damaged.remove(&id);
                 }
             }
         }
@@ -128,13 +165,11 @@ impl Deploys {
 
     fn put(&mut self, entry: &Entry) {
         let Some(id) = record::id_of(&entry.key) else { return };
-        self.unknown.remove(&id);
+        self.change(&Change::Delete { key: entry.key.clone() });
         match DeployRecord::decode(&entry.value) {
             Some(record) => drop(self.known.insert(id, record)),
-            None => {
-                self.known.remove(&id);
-                self.unknown.insert(id);
-            }
+            None if record::is_newer(&entry.value) => drop(self.unknown.insert(id)),
+            None => drop(self.damaged.insert(id)),
         }
     }
 
@@ -158,7 +193,7 @@ impl Deploys {
 
     /// Whether there is a deploy with this number, even in an unknown format.
     pub fn is_known(&self, id: u64) -> bool {
-        self.known.contains_key(&id) || self.unknown.contains(&id)
+        self.known.contains_key(&id) || self.unknown.contains(&id) || self.damaged.contains(&id)
     }
 
     /// The newest deploy that was not rolled back, even if it targets only some hosts.
@@ -169,6 +204,32 @@ impl Deploys {
     /// The deploy that this host should run.
     pub fn of_host(&self, host: &HostName) -> Option<(u64, &DeployRecord)> {
         self.iter().rfind(|(_, one)| one.rolled_back.is_none() && one.is_for(host))
+    }
+
+    /// Whether the store has this deploy. Agents of older versions report no digest.
+    pub fn has(&self, id: u64, sha256: Option<&str>) -> bool {
+        let is_same = |record: &DeployRecord| sha256.is_none_or(|sha256| sha256 == record.sha256);
+        self.get(id).is_some_and(is_same) || self.unknown.contains(&id)
+    }
+
+    /// The deploys that were not rolled back, the oldest first.
+    pub fn active(&self) -> impl DoubleEndedIterator<Item = (u64, &DeployRecord)> {
+        self.iter().filter(|(_, record)| record.rolled_back.is_none())
+    }
+
+    /// Returns a copy without these deploys.
+    #[must_use]
+    pub fn without(&self, ids: &[u64]) -> Self {
+        let mut deploys = self.clone();
+        deploys.known.retain(|id, _| !ids.contains(id));
+        deploys
+    }
+
+    /// Summarises which deploy each host has now, for the record of the next deploy.
+    pub fn before(&self, hosts: impl Iterator<Item = (HostName, Option<u64>)>) -> Before {
+        let all = self.active().rfind(|(_, record)| record.on.is_none()).map_or(0, |(id, _)| id);
+        let hosts = hosts.map(|(host, id)| (host.to_string(), id.unwrap_or_default()));
+        Before { all, hosts: hosts.filter(|(_, id)| *id != all).collect() }
     }
 
     /// The newest rolled-back deploy that targets this host.
@@ -205,10 +266,18 @@ impl Deploys {
 
     /// Returns the number for the next deploy: one more than the highest number in use. A deploy's
     /// number is in use while the deploy is in the store, or while a host still runs it. The
-    /// parameter `running` lists the deploys that hosts run.
+    /// parameter `running` lists the numbers that hosts report. Implausible ones are ignored.
     pub fn next_id(&self, running: impl IntoIterator<Item = u64>) -> u64 {
-        let known = self.known.keys().chain(&self.unknown).copied().chain(running);
-        known.max().unwrap_or_default().saturating_add(1)
+        let stored = self
+            .known
+            .keys()
+            .chain(&self.unknown)
+            .chain(&self.damaged)
+            .copied()
+            .max()
+            .unwrap_or_default();
+        let plausible = running.into_iter().filter(|id| id.saturating_sub(stored) <= AHEAD_MAX);
+        plausible.fold(stored, u64::max).saturating_add(1)
     }
 
     /// Decides how to deploy a directory. There are three possible results: create a new deploy,
@@ -252,6 +321,7 @@ impl Deploys {
         });
         match rolled_back.filter(|_| !again) {
             Some(refused) => Err(refused),
+            None if self.is_known(u64::MAX) => Err(Refused::NoNumber),
             None => Ok(Submission::Store),
         }
     }
@@ -265,6 +335,10 @@ impl Deploys {
     /// See [`RollbackRefused`].
     pub fn roll_back(&self, to: Option<u64>) -> Result<Vec<u64>, RollbackRefused> {
         let open = self.iter().filter(|(_, one)| one.rolled_back.is_none());
+        let unreadable = self.unknown.last().max(self.damaged.last()).copied();
+        if let Some(id) = unreadable.filter(|id| Some(*id) > self.newest().map(|(id, _)| id)) {
+            return Err(RollbackRefused::Unreadable(id));
+        }
         let Some(to) = to else {
             let (newest, _) = self.newest().ok_or(RollbackRefused::Nothing)?;
             return Ok(vec![newest]);
@@ -277,31 +351,89 @@ impl Deploys {
         if later.is_empty() { Err(RollbackRefused::Newest(to)) } else { Ok(later) }
     }
 
-    /// Returns the old deploys that can be removed. A deploy stays if it is in `running`, or if one
-    /// of `hosts` should run it.
+    /// Checks that undoing the deploys `ids` gives each of `hosts` the deploy that it had. `to` is
+    /// the deploy that the user wants to return to.
+    ///
+    /// # Errors
+    /// A host had another deploy: the store no longer keeps it, or the host had rejected the one
+    /// that it would get.
+    pub fn check_return<'a>(
+        &self,
+        ids: &[u64],
+        to: Option<u64>,
+        hosts: impl Iterator<Item = &'a HostName>,
+    ) -> Result<(), RollbackRefused> {
+        // `rollback 7` returns to the moment after deploy 7, and `rollback` to the moment before
+        // the newest deploy. In both cases, that deploy's record says what the hosts had.
+        let Some(moment) = to.or(ids.first().copied()) else { return Ok(()) };
+        let (after, before) =
+            (self.without(ids), self.get(moment).and_then(|it| it.before.as_ref()));
+        for host in hosts.filter(|host| self.of_host(host).is_some_and(|(id, _)| ids.contains(&id)))
+        {
+            let gets = after.of_host(host).map_or(0, |(id, _)| id);
+            let had = match before {
+                // The next record tells whether the host had rejected that deploy.
+                _ if to == Some(gets) => {
+                    let next = ids.first().and_then(|id| self.get(*id)?.before.as_ref());
+                    let had = next.and_then(|next| next.hosts.get(host.as_str()).copied());
+                    Some(had.map_or(gets, |had| had.min(gets)))
+                }
+                // A host that is not listed may have joined later, and then gets what targets it.
+                Some(Before { all, hosts }) => {
+                    Some(hosts.get(host.as_str()).copied().unwrap_or(gets.max(*all)))
+                }
+                // Without such a record, any missing number may have been a deploy for this host.
+                None => (gets + 1..moment).all(|id| self.is_known(id)).then_some(gets),
+            };
+            if had != Some(gets) {
+                return Err(RollbackRefused::Inexact { host: host.clone(), had, gets });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the old deploys that can be removed. A deploy stays if it is in `running`, if one of
+    /// `hosts` should run it, or if a rollback to a kept deploy would give it to a host.
     pub fn removable(&self, hosts: &[HostName], running: &BTreeSet<u64>) -> Vec<u64> {
         let wanted = hosts.iter().filter_map(|host| self.of_host(host)).map(|(id, _)| id);
         // Also keep the newest deploy that targets all hosts: a host that joins later needs it.
         let open = || self.iter().rev().filter(|(_, one)| one.rolled_back.is_none());
         let for_all = open().find(|(_, one)| one.on.is_none()).or_else(|| open().next());
         let for_all = for_all.map(|(id, _)| id);
-        let needed: BTreeSet<u64> = running.iter().copied().chain(wanted).chain(for_all).collect();
+        let mut needed: BTreeSet<u64> =
+            running.iter().copied().chain(wanted).chain(for_all).collect();
         let (mut count, mut bytes) = (0, 0_u64);
-        let old = self.iter().rev().filter(|(id, one)| {
+        let (kept, old): (Vec<_>, Vec<_>) = self.iter().rev().partition(|(_, record)| {
             count += 1;
-            bytes = bytes.saturating_add(one.size);
-            (count > KEPT || bytes > KEPT_BYTES) && !needed.contains(id)
+            bytes = bytes.saturating_add(record.size);
+            count <= KEPT && bytes <= KEPT_BYTES
         });
-        old.map(|(id, _)| id).collect()
+        // A failed step may still undo the newest deploy.
+        if let Some(Before { all, hosts }) = self.newest().and_then(|(_, it)| it.before.as_ref()) {
+            needed.extend(hosts.values().chain([all]));
+        }
+        let partial = |record: &&DeployRecord| record.on.is_some() && record.rolled_back.is_none();
+        for record in kept.iter().map(|(_, record)| *record).filter(partial) {
+            let Some(Before { all, hosts }) = &record.before else { continue };
+            let is_left =
+                |host: &str| HostName::parse(host).is_ok_and(|host| !record.is_for(&host));
+            needed.insert(*all);
+            needed.extend(hosts.iter().filter(|(host, _)| is_left(host)).map(|(_, id)| *id));
+        }
+        old.into_iter().map(|(id, _)| id).filter(|id| !needed.contains(id)).collect()
     }
 }
 
 impl DeployRecord {
     /// Whether the deploy targets `host`. Invalid patterns select no host.
     pub fn is_for(&self, host: &HostName) -> bool {
-        self.on
-            .as_ref()
-            .is_none_or(|on| Globs::new(on).is_ok_and(|patterns| patterns.matches(host.as_str())))
+        let Some(on) = &self.on else { return true };
+        // A list can name a thousand hosts, and compiling so many patterns is slow.
+        let is_name = |text: &String| !text.contains(['*', '?', '[', '{', '\\']);
+        match on.iter().all(is_name) {
+            true => on.iter().any(|name| name == host.as_str()),
+            false => Globs::new(on).is_ok_and(|patterns| patterns.matches(host.as_str())),
+        }
     }
 }
 
@@ -424,5 +556,63 @@ mod tests {
         large.known.values_mut().for_each(|one| one.size = 200 << 20);
         assert_eq!(large.removable(&[host("h1")], &BTreeSet::new()), [2, 1]);
         assert_eq!(large.removable(&[host("h9")], &BTreeSet::new()), [2, 1], "c is newer");
+    }
+
+    #[test]
+    fn implausible_number_of_a_host_is_ignored() {
+        let all = deploys(&[("a", &[], false)]);
+        assert_eq!(all.next_id([7, u64::MAX, u64::MAX - 1]), 8);
+        let full = all.with([(u64::MAX, DeployRecord::new("b", 1, 1, "ann@h1", 7))]);
+        assert_eq!(full.submit("c", None, (false, None)), Err(Refused::NoNumber));
+    }
+
+    /// Deploys to these hosts in turn, and removes old deploys as the command does. `*` is all.
+    fn history(targets: &[&str], hosts: &[HostName]) -> Deploys {
+        let mut all = Deploys::default();
+        for (id, on) in (1..).zip(targets) {
+            let has = |host: &HostName| (host.clone(), all.of_host(host).map(|(id, _)| id));
+            let record = DeployRecord {
+                on: (*on != "*").then(|| vec![(*on).to_owned()]),
+                before: Some(all.before(hosts.iter().map(has))),
+                ..DeployRecord::new("x", 1, 1, "ann@h1", 7)
+            };
+            all = all.with([(id, record)]);
+            all = all.without(&all.removable(hosts, &BTreeSet::new()));
+        }
+        all
+    }
+
+    #[test]
+    fn newest_deploy_can_be_undone_after_old_ones_went() {
+        let hosts = [host("h1"), host("h2")];
+        let all = history(&[&["*", "h2"][..], &["h1"; 60]].concat(), &hosts);
+        let mut all = all.with([(63, history(&["*", "h2", "*"], &hosts).known[&3].clone())]);
+        all.known.range_mut(3..63).for_each(|(_, record)| record.before = None);
+        assert!(!all.removable(&hosts, &BTreeSet::new()).contains(&2));
+    }
+
+    #[test]
+    fn rollback_to_a_kept_deploy_is_exact_after_old_ones_went() {
+        let hosts = [host("h1"), host("h2")];
+        let targets = [&["*", "h2"][..], &["h1"; 60], &["h2", "h1"]].concat();
+        let all = history(&targets, &hosts);
+        assert_eq!(all.iter().count(), KEPT + 2, "deploys 1 and 2 stay");
+        for to in 15..=62 {
+            let ids = all.roll_back(Some(to)).unwrap();
+            assert_eq!(all.check_return(&ids, Some(to), hosts.iter()), Ok(()));
+            assert_eq!(all.without(&ids).of_host(&hosts[1]).map(|(id, _)| id), Some(2));
+        }
+    }
+
+    #[test]
+    fn rollback_is_refused_if_a_host_would_get_another_deploy() {
+        let hosts = [host("h1"), host("h2")];
+        let mut all = history(&["*", "h2", "h1", "h2"], &hosts).without(&[2]);
+        let refused = |had| Err(RollbackRefused::Inexact { host: host("h2"), had, gets: 1 });
+        assert_eq!(all.check_return(&[4], None, hosts.iter()), refused(Some(2)));
+        assert_eq!(all.check_return(&[4], Some(3), hosts.iter()), refused(Some(2)));
+        assert_eq!(all.check_return(&[3, 4], Some(1), hosts.iter()), Ok(()));
+        all.known.values_mut().for_each(|record| record.before = None);
+        assert_eq!(all.check_return(&[4], Some(3), hosts.iter()), refused(None));
     }
 }

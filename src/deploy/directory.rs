@@ -216,7 +216,7 @@ impl Directory {
 }
 
 /// The default graph file. A host runs this file if the deploy has no `HOST.yaml` for that host.
-const SITE_FILE: &str = "site.yaml";
+pub const SITE_FILE: &str = "site.yaml";
 
 impl fmt::Debug for Directory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -265,7 +265,7 @@ fn check_path(path: &str) -> Result<(), DirectoryError> {
 }
 
 /// The parent directories of a relative path. For `a/b/c`, these are `a` and `a/b`.
-fn parents(path: &str) -> impl Iterator<Item = &str> {
+pub(super) fn parents(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').map(|(at, _)| &path[..at])
 }
 

@@ -4,6 +4,7 @@
 //! applies the newest deploy that targets its host. These modules do no input or output.
 
 mod choice;
+pub mod contents;
 mod directory;
 mod inputs;
 pub mod preview;
@@ -13,11 +14,12 @@ mod steps;
 
 pub use self::choice::{Deploys, Next, Refused, RollbackRefused, Submission};
 pub use self::directory::{
-    BYTES_MAX, Directory, DirectoryError, FILES_MAX, PATH_BYTES_MAX, SourceFile, check_limits,
+    BYTES_MAX, Directory, DirectoryError, FILES_MAX, PATH_BYTES_MAX, SITE_FILE, SourceFile,
+    check_limits,
 };
 pub use self::inputs::Input;
 pub use self::record::{
-    Checkout, DeployRecord, PIECE_BYTES, RolledBack, RunningDeploy, data_key, data_of, data_prefix,
-    deployer_key, id_of, key, prefix,
+    Before, Checkout, DeployRecord, PIECE_BYTES, RolledBack, RunningDeploy, data_key, data_of,
+    data_prefix, deployer_key, id_of, key, prefix,
 };
-pub use self::steps::{Step, StepError, stages};
+pub use self::steps::{Changes, Step, StepError, stages};

@@ -5,19 +5,25 @@
 //! collects. One pass is enough, because collected resources are never exported again. The preview
 //! assumes that every resource succeeds.
 
+mod purge;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::purge::{Deleted, below_files, deleted};
+use super::Changes;
+use super::directory::digest;
 use crate::diag::Diagnostic;
 use crate::exchange::collector::KnownExports;
 use crate::exchange::publish::plan::WantedExport;
 use crate::exchange::{Content, Export, Exports, Site};
-use crate::graph::{Graph, Program, Vertex};
+use crate::graph::{EdgeOrigin, Graph, Program, ResourceSpec, Vertex};
 use crate::ident::{HostName, ResourceId};
+use crate::kind::file::template;
 use crate::matching::ThisHost;
 use crate::planner::{self, Input, Overrides, Planner};
-use crate::spec::Value;
+use crate::spec::{Fields, Value};
 
 /// After computing a host's old graph, the preview advances its clock by this much, and then
 /// computes the new graph. One year is long enough for the timers of all collect rules to expire.
@@ -38,7 +44,12 @@ pub struct Scene {
     pub exports: Exports,
     /// For each host, its parsed graph file before and after the deploy.
     pub hosts: BTreeMap<HostName, Programs>,
+    /// The deployed files that the graph files refer to, by the paths in their fields.
+    pub inputs: Inputs,
 }
+
+/// The contents of deployed files, by their absolute paths on a host.
+pub type Inputs = BTreeMap<String, Vec<u8>>;
 
 /// The parsed graph files of one host, before and after the deploy.
 #[derive(Clone, Debug, Default)]
@@ -52,7 +63,7 @@ pub struct Programs {
 /// A resource that differs between a host's old and new graph.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResourceChange {
-    /// The resource.
+    /// The resource. For [`Difference::Deleted`], it may stand for a file in a copied directory.
     pub id: ResourceId,
     /// How the resource changes.
     pub what: Difference,
@@ -62,18 +73,44 @@ pub struct ResourceChange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Difference {
     /// The host begins to manage the resource.
-    Added,
+    Added {
+        /// Whether the resource deletes all unmanaged files in its directory.
+        purges: bool,
+    },
     /// Each entry holds the name of a changed field, its old value and its new value. The list is
-    /// empty if the only changes are in the meta parameters or in `recv`.
+    /// empty if the only changes are in the meta parameters or in `recv`. For a deployed
+    /// template, the values are the rendered texts.
     Changed(Vec<(String, Option<Value>, Option<Value>)>),
     /// The host stops managing the resource, but does not remove it.
     Dropped,
     /// The host removes the resource, because no host exports it any more.
     Removed,
+    /// The host stops managing the file, and another resource then deletes it.
+    Deleted {
+        /// The resource that deletes the file.
+        by: ResourceId,
+        /// False if the file survives when a `source` on the host contains it.
+        is_certain: bool,
+    },
+    /// The host stops managing the resource, but another resource manages the same path.
+    Replaced(ResourceId),
+    /// The resource has other declared edges that lead to it.
+    Reordered,
+    /// The resource gets a refresh if this other resource makes a change.
+    Refreshed(ResourceId),
 }
 
-/// The changes on one host, or the errors that would make the host reject its graph file.
-pub type HostChanges = Result<Vec<ResourceChange>, Vec<Diagnostic>>;
+/// The effects of a deploy on one host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HostPreview {
+    /// The changes, sorted by resource.
+    pub changes: Vec<ResourceChange>,
+    /// What the host will fail to publish or to apply, each with the reason.
+    pub problems: Vec<String>,
+}
+
+/// The effects on one host, or the errors that would make the host reject its graph file.
+pub type HostChanges = Result<HostPreview, Vec<Diagnostic>>;
 
 /// Computes how the deploy would change the resources of each host.
 pub fn changes(scene: &Scene) -> BTreeMap<HostName, HostChanges> {
@@ -85,14 +122,59 @@ pub fn changes(scene: &Scene) -> BTreeMap<HostName, HostChanges> {
     scene.hosts.iter().map(one).collect()
 }
 
-/// The graph that each host runs after the deploy, or the errors in the host's graph file.
-pub fn graphs(scene: &Scene) -> BTreeMap<HostName, Result<Arc<Graph>, Vec<Diagnostic>>> {
+/// Like [`changes`], but only finds errors and problems, which is faster.
+pub fn problems(scene: &Scene) -> BTreeMap<HostName, HostChanges> {
     let after = exports(scene, |one| &one.after);
     let one = |(host, programs): (&HostName, &Programs)| {
         let planner = &mut Planner::default();
-        (host.clone(), settled(planner, scene, host, &programs.after, &after, Duration::ZERO))
+        let new = settled(planner, scene, host, &programs.after, &after, Duration::ZERO);
+        (host.clone(), new.map(|(_, problems)| HostPreview { changes: Vec::new(), problems }))
     };
     scene.hosts.iter().map(one).collect()
+}
+
+/// Returns the changes that each host tries by switching to the deploy: those of its resources and
+/// of its exports. Changes that only follow from the exports of other hosts are left out.
+pub fn own_changes(scene: &Scene) -> BTreeMap<HostName, Changes> {
+    let after = exports(scene, |one| &one.after);
+    let own = |(host, programs): (&HostName, &Programs)| {
+        let preview = host_changes(scene, host, programs, [&after, &after]).unwrap_or_default();
+        let me = this_host(&scene.site, host);
+        let [old, new] = [&programs.before, &programs.after].map(|program| {
+            let here = program.resources.iter().filter(|spec| spec.exists_on(&me));
+            here.map(|spec| (&spec.id, spec)).collect::<BTreeMap<_, _>>()
+        });
+        // A rendered template differs between hosts. So a change is identified by its declaration,
+        // and each branch of the template counts as a change of its own.
+        let resources = preview.changes.iter().flat_map(|ResourceChange { id, what }| {
+            let Some(ResourceSpec { fields, meta, receives, .. }) = new.get(id) else {
+                return vec![format!("{id} {what:?}")];
+            };
+            let (kind, receives) = (std::mem::discriminant(what), receives.keys());
+            let change = format!("{id} {kind:?} {:?} {meta:?} {receives:?}", values(fields));
+            let text = match fields.get("template") {
+                _ if !matches!(what, Difference::Added { .. } | Difference::Changed(_)) => None,
+                Some(Value::Str(path)) => scene.inputs.get(path),
+                _ => None,
+            };
+            let branches = text.into_iter().flat_map(|text| template::branches(text, &me));
+            branches.chain([String::new()]).map(|branch| format!("{change} {branch}")).collect()
+        });
+        let exported = |specs: &BTreeMap<&ResourceId, &ResourceSpec>| -> Changes {
+            let text = |spec: &&ResourceSpec| {
+                let terms = &spec.export.as_ref()?.terms;
+                Some(format!("{} {:?} {terms:?}", spec.id, values(&spec.fields)))
+            };
+            specs.values().filter_map(text).collect()
+        };
+        let exports = &exported(&old) ^ &exported(&new);
+        (host.clone(), resources.chain(exports).map(|text| digest(text.as_bytes())).collect())
+    };
+    scene.hosts.iter().map(own).collect()
+}
+
+fn values(fields: &Fields) -> Vec<(&str, &Value)> {
+    fields.iter().collect()
 }
 
 fn this_host(site: &Site, host: &HostName) -> ThisHost {
@@ -134,16 +216,18 @@ fn host_changes(
     // If the old graph file has errors, the host never ran it. Use an empty graph as the old graph
     // in that case.
     let old = settled(&mut planner, scene, host, &programs.before, before, Duration::ZERO);
-    let old = old.unwrap_or_default();
-    let new = settled(&mut planner, scene, host, &programs.after, after, LATER)?;
+    let (old, _) = old.unwrap_or_default();
+    let (new, mut problems) = settled(&mut planner, scene, host, &programs.after, after, LATER)?;
+    problems.extend(below_files(&new));
     let removed: BTreeSet<&ResourceId> =
         planner.collected().iter().filter(|one| one.gone).map(|one| &one.id).collect();
-    Ok(differences(&old, &new, &removed))
+    let me = this_host(&scene.site, host);
+    Ok(HostPreview { changes: differences([&old, &new], &removed, &me, &scene.inputs), problems })
 }
 
-/// Computes the host's graph from its graph file and from `exports`. A collect rule with `wait`
-/// applies changed exports only after a delay. The function advances the simulated clock until that
-/// delay is over.
+/// Computes the host's graph from its graph file and from `exports`, and the problems with exports.
+/// A collect rule with `wait` applies changed exports only after a delay. The function advances the
+/// simulated clock until that delay is over.
 fn settled(
     planner: &mut Planner,
     scene: &Scene,
@@ -151,38 +235,108 @@ fn settled(
     program: &Arc<Program>,
     exports: &[Arc<Export>],
     mut now: Duration,
-) -> Result<Arc<Graph>, Vec<Diagnostic>> {
+) -> Result<(Arc<Graph>, Vec<String>), Vec<Diagnostic>> {
     let me = this_host(&scene.site, host);
     let (site, overrides) = (&scene.site, &Overrides::default());
     let known = KnownExports { now: true, once: true };
     let input = Input { program, me: &me, site, exports, known, overrides };
-    let mut graph = planner.step(now, input)?.graph;
+    let mut plan = planner.step(now, input)?;
     for _ in 0..WAITS_MAX {
         let Some(next) = planner.next_look().filter(|_| planner.is_waiting()) else { break };
         now = next.max(now);
-        graph = planner.step(now, input)?.graph;
+        plan = planner.step(now, input)?;
     }
-    Ok(graph)
+    let own = planner::exports(program, &me, &site.policy).into_iter();
+    let collected = plan.messages.into_iter().filter(|_| plan.problems.count > 0);
+    Ok((plan.graph, own.filter_map(|export| export.problem).chain(collected).collect()))
 }
 
-fn differences(old: &Graph, new: &Graph, removed: &BTreeSet<&ResourceId>) -> Vec<ResourceChange> {
+fn differences(
+    [old, new]: [&Graph; 2],
+    removed: &BTreeSet<&ResourceId>,
+    me: &ThisHost,
+    inputs: &Inputs,
+) -> Vec<ResourceChange> {
+    let Deleted { mut fates, copied } = deleted(old, new, inputs);
     let ids: BTreeSet<&ResourceId> = old.vertices.keys().chain(new.vertices.keys()).collect();
-    let what = |id: &ResourceId| match (old.vertices.get(id), new.vertices.get(id)) {
+    let reordered = reordered(old, new);
+    let mut what = |id: &ResourceId| match (old.vertices.get(id), new.vertices.get(id)) {
         (Some(_), _) if removed.contains(id) => Some(Difference::Removed),
-        (None, Some(_)) => Some(Difference::Added),
-        (Some(_), None) => Some(Difference::Dropped),
-        (Some(old), Some(new)) => changed(old, new),
+        (None, Some(new)) => {
+            Some(Difference::Added { purges: new.resource.depends_on_managed_paths() })
+        }
+        (Some(_), None) => Some(fates.remove(id).unwrap_or(Difference::Dropped)),
+        (Some(old), Some(new)) => changed(old, new, me, inputs)
+            .or_else(|| reordered.contains(id).then_some(Difference::Reordered)),
         (None, None) => None,
     };
     let change = |id: &ResourceId| Some(ResourceChange { id: id.clone(), what: what(id)? });
-    ids.into_iter().filter_map(change).collect()
+    let mut changes: Vec<ResourceChange> = ids.into_iter().filter_map(change).collect();
+    changes.extend(copied);
+    changes.extend(refreshes(old, new, &changes));
+    changes.sort_by(|a, b| a.id.cmp(&b.id));
+    changes
 }
 
-fn changed(old: &Vertex, new: &Vertex) -> Option<Difference> {
+/// The targets of the declared edges that only one graph has, between resources that both have.
+fn reordered<'g>(old: &'g Graph, new: &'g Graph) -> BTreeSet<&'g ResourceId> {
+    let only_in = |(one, other): (&'g Graph, &'g Graph)| {
+        let edges = one.edges.iter().filter(move |(ends @ (from, _), edge)| {
+            edge.origin == EdgeOrigin::Declared
+                && other.vertices.contains_key(from)
+                && other.edges.get(ends).is_none_or(|same| same.notify != edge.notify)
+        });
+        edges.map(|((_, to), _)| to)
+    };
+    [(old, new), (new, old)].into_iter().flat_map(only_in).collect()
+}
+
+/// Follows the `notify` edges from each resource that may make a change.
+fn refreshes(old: &Graph, new: &Graph, changes: &[ResourceChange]) -> Vec<ResourceChange> {
+    let mut notified: BTreeMap<&ResourceId, Vec<&ResourceId>> = BTreeMap::new();
+    for ((from, to), _) in new.edges.iter().filter(|(_, edge)| edge.notify) {
+        notified.entry(from).or_default().push(to);
+    }
+    let is_dry = |graph: &Graph, id| graph.vertices.get(id).is_some_and(|vertex| vertex.meta.noop);
+    let mut open: Vec<&ResourceId> = (changes.iter())
+        .filter_map(|ResourceChange { id, what }| match what {
+            Difference::Changed(fields) if fields.is_empty() && !is_dry(old, id) => None,
+            Difference::Added { .. } | Difference::Changed(_) | Difference::Removed => Some(id),
+            Difference::Deleted { by, .. } => Some(by),
+            Difference::Dropped | Difference::Replaced(_) => None,
+            Difference::Reordered | Difference::Refreshed(_) => None,
+        })
+        .rev()
+        .collect();
+    let mut causes: BTreeMap<&ResourceId, &ResourceId> = BTreeMap::new();
+    while let Some(from) = open.pop() {
+        for to in notified.remove(from).filter(|_| !is_dry(new, from)).unwrap_or_default() {
+            causes.entry(to).or_insert(from);
+            open.push(to);
+        }
+    }
+    let refresh = |(id, cause): (&ResourceId, &ResourceId)| ResourceChange {
+        id: id.clone(),
+        what: Difference::Refreshed(cause.clone()),
+    };
+    causes.into_iter().map(refresh).collect()
+}
+
+fn changed(old: &Vertex, new: &Vertex, me: &ThisHost, inputs: &Inputs) -> Option<Difference> {
     let names: BTreeSet<&str> = old.fields.keys().chain(new.fields.keys()).collect();
+    // An edit of a template changes only the hosts for which its result differs.
+    let rendered = |name: &str, value: &Value| match value {
+        Value::Str(path) if name == "template" => {
+            template::fill(inputs.get(path)?, &me.host, Some(&me.labels)).ok().map(Value::Str)
+        }
+        _ => None,
+    };
     let field = |name: &str| {
-        let (old, new) = (old.fields.get(name), new.fields.get(name));
-        (old != new).then(|| (name.to_owned(), old.cloned(), new.cloned()))
+        let values = [old.fields.get(name), new.fields.get(name)];
+        let differs = values[0] != values[1];
+        let result = |value: &Value| rendered(name, value).unwrap_or_else(|| value.clone());
+        let [old, new] = differs.then(|| values.map(|value| value.map(result)))?;
+        (old != new).then(|| (name.to_owned(), old, new))
     };
     let fields: Vec<_> = names.into_iter().filter_map(field).collect();
     let same = old.meta == new.meta && old.receives == new.receives;
@@ -218,7 +372,11 @@ mod tests {
     /// added resource or `~ file[a] mode` for a changed field.
     fn shown(changes: &BTreeMap<HostName, HostChanges>, name: &str) -> Vec<String> {
         let one = |change: &ResourceChange| match &change.what {
-            Difference::Added => format!("+ {}", change.id),
+            Difference::Added { .. } => format!("+ {}", change.id),
+            Difference::Deleted { by, .. } => format!("x {} by {by}", change.id),
+            Difference::Replaced(by) => format!("- {} for {by}", change.id),
+            Difference::Refreshed(by) => format!("! {} by {by}", change.id),
+            Difference::Reordered => format!("> {}", change.id),
             Difference::Dropped => format!("- {}", change.id),
             Difference::Removed => format!("x {}", change.id),
             Difference::Changed(fields) => {
@@ -226,7 +384,7 @@ mod tests {
                 format!("~ {} {}", change.id, fields.join(" "))
             }
         };
-        changes[&host(name)].as_ref().unwrap().iter().map(one).collect()
+        changes[&host(name)].as_ref().unwrap().changes.iter().map(one).collect()
     }
 
     const COLLECT: &str = "collect:\n- rule: r\n  kind: file\n  into: /srv/\n  gone: remove\n  \
@@ -249,6 +407,59 @@ mod tests {
         let all = changes(&scene(&[("h1", before, after), ("h2", before, after)]));
         assert_eq!(shown(&all, "h1"), ["~ file[/a] content"]);
         assert_eq!(shown(&all, "h2"), ["~ file[/a] content", "- file[/b]", "+ file[/c]"]);
+    }
+
+    #[test]
+    fn dropped_file_is_deleted_only_below_a_purge_or_a_removal() {
+        let before = "resources: {file: [{name: /d/e/a, content: x}]}";
+        for (after, wanted) in [
+            ("{name: /d/, recurse: true, purge: true}", "x file[/d/e/a] by file[/d/]"),
+            ("{name: /d/, recurse: true, state: absent}", "x file[/d/e/a] by file[/d/]"),
+            ("{name: b, path: /d/e/a, state: absent}", "x file[/d/e/a] by file[b]"),
+            ("{name: b, path: /d/e/a, content: y}", "- file[/d/e/a] for file[b]"),
+            ("{name: /d/, recurse: true, purge: true, meta: {noop: true}}", "- file[/d/e/a]"),
+            ("{name: /d/f/, recurse: true, purge: true}", "- file[/d/e/a]"),
+        ] {
+            let after = format!("resources: {{file: [{after}]}}");
+            let found = shown(&changes(&scene(&[("h1", before, &after)])), "h1");
+            assert!(found.contains(&wanted.to_owned()), "{after}: {found:?}");
+        }
+    }
+
+    #[test]
+    fn refreshes_follow_changes_along_notify_edges() {
+        let graph = |content: &str| {
+            format!(
+                "resources:\n  file: [{{name: /a, content: {content}}}]\n  noop: [{{name: b}}, \
+                 {{name: c}}, {{name: d}}]\nedges:\n- {{from: {{kind: file, name: /a}}, to: \
+                 {{kind: noop, name: b}}, notify: true}}\n- {{from: {{kind: noop, name: b}}, to: \
+                 {{kind: noop, name: c}}, notify: true}}\n- {{from: {{kind: file, name: /a}}, to: \
+                 {{kind: noop, name: d}}}}\n"
+            )
+        };
+        let all = changes(&scene(&[("h1", &graph("x"), &graph("y"))]));
+        let wanted = ["~ file[/a] content", "! noop[b] by file[/a]", "! noop[c] by noop[b]"];
+        assert_eq!(shown(&all, "h1"), wanted);
+    }
+
+    #[test]
+    fn own_changes_skip_equal_renderings_and_the_exports_of_others() {
+        let file = |name| format!("resources: {{file: [{{name: /a, template: /{name}}}]}}");
+        let (old, new) = (file("old"), file("new"));
+        let export = "resources: {file: [{name: '@@web', content: x}]}";
+        let hosts = [("h1", &*old, &*new), ("h2", &old, &new), ("h3", "", export)];
+        let mut scene = scene(&[&hosts[..], &[("h4", COLLECT, COLLECT)]].concat());
+        scene.inputs.insert("/old".to_owned(), b"a".to_vec());
+        scene.inputs.insert("/new".to_owned(), b"a{{ 'b' if me.host == 'h2' }}".to_vec());
+        let counts: Vec<usize> = own_changes(&scene).values().map(BTreeSet::len).collect();
+        assert_eq!(counts, [0, 2, 1, 0]);
+    }
+
+    #[test]
+    fn export_that_cannot_be_published_is_a_problem() {
+        let export = "resources: {kv: [{name: a, export: {set: {value: '{{ me.labels.ip }}'}}}]}";
+        let found = problems(&scene(&[("h1", "", export)])).remove(&host("h1")).unwrap().unwrap();
+        assert_eq!(found.problems, ["XE01 kv[a] is not published: me.labels.ip is undefined"]);
     }
 
     #[test]

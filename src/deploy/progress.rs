@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::choice::Deploys;
-use crate::exchange::convergence::{ConvergenceRecord, RejectedDeploy, WHY_MAX};
-use crate::ident::{HostName, counted, shown, shown_up_to};
+use crate::exchange::convergence::{
+    ConvergenceRecord, DeployStatus, Problem, RejectedDeploy, WHY_MAX,
+};
+use crate::ident::{HostName, Lenient, counted, shown, shown_up_to};
 
 /// A host's state according to the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,17 +39,41 @@ impl KnownHost {
     pub fn runs(&self) -> Option<u64> {
         self.record.as_ref()?.deploy_id()
     }
+
+    /// The deploy that the host runs although the store does not have it.
+    pub fn lost_deploy(&self, deploys: &Deploys) -> Option<u64> {
+        let status = self.status()?;
+        status.id.filter(|id| !deploys.has(*id, status.sha256.as_deref()))
+    }
+
+    /// The deploy that the host has. This is its assigned deploy, unless the host has rejected that
+    /// deploy or keeps one that the store has lost.
+    pub fn has(&self, host: &HostName, deploys: &Deploys) -> Option<u64> {
+        let wanted = deploys.of_host(host).map(|(id, _)| id);
+        let is_rejected = wanted.is_some() && self.rejects() == wanted;
+        let keeps = self.lost_deploy(deploys).is_some_and(|id| Some(id) >= wanted);
+        if is_rejected || keeps { self.runs() } else { wanted }
+    }
+
+    fn status(&self) -> Option<&DeployStatus> {
+        self.record.as_ref()?.deploy.as_ref()
+    }
+
+    /// Whether the host ignores the store's exports until an operator accepts the store.
+    fn distrusts_store(&self) -> bool {
+        self.status().is_some_and(|status| status.problem == Some(Problem::Store.into()))
+    }
 }
 
 /// The state of one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HostState {
-    /// The host has applied its deploy without any failure.
-    Converged(Option<u64>),
+    /// The host has applied its deploy without any failure. It may have another problem.
+    Converged(Option<u64>, Option<Lenient<Problem>>),
     /// The host is still applying its deploy, or its graph may still change. For example, suppose
     /// h1 and h2 have finished, but h1 sees an export that h2 does not see yet. That export may
-    /// still change a graph, so all finished hosts are reported as busy.
-    Busy,
+    /// still change a graph, so h2 is reported as busy. The text says what the host waits for.
+    Busy(Option<String>),
     /// The host runs its deploy, but some resources have failed.
     Failed {
         /// The number of resources that failed or are blocked.
@@ -72,8 +98,8 @@ pub enum HostState {
     /// The host went offline while a deploy command was waiting for it. The deploy may have caused
     /// the outage.
     WentOffline,
-    /// The host uses a local graph file instead of deploys.
-    OwnFile,
+    /// The host uses a local graph file instead of deploys. It may have a problem.
+    OwnFile(Option<Lenient<Problem>>),
     /// The host's agent is too old to support deploys.
     TooOld,
 }
@@ -86,49 +112,65 @@ impl HostState {
             return if known.online { HostState::Silent } else { HostState::Offline };
         };
         let Some(deploy) = &record.deploy else { return HostState::TooOld };
-        match &deploy.rejected {
-            _ if !deploy.follows => HostState::OwnFile,
+        let kept = known.lost_deploy(deploys).filter(|id| Some(*id) >= wanted);
+        let busy = || match known.distrusts_store() {
+            true => HostState::Busy(Some(describe(&Problem::Store.into()).to_owned())),
+            false => HostState::Busy(deploy.waits.clone()),
+        };
+        match (&deploy.rejected, kept) {
+            _ if !deploy.follows && !known.online => {
+                HostState::OwnFile(Some(Problem::Offline.into()))
+            }
+            _ if !deploy.follows => HostState::OwnFile(deploy.problem.clone()),
             _ if !known.online => HostState::Offline,
-            Some(RejectedDeploy { id, why }) if Some(*id) == wanted => {
+            (Some(RejectedDeploy { id, why }), _) if Some(*id) == wanted => {
                 HostState::Rejected { why: why.clone(), keeps: deploy.id }
             }
-            _ if deploy.id > wanted && deploy.id.is_some_and(|id| !deploys.is_known(id)) => {
-                HostState::Kept(deploy.id.unwrap_or_default())
-            }
-            _ if deploy.id != wanted || !record.converged => HostState::Busy,
+            (_, Some(id)) => HostState::Kept(id),
+            _ if deploy.id != wanted || !record.converged => busy(),
             // The host wrote this report before the latest rollback, so it may still be running the
             // rolled-back deploy.
-            _ if deploy.rolled_back < deploys.newest_rolled_back(host) => HostState::Busy,
+            _ if deploy.rolled_back < deploys.newest_rolled_back(host) => busy(),
             _ if deploy.failures > 0 => {
                 HostState::Failed { count: deploy.failures, names: deploy.failed.clone() }
             }
-            _ => HostState::Converged(wanted),
+            _ => HostState::Converged(wanted, deploy.problem.clone()),
         }
+    }
+
+    /// Whether `quorate status` succeeds on the host, and the host runs the graph that it should.
+    pub fn is_healthy(&self) -> bool {
+        matches!(self, HostState::Converged(_, None) | HostState::OwnFile(None))
+    }
+
+    /// Whether the host's assigned deploy has failed on it.
+    pub fn has_failed(&self) -> bool {
+        use HostState::{Failed, Rejected, WentOffline};
+        matches!(self, Failed { .. } | Rejected { .. } | WentOffline)
     }
 
     /// Whether the host needs the attention of a person.
     pub fn is_bad(&self) -> bool {
-        use HostState::{Busy, Failed, Kept, Rejected, WentOffline};
-        matches!(self, Busy | Failed { .. } | Rejected { .. } | Kept(_) | WentOffline)
+        self.has_failed() || matches!(self, HostState::Busy(_) | HostState::Kept(_))
     }
 
     /// Whether the host has finished with its deploy, with or without success.
     fn is_done(&self) -> bool {
-        matches!(self, HostState::Converged(_) | HostState::Failed { .. })
+        matches!(self, HostState::Converged(..) | HostState::Failed { .. })
     }
 
     /// The name of the state in JSON.
     pub fn word(&self) -> &'static str {
         match self {
-            HostState::Converged(_) => "converged",
-            HostState::Busy => "busy",
+            HostState::Converged(..) => "converged",
+            HostState::Busy(_) => "busy",
             HostState::Failed { .. } => "failed",
             HostState::Rejected { .. } => "rejected",
             HostState::Kept(_) => "kept",
             HostState::Silent => "silent",
             HostState::Offline => "offline",
             HostState::WentOffline => "went-offline",
-            HostState::OwnFile => "own-file",
+            HostState::OwnFile(_) => "own-file",
             HostState::TooOld => "too-old",
         }
     }
@@ -137,14 +179,19 @@ impl HostState {
     /// the host has converged on that deploy, the text omits the number.
     pub fn text(&self, newest: Option<u64>) -> String {
         match self {
-            HostState::Converged(None) if newest.is_some() => {
+            HostState::Converged(id, Some(problem)) => {
+                let plain = HostState::Converged(*id, None).text(newest);
+                format!("{plain}, but {}", describe(problem))
+            }
+            HostState::Converged(None, None) if newest.is_some() => {
                 "converged; this host has no deploy".to_owned()
             }
-            HostState::Converged(Some(id)) if newest != Some(*id) => {
+            HostState::Converged(Some(id), None) if newest != Some(*id) => {
                 format!("converged on deploy {id}")
             }
-            HostState::Converged(_) => "converged".to_owned(),
-            HostState::Busy => "not ready yet".to_owned(),
+            HostState::Converged(..) => "converged".to_owned(),
+            HostState::Busy(None) => "not ready yet".to_owned(),
+            HostState::Busy(Some(why)) => format!("not ready yet: {}", shown_up_to(why, WHY_MAX)),
             HostState::Failed { count, names } => {
                 let names: Vec<String> = names.iter().take(3).map(|name| shown(name)).collect();
                 let named = match names.len() {
@@ -172,32 +219,56 @@ impl HostState {
             }
             HostState::Offline => "offline".to_owned(),
             HostState::WentOffline => "went offline during the deploy".to_owned(),
-            HostState::OwnFile => "runs its own graph file".to_owned(),
+            HostState::OwnFile(None) => "runs its own graph file".to_owned(),
+            HostState::OwnFile(Some(problem)) => {
+                format!("runs its own graph file, but {}", describe(problem))
+            }
             HostState::TooOld => "needs a newer quorate to run deploys".to_owned(),
         }
     }
 }
 
-/// Returns the states of all hosts.
+/// Says what the problem is, and what to do.
+pub fn describe(problem: &Lenient<Problem>) -> &'static str {
+    match problem.known() {
+        Some(Problem::Store) => {
+            "it ignores the exports in the replaced store; run `quorate collect accept --store` on \
+             that host"
+        }
+        Some(Problem::Graph) => "a graph file was rejected; run `quorate status` on that host",
+        Some(Problem::Resources) => "a resource failed; run `quorate status` on that host",
+        Some(Problem::Exports) => {
+            "an export is not applied or not published; run `quorate status` on that host"
+        }
+        Some(Problem::Offline) => "it is offline",
+        None => "it has a problem; run `quorate status` on that host",
+    }
+}
+
+/// Returns the states of all hosts. `exports` is the digest of the exports in the store, if known.
 ///
 /// All hosts that have finished their deploy should see the same exports. If they do not, an export
-/// is still on its way, and may yet change the graph of a host. All finished hosts are then
-/// reported as [`HostState::Busy`].
+/// is still on its way, and may yet change the graph of a host. The finished hosts that do not see
+/// `exports` are then reported as [`HostState::Busy`].
 pub fn states(
     hosts: &BTreeMap<HostName, KnownHost>,
     deploys: &Deploys,
+    exports: Option<&str>,
 ) -> BTreeMap<HostName, HostState> {
     let mut states: BTreeMap<HostName, HostState> = hosts
         .iter()
         .map(|(name, known)| (name.clone(), HostState::of(name, known, deploys)))
         .collect();
-    let is_done = |name: &HostName| states.get(name).is_some_and(HostState::is_done);
-    let done = hosts.iter().filter(|(name, _)| is_done(name));
-    let mut seen = done.filter_map(|(_, known)| known.record.as_ref()).map(|one| &one.exports);
-    let first = seen.next();
-    if seen.any(|exports| Some(exports) != first) {
-        let done = states.values_mut().filter(|state| state.is_done());
-        done.for_each(|state| *state = HostState::Busy);
+    // A host that distrusts the store has finished only if it neither exports nor collects.
+    let seen: Vec<(&HostName, &str)> = (hosts.iter())
+        .filter(|(name, known)| states[*name].is_done() && !known.distrusts_store())
+        .filter_map(|(name, known)| Some((name, known.record.as_ref()?.exports.as_str())))
+        .collect();
+    if seen.windows(2).any(|pair| pair[0].1 != pair[1].1) {
+        let why = exports.map(|_| "it has not received the newest exports".to_owned());
+        for (name, _) in seen.into_iter().filter(|(_, digest)| Some(*digest) != exports) {
+            states.insert(name.clone(), HostState::Busy(why.clone()));
+        }
     }
     states
 }
@@ -208,8 +279,9 @@ pub fn states_since(
     before: &BTreeMap<HostName, KnownHost>,
     hosts: &BTreeMap<HostName, KnownHost>,
     deploys: &Deploys,
+    exports: Option<&str>,
 ) -> BTreeMap<HostName, HostState> {
-    let mut states = states(hosts, deploys);
+    let mut states = states(hosts, deploys, exports);
     for (host, state) in &mut states {
         let is_absent = matches!(state, HostState::Offline | HostState::Silent);
         if is_absent && before.get(host).is_some_and(KnownHost::is_reporting) {
@@ -217,6 +289,21 @@ pub fn states_since(
         }
     }
     states
+}
+
+/// The hosts on which each deploy has failed, as far as its record does not name them yet.
+pub fn failures(
+    states: &BTreeMap<HostName, HostState>,
+    deploys: &Deploys,
+) -> BTreeMap<u64, Vec<String>> {
+    let mut all: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+    for (host, _) in states.iter().filter(|(_, state)| state.has_failed()) {
+        let deploy = deploys.of_host(host).filter(|(_, it)| !it.failed.contains(host.as_str()));
+        if let Some((id, _)) = deploy {
+            all.entry(id).or_default().push(host.to_string());
+        }
+    }
+    all
 }
 
 /// Groups (host, text) rows by their text. Each group becomes one row that lists all its hosts. The
@@ -243,7 +330,6 @@ pub fn grouped(rows: impl IntoIterator<Item = (String, String)>) -> Vec<(String,
 mod tests {
     use super::*;
     use crate::deploy::{DeployRecord, key};
-    use crate::exchange::convergence::DeployStatus;
     use crate::store::Entry;
 
     fn deploys(count: u64) -> Deploys {
@@ -288,6 +374,24 @@ mod tests {
                 "still runs deploy 3, which is no longer in the store; deploy again, or run \
                  `quorate collect accept --store` on the host to discard that deploy",
             ),
+            (
+                true,
+                Some(DeployStatus { sha256: Some("other".to_owned()), ..runs(2) }),
+                "still runs deploy 2, which is no longer in the store; deploy again, or run \
+                 `quorate collect accept --store` on the host to discard that deploy",
+            ),
+            (
+                true,
+                Some(DeployStatus { waits: Some("exec[a\x1b] is running".to_owned()), ..runs(1) }),
+                "not ready yet: exec[a\u{fffd}] is running",
+            ),
+            (
+                true,
+                Some(DeployStatus { problem: Some(Problem::Exports.into()), ..runs(2) }),
+                "converged, but an export is not applied or not published; run `quorate status` on \
+                 that host",
+            ),
+            (false, Some(DeployStatus::default()), "runs its own graph file, but it is offline"),
             (true, Some(DeployStatus::default()), "runs its own graph file"),
             (true, None, "needs a newer quorate to run deploys"),
         ] {
@@ -303,8 +407,15 @@ mod tests {
         late.record.iter_mut().for_each(|record| record.exports = "older".to_owned());
         let hosts = [("h1", known(true, Some(runs))), ("h2", late)];
         let hosts = hosts.map(|(name, known)| (HostName::parse(name).unwrap(), known));
-        let states = states(&BTreeMap::from(hosts), &deploys(1));
-        assert!(states.values().all(|state| *state == HostState::Busy), "{states:?}");
+        let words = |hosts: &BTreeMap<_, _>, exports| -> Vec<&str> {
+            states(hosts, &deploys(1), exports).values().map(HostState::word).collect()
+        };
+        let mut hosts = BTreeMap::from(hosts);
+        assert_eq!(words(&hosts, None), ["busy", "busy"]);
+        assert_eq!(words(&hosts, Some("e")), ["converged", "busy"]);
+        let late = hosts.values_mut().last().and_then(|host| host.record.as_mut()).unwrap();
+        late.deploy.as_mut().unwrap().problem = Some(Problem::Store.into());
+        assert_eq!(words(&hosts, None), ["converged", "converged"], "h2 needs no exports");
     }
 
     #[test]
@@ -313,7 +424,7 @@ mod tests {
         let h1 = HostName::parse("h1").unwrap();
         let hosts = |online| BTreeMap::from([(h1.clone(), known(online, Some(runs.clone())))]);
         for was_online in [false, true] {
-            let states = states_since(&hosts(was_online), &hosts(false), &deploys(2));
+            let states = states_since(&hosts(was_online), &hosts(false), &deploys(2), None);
             assert_eq!(states[&h1].is_bad(), was_online, "{states:?}");
         }
     }

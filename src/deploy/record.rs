@@ -1,6 +1,7 @@
 //! Defines how a deploy is recorded in the store. Also builds the store keys for deploys:
 //! `deploy/ID`, `deploy-data/ID/NNNN` and `deployer`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -50,6 +51,22 @@ pub struct DeployRecord {
     /// The value of `--return-after`, in seconds. See [`DeployRecord::return_limit`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub return_after: Option<u32>,
+    /// The deploys that the hosts had before this one. Records of older versions lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before: Option<Before>,
+    /// Some hosts on which the deploy has failed; for display only.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub failed: BTreeSet<String>,
+}
+
+/// The deploy that each host had at one moment. The number 0 stands for no deploy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Before {
+    /// The newest deploy for all hosts.
+    pub all: u64,
+    /// The hosts that had another deploy.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<String, u64>,
 }
 
 /// The state of a git checkout.
@@ -87,10 +104,21 @@ pub struct RunningDeploy {
 impl DeployRecord {
     /// Creates a record for a deploy with this digest and size.
     pub fn new(sha256: &str, size: u64, files: u64, by: &str, at: u64) -> Self {
-        let (sha256, by) = (sha256.to_owned(), by.to_owned());
-        let (v, on, message, git, rolled_back, return_after) =
-            (VERSION, None, None, None, None, None);
-        DeployRecord { v, sha256, size, files, on, by, at, message, git, rolled_back, return_after }
+        DeployRecord {
+            v: VERSION,
+            sha256: sha256.to_owned(),
+            size,
+            files,
+            on: None,
+            by: by.to_owned(),
+            at,
+            message: None,
+            git: None,
+            rolled_back: None,
+            return_after: None,
+            before: None,
+            failed: BTreeSet::new(),
+        }
     }
 
     /// After a host applies this deploy, it waits at most this long for the store to answer.
@@ -118,6 +146,12 @@ impl DeployRecord {
     pub fn pieces(&self) -> u64 {
         self.size.div_ceil(PIECE_BYTES as u64)
     }
+}
+
+/// Whether a record that cannot be decoded has a later format version. Otherwise it is damaged.
+pub(super) fn is_newer(bytes: &[u8]) -> bool {
+    let record: Option<serde_json::Value> = serde_json::from_slice(bytes).ok();
+    record.and_then(|record| record.get("v")?.as_u64()).is_some_and(|v| v > VERSION.into())
 }
 
 /// The prefix of all records.

@@ -1,5 +1,6 @@
 //! Selects the hosts for each step of `quorate deploy --steps`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use thiserror::Error;
@@ -50,8 +51,14 @@ impl FromStr for Step {
     }
 }
 
+/// The changes that a deploy brings to a host. Hosts have the same text for the same change.
+pub type Changes = BTreeSet<String>;
+
 /// Plans a rollout. Returns one entry per step, with the hosts that have the deploy by the end of
 /// that step. An entry of `None` stands for the whole cluster. Steps that add no host are left out.
+///
+/// The steps count only the `online` hosts that have changes. They first take hosts whose changes
+/// no other host has tried. Further steps are added until the last one brings no untried change.
 ///
 /// If an earlier rollout of the same files stopped halfway, pass its deploy record as `begun`. The
 /// plan then starts with an extra step for the hosts that already have these files. If one of these
@@ -61,7 +68,7 @@ impl FromStr for Step {
 /// Fails if no host is online.
 pub fn stages(
     steps: &[Step],
-    mut online: Vec<HostName>,
+    online: &BTreeMap<HostName, Changes>,
     begun: Option<&DeployRecord>,
 ) -> Result<Vec<Option<Vec<String>>>, StepError> {
     if online.is_empty() {
@@ -71,40 +78,83 @@ pub fn stages(
     // already targets all hosts, so there is nothing to resume. In that case, ignore the record and
     // follow `steps` from the beginning.
     let begun = begun.filter(|record| record.on.is_some());
-    let has_it = |host: &HostName| begun.is_some_and(|record| record.is_for(host));
-    online.sort_by_cached_key(|host| (!has_it(host), host.clone()));
-    let earlier = Step::Count(online.iter().take_while(|host| has_it(host)).count());
-    let (mut stages, mut reached) = (Vec::new(), 0);
+    let has_it = |(host, _): &Host<'_>| begun.is_some_and(|record| record.is_for(host));
+    let mut hosts: Vec<Host<'_>> = online.iter().filter(|(_, it)| !it.is_empty()).collect();
+    if hosts.is_empty() && !steps.contains(&Step::All) {
+        hosts.extend(online);
+    }
+    let (mut order, mut rest): (Vec<_>, Vec<_>) = hosts.into_iter().partition(has_it);
+    let earlier = Step::Count(order.len());
+    // The numbers of hosts after which each round of first tries is complete.
+    let mut rounds = Vec::new();
+    while take_first_tries(&mut order, &mut rest) {
+        rounds.push(order.len());
+    }
+    order.extend(rest);
+    let mut counts: Vec<Option<usize>> = Vec::new();
     for step in [earlier].iter().chain(steps) {
         let count = match *step {
-            Step::Count(count) => count.min(online.len()),
-            Step::Percent(percent) => (online.len() * percent.min(100)).div_ceil(100),
+            Step::Count(count) => count.min(order.len()),
+            Step::Percent(percent) => (order.len() * percent.min(100)).div_ceil(100),
             Step::All => {
-                stages.push(None);
+                counts.push(None);
                 break;
             }
         };
-        if count > reached {
-            stages.push(Some(online.iter().take(count).map(HostName::to_string).collect()));
-            reached = count;
+        if count > counts.last().copied().flatten().unwrap_or_default() {
+            counts.push(Some(count));
         }
     }
-    Ok(stages)
+    if let [.., Some(reached), last] = counts[..] {
+        let is_between = |count: &usize| *count > reached && last.is_none_or(|last| *count < last);
+        counts.pop();
+        counts.extend(rounds.into_iter().filter(is_between).map(Some).chain([last]));
+    }
+    let names = |count| order.iter().take(count).map(|(host, _)| host.to_string()).collect();
+    Ok(counts.into_iter().map(|count| count.map(names)).collect())
+}
+
+type Host<'a> = (&'a HostName, &'a Changes);
+
+/// Moves hosts with untried changes from `rest` to `order`, so that each untried change goes to at
+/// most one of them. Returns whether there was such a host.
+fn take_first_tries<'a>(order: &mut Vec<Host<'a>>, rest: &mut Vec<Host<'a>>) -> bool {
+    let tried: BTreeSet<&String> = order.iter().flat_map(|(_, changes)| *changes).collect();
+    let mut taken: BTreeSet<&String> = BTreeSet::new();
+    rest.retain(|host| {
+        let untried: Vec<&String> = host.1.iter().filter(|it| !tried.contains(it)).collect();
+        let is_chosen = !untried.is_empty() && untried.iter().all(|it| !taken.contains(it));
+        if is_chosen {
+            taken.extend(untried);
+            order.push(*host);
+        }
+        !is_chosen
+    });
+    !taken.is_empty()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Returns the stages as text. Each letter in `hosts` is the name of one host.
+    /// Returns the stages as text. Each letter in `hosts` is the name of one host. All hosts have
+    /// the same change.
     fn shown(steps: &str, hosts: &str, begun: Option<&str>) -> Result<String, StepError> {
+        let hosts: Vec<String> = hosts.chars().map(|name| format!("{name}1")).collect();
+        with_changes(steps, &hosts.join(" "), begun)
+    }
+
+    /// Each word in `hosts` is the letter of a host, followed by one digit for each of its changes.
+    fn with_changes(steps: &str, hosts: &str, begun: Option<&str>) -> Result<String, StepError> {
         let steps: Vec<Step> = steps.split(',').map(str::parse).collect::<Result<_, _>>()?;
-        let hosts = hosts.chars().map(|name| HostName::parse(&name.to_string()).unwrap());
+        let hosts = hosts.split_whitespace().map(|word| {
+            (HostName::parse(&word[..1]).unwrap(), word[1..].chars().map(String::from).collect())
+        });
         let begun = begun.map(|on| DeployRecord {
             on: Some(on.chars().map(String::from).collect()),
             ..DeployRecord::new("ab", 1, 1, "ann@h1", 1)
         });
-        let stages = stages(&steps, hosts.collect(), begun.as_ref())?.into_iter();
+        let stages = stages(&steps, &hosts.collect(), begun.as_ref())?.into_iter();
         let texts = stages.map(|hosts| hosts.map_or_else(|| "*".to_owned(), |all| all.concat()));
         Ok(texts.collect::<Vec<_>>().join(" "))
     }
@@ -119,6 +169,23 @@ mod tests {
             ("all,1", "*"),
         ] {
             assert_eq!(shown(steps, "edcba", None).unwrap(), wanted, "{steps}");
+        }
+    }
+
+    #[test]
+    fn steps_count_changed_hosts_and_try_each_change_first() {
+        for (steps, hosts, wanted) in [
+            ("1,all", "a b1 c1", "b *"),
+            ("50%,all", "a b c d e1 f1", "e *"),
+            ("1,all", "a b", "*"),
+            ("1", "a b", "a"),
+            ("2,all", "a1 b1 c2 d2", "ac *"),
+            ("1,all", "a1 b1 c2 d2 e3", "a ace *"),
+            ("1,4", "a1 b1 c2 d2", "a ac acbd"),
+            ("1,all", "a1 b23 c24", "a ab abc *"),
+            ("all", "a1 b2", "*"),
+        ] {
+            assert_eq!(with_changes(steps, hosts, None).unwrap(), wanted, "{steps} {hosts}");
         }
     }
 

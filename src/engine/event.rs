@@ -1,6 +1,7 @@
 //! Events that the engine receives and commands that it returns.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,13 +23,20 @@ impl Timestamp {
 
 /// Identifies one version of a resource in the running graph. When a new graph replaces the
 /// resource, the ID gets a higher `generation`. The engine ignores events that carry an old ID.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VertexId {
     /// The kind and name of the resource.
     pub resource: ResourceId,
     /// The sequence number of the graph in which the resource was added or last replaced. Each
     /// graph that the engine loads gets a higher number.
     pub generation: u64,
+}
+
+/// Hashes only the name, which is cheaper. Few vertices of a graph share a name.
+impl Hash for VertexId {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.resource.name().hash(state);
+    }
 }
 
 impl fmt::Display for VertexId {

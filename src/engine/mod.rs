@@ -150,6 +150,11 @@ impl Engine {
         self.slots.iter().flat_map(of).chain(self.inherited_refreshes.iter().cloned()).collect()
     }
 
+    /// Returns the resources that have notified `to` since its last successful run.
+    pub fn notifiers_of(&self, to: &ResourceId) -> impl Iterator<Item = &ResourceId> {
+        self.position(to).into_iter().flat_map(|at| self.slots[at].refreshes.keys())
+    }
+
     /// Handles one event and returns the resulting commands, which the agent must carry out in
     /// order.
     pub fn step(&mut self, now: Timestamp, event: Event) -> Vec<Command> {

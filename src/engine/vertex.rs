@@ -342,7 +342,7 @@ impl VertexState {
             }
             (Phase::Idle, _) if self.wants_to_run() => State::Pending,
             (Phase::Idle, _) => match &self.last {
-                Some(Ok(Outcome::WouldChange(_))) => State::WouldChange,
+                Some(Ok(Outcome::WouldChange(_) | Outcome::NotYet(_))) => State::WouldChange,
                 Some(Ok(_)) => State::Ok,
                 Some(Err(_)) => State::Failed,
                 None => State::Pending,
@@ -383,7 +383,7 @@ impl VertexState {
             _ if self.meta().noop => false,
             Outcome::Changed(_) => true,
             Outcome::Unchanged => run.pending_change,
-            Outcome::WouldChange(_) => false,
+            Outcome::WouldChange(_) | Outcome::NotYet(_) => false,
         }
     }
 

@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use super::phase::Phase;
 use super::vertex::VertexState;
 use super::{Engine, Timestamp, VertexId};
@@ -10,7 +12,8 @@ use crate::ident::ResourceId;
 use crate::kind::Outcome;
 
 /// The state of a vertex.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum State {
     /// The vertex is waiting for its watch, its predecessors, a lock, its rate limit or the end of
     /// a pause.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::records::set_sum::Sum;
-use crate::ident::HostName;
+use crate::ident::{HostName, Lenient};
 
 /// The version of the record format.
 const VERSION: u64 = 1;
@@ -38,6 +38,9 @@ pub struct DeployStatus {
     /// The number of the deploy that the host runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
+    /// The SHA-256 of that deploy. A restored store can use the same number for other content.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sha256: Option<String>,
     /// The ID of the newest deploy that was meant for this host but was rolled back. The host
     /// reports this ID to confirm that it has processed the rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -52,6 +55,28 @@ pub struct DeployStatus {
     /// How many resources failed or are blocked.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub failures: usize,
+    /// Why `quorate status` fails on the host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<Lenient<Problem>>,
+    /// The main reason why the host has not converged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits: Option<String>,
+}
+
+/// Why `quorate status` fails on a host. The details stay on the host: they could contain secrets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Problem {
+    /// The store was replaced or restored, and the host ignores its exports.
+    Store,
+    /// The host has rejected a graph file.
+    Graph,
+    /// A resource has failed or is blocked.
+    Resources,
+    /// An export is not applied or not published.
+    Exports,
+    /// The agent is not running. No agent reports this problem itself.
+    Offline,
 }
 
 /// A deploy that a host cannot use.
@@ -134,12 +159,26 @@ pub fn digest_of_sets(all: Sum) -> String {
 }
 
 /// A host that keeps the cluster from converging, for example because it is still busy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Missing {
     /// The name of the host.
     pub host: String,
     /// The reason.
-    pub why: &'static str,
+    pub why: Lenient<Obstacle>,
+}
+
+/// Why a host keeps the cluster from converging. Do not reword the texts: scripts compare them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// The host has not reported its state.
+    #[serde(rename = "has not said anything yet")]
+    NoReport,
+    /// The host has pending or running resources.
+    #[serde(rename = "is at work")]
+    Busy,
+    /// The host has converged with other exports.
+    #[serde(rename = "has not seen the same exports")]
+    OtherExports,
 }
 
 /// The hosts that keep the cluster from converging. The list is empty if the cluster has converged.
@@ -148,15 +187,14 @@ pub fn missing(
     said: &BTreeMap<HostName, ConvergenceRecord>,
     exports: &str,
 ) -> Vec<Missing> {
-    // Do not reword these texts: scripts compare them.
     let why = |host: &HostName| match said.get(host) {
-        None => Some("has not said anything yet"),
-        Some(said) if !said.converged => Some("is at work"),
-        Some(said) if said.exports != exports => Some("has not seen the same exports"),
+        None => Some(Obstacle::NoReport),
+        Some(said) if !said.converged => Some(Obstacle::Busy),
+        Some(said) if said.exports != exports => Some(Obstacle::OtherExports),
         Some(_) => None,
     };
     let missing = present.iter().filter_map(|host| Some((host, why(host)?)));
-    missing.map(|(host, why)| Missing { host: host.to_string(), why }).collect()
+    missing.map(|(host, why)| Missing { host: host.to_string(), why: why.into() }).collect()
 }
 
 #[cfg(test)]
@@ -187,13 +225,12 @@ mod tests {
         ]);
         let present = ["busy", "done", "late", "new"].map(host);
         let found = missing(&present, &said, &now);
-        let found: Vec<(&str, &str)> = found.iter().map(|one| (&*one.host, one.why)).collect();
-        let expected = [
-            ("busy", "is at work"),
-            ("late", "has not seen the same exports"),
-            ("new", "has not said anything yet"),
-        ];
-        assert_eq!(found, expected);
+        let expected = serde_json::json!([
+            {"host": "busy", "why": "is at work"},
+            {"host": "late", "why": "has not seen the same exports"},
+            {"host": "new", "why": "has not said anything yet"},
+        ]);
+        assert_eq!(serde_json::json!(found), expected);
         assert_eq!(missing(&present[1..2], &said, &now), []);
     }
 

@@ -39,6 +39,23 @@ pub fn compile_with(
     program: &Program,
     collected: &[Collected],
 ) -> Result<Compiled, Vec<Diagnostic>> {
+    compile_kinds(kinds, program, collected).map(|(compiled, _)| compiled)
+}
+
+/// Like [`compile`], but also returns how many of the messages report an invalid resource. The
+/// other messages report a resource that is ignored on purpose.
+pub(crate) fn compile_counting(
+    program: &Program,
+    collected: &[Collected],
+) -> Result<(Compiled, usize), Vec<Diagnostic>> {
+    compile_kinds(kind::all(), program, collected)
+}
+
+fn compile_kinds(
+    kinds: &[&Kind],
+    program: &Program,
+    collected: &[Collected],
+) -> Result<(Compiled, usize), Vec<Diagnostic>> {
     let mut compiled = Compiled::default();
     compiled.graph.name.clone_from(&program.name);
     let stated = stated_edges(program);
@@ -55,14 +72,17 @@ pub fn compile_with(
         diag::sort(&mut mistakes);
         return Err(mistakes);
     }
+    let mut invalid = 0;
     for one in collected {
-        if let Err(reason) = add_collected(kinds, &mut compiled.graph, one) {
-            compiled.messages.push(reason);
+        if let Err(left_out) = add_collected(kinds, &mut compiled.graph, one) {
+            invalid += usize::from(matches!(left_out, LeftOut::Invalid(_)));
+            let (LeftOut::Ignored(message) | LeftOut::Invalid(message)) = left_out;
+            compiled.messages.push(message);
         }
     }
     compiled.graph.edges = declared_edges(&stated, &compiled.graph.vertices);
     compiled.notes = automatic_edges::add(&mut compiled.graph);
-    Ok(compiled)
+    Ok((compiled, invalid))
 }
 
 /// Builds the vertex for a resource that the graph file declares.
@@ -89,26 +109,35 @@ fn without_memory(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
     resource.fresh().unwrap_or(resource)
 }
 
-fn add_collected(kinds: &[&Kind], graph: &mut Graph, one: &Collected) -> Result<(), String> {
+/// Why a collected resource is not in the graph, with the message for the user.
+enum LeftOut {
+    /// A local resource has the same name, or the kind is unknown.
+    Ignored(String),
+    Invalid(String),
+}
+
+fn add_collected(kinds: &[&Kind], graph: &mut Graph, one: &Collected) -> Result<(), LeftOut> {
     let from: Vec<&str> = one.from.iter().map(|host| host.as_str()).collect();
     let from = from.join(", ");
-    let refuse = |why: &str| Err(format!("XC07 {} from {from} is not applied: {why}", one.id));
+    let refuse = |why: &str| {
+        Err(LeftOut::Invalid(format!("XC07 {} from {from} is not applied: {why}", one.id)))
+    };
     if let Some(present) = graph.vertices.get(&one.id) {
         return match present.origin {
-            Origin::Local => Err(format!(
+            Origin::Local => Err(LeftOut::Ignored(format!(
                 "XC02 {} from {from} is ignored, because a local resource has the same name",
                 one.id
-            )),
+            ))),
             Origin::Collected { .. } => {
                 refuse("a resource with this kind and name was already collected")
             }
         };
     }
     if !kinds.iter().any(|kind| kind.name() == one.id.kind()) {
-        return Err(format!(
+        return Err(LeftOut::Ignored(format!(
             "XC12 {} from {from} is ignored: this version of quorate does not know its kind",
             one.id
-        ));
+        )));
     }
     let vertex = match collected_vertex(kinds, one) {
         Ok(vertex) => vertex,

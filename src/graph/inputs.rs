@@ -190,6 +190,7 @@ mod tests {
         for (resources, wanted) in [
             ("  file:\n  - name: /a\n    source: ../a\n", "is outside the graph file's directory"),
             ("  file:\n  - name: /a\n    source: missing\n", "missing does not exist"),
+            ("  exec:\n  - name: a\n    script: missing\n", "missing does not exist"),
             (
                 "  file:\n  - name: /a\n    source: a\n    export: true\n",
                 "an exported resource cannot have a relative `source`",

@@ -18,6 +18,7 @@ mod program;
 mod rank;
 
 pub use amend::{amend, amend_collected};
+pub(crate) use compile::compile_counting;
 pub use compile::{Compiled, compile, compile_with, stated_edges};
 pub use cycle::declared_cycles;
 pub use inputs::PathOf;

@@ -149,10 +149,18 @@ impl ResourceSpec {
     /// Returns the warnings about this resource's fields.
     pub fn doubts(&self, kinds: &[&Kind]) -> Vec<Diagnostic> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
-        let found = kind.doubts(&self.id, &self.fields).into_iter();
-        let warning =
-            |doubt| Diagnostic { severity: Severity::Warning, ..self.located(doubt).diagnostic };
-        found.map(warning).collect()
+        kind.doubts(&self.id, &self.fields).into_iter().map(|found| self.warning(found)).collect()
+    }
+
+    /// Returns the warnings about exporting this resource.
+    pub(crate) fn export_warnings(&self, kinds: &[&Kind], export: &Export) -> Vec<Diagnostic> {
+        let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
+        let found = kind.export_warnings(&self.id, &self.fields, export);
+        found.into_iter().map(|found| self.warning(found)).collect()
+    }
+
+    fn warning(&self, found: FieldError) -> Diagnostic {
+        Diagnostic { severity: Severity::Warning, ..self.located(found).diagnostic }
     }
 
     fn located(&self, mistake: FieldError) -> FieldMistake {

@@ -226,20 +226,6 @@ fn edge_from_file_to_outer_directory_drops_one_automatic_edge() {
 }
 
 #[test]
-fn time_does_not_grow_with_the_square_of_files_after_a_chain() {
-    let count = 10_000;
-    let steps: Vec<String> = (0..count).map(|number| format!("step{number}")).collect();
-    let files: Vec<String> = (0..count).map(|number| format!("/d/{number}")).collect();
-    let names = steps.iter().chain(&files).map(String::as_str).chain(["/d/"]);
-    let chain = steps.windows(2).map(|pair| (pair[0].as_str(), pair[1].as_str()));
-    let edges: Vec<(&str, &str)> = chain.chain([(steps[count - 1].as_str(), "/d/")]).collect();
-    let started = std::time::Instant::now();
-    let graph = compiled(&program(&names.collect::<Vec<_>>(), &edges), &[]).graph;
-    assert_eq!(graph.edges.len(), 2 * count);
-    assert!(started.elapsed().as_secs() < 30, "{:?}", started.elapsed());
-}
-
-#[test]
 fn resource_without_autoedge_has_no_automatic_edges() {
     let mut program = program(&["/a/", "/a/b/", "/a/b/c", "/a/d"], &[]);
     Arc::make_mut(&mut program.resources[1].meta).autoedge = false;
@@ -394,4 +380,22 @@ fn resource_is_built_once_from_text_to_graph() {
     let program = crate::yaml::parse(text).0.unwrap();
     let graph = compile(&program, &[]).unwrap().graph;
     assert!(built().iter().eq(graph.vertices.keys()));
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn time_does_not_grow_with_the_square_of_files_after_a_chain() {
+        let count = 10_000;
+        let steps: Vec<String> = (0..count).map(|number| format!("step{number}")).collect();
+        let files: Vec<String> = (0..count).map(|number| format!("/d/{number}")).collect();
+        let names = steps.iter().chain(&files).map(String::as_str).chain(["/d/"]);
+        let chain = steps.windows(2).map(|pair| (pair[0].as_str(), pair[1].as_str()));
+        let edges: Vec<(&str, &str)> = chain.chain([(steps[count - 1].as_str(), "/d/")]).collect();
+        let started = std::time::Instant::now();
+        let graph = compiled(&program(&names.collect::<Vec<_>>(), &edges), &[]).graph;
+        assert_eq!(graph.edges.len(), 2 * count);
+        assert!(started.elapsed().as_secs() < 30, "{:?}", started.elapsed());
+    }
 }

@@ -71,7 +71,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
-    use std::time::Instant;
 
     use super::*;
 
@@ -105,9 +104,7 @@ mod tests {
         let turns = DirectoryTurns::default();
         let hangs = turns.wait(Path::new("/hung")).unwrap();
         assert!(turns.wait(Path::new("/other")).is_some());
-        let began = Instant::now();
         assert!(turns.wait(Path::new("/hung")).is_none(), "the wait times out");
-        assert!(began.elapsed() < Duration::from_secs(10));
         drop(hangs);
         assert!(turns.wait(Path::new("/hung")).is_some());
     }

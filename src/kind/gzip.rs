@@ -160,7 +160,7 @@ impl Resource for Gzip {
         blocking(move || match gzip.input_error() {
             // In a dry run, a missing input is not an error: another resource may create it in a
             // real run.
-            Some(why) if !apply => Ok(Outcome::not_yet(&why)),
+            Some(why) if !apply => Ok(Outcome::NotYet(why)),
             Some(why) => Err(why),
             None => {
                 let at = ConfinedPath { path: &gzip.path, within: within.as_deref() };

@@ -16,11 +16,12 @@ use process::Line;
 use tokio_util::sync::CancellationToken;
 
 use crate::ident::{HostName, ResourceId};
-use crate::spec::{Fields, Value};
+use crate::spec::{Export, Fields, Value};
 use crate::store::Store;
 
 mod atomic_write;
 mod attributes;
+mod braces;
 mod confine;
 mod directory;
 mod directory_turn;
@@ -128,6 +129,8 @@ pub struct Kind {
     pub(crate) aspects: fn(&ResourceId, &Fields) -> Vec<Aspect>,
     pub(crate) rival: fn(&Fields) -> Option<&'static str>,
     pub(crate) doubts: fn(&ResourceId, &Fields) -> Vec<FieldError>,
+    /// A warning for every export of this kind, and the advice that goes with it.
+    pub(crate) export_warning: Option<(&'static str, &'static str)>,
     pub(crate) build: Build,
 }
 
@@ -149,6 +152,7 @@ impl Kind {
             aspects: |_, _| Vec::new(),
             rival: |_| None,
             doubts: |_, _| Vec::new(),
+            export_warning: None,
             build,
         }
     }
@@ -237,7 +241,26 @@ impl Kind {
     /// Returns a warning for each field that probably does not mean what the user expects. Each
     /// warning suggests a fix. Warnings do not prevent the resource from being built.
     pub fn doubts(&self, id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
-        (self.doubts)(id, fields)
+        let mut warnings = (self.doubts)(id, fields);
+        braces::in_local(self, id, fields, &mut warnings);
+        warnings
+    }
+
+    /// Returns the warnings about exporting a resource.
+    pub(crate) fn export_warnings(
+        &self,
+        id: &ResourceId,
+        fields: &Fields,
+        export: &Export,
+    ) -> Vec<FieldError> {
+        let warning = self.export_warning.map(|(message, help)| FieldError {
+            field: None,
+            message: message.to_owned(),
+            help: Some(help.to_owned()),
+        });
+        let mut warnings = Vec::from_iter(warning);
+        braces::in_export(self, id, fields, export, &mut warnings);
+        warnings
     }
 
     /// Builds a resource, or returns every mistake in its fields. The fields must have the types
@@ -294,16 +317,32 @@ pub enum Outcome {
     Changed(String),
     /// A change is needed but this is a dry run. The text describes the change.
     WouldChange(String),
+    /// This is a dry run, and a prerequisite such as an input file is missing. That is not a
+    /// failure, because another resource may create the prerequisite in a real run. The text
+    /// describes the problem.
+    NotYet(String),
 }
 
-/// The start of the text that [`Outcome::not_yet`] returns.
-pub(crate) const NOT_YET: &str = "cannot be applied yet: ";
+/// In the log and in the status, these words precede the text of [`Outcome::NotYet`].
+const NOT_YET: &str = "cannot be applied yet: ";
 
 impl Outcome {
-    /// The result of a dry run in which a prerequisite, such as an input file, is missing. This is
-    /// not a failure, because another resource may create the prerequisite in a real run.
-    fn not_yet(problem: &str) -> Outcome {
-        Outcome::WouldChange(format!("{NOT_YET}{problem}"))
+    /// Returns the text for the key `outcome` of the status.
+    pub(crate) fn status_text(&self) -> Option<String> {
+        match self {
+            Outcome::Unchanged => None,
+            Outcome::Changed(what) | Outcome::WouldChange(what) => Some(what.clone()),
+            Outcome::NotYet(problem) => Some(format!("{NOT_YET}{problem}")),
+        }
+    }
+
+    /// Reverses [`Outcome::status_text`] for a dry run. Only clients need this: the status has one
+    /// state for both outcomes of a dry run, and its format must not change.
+    pub(crate) fn of_dry_run(status_text: &str) -> Outcome {
+        match status_text.strip_prefix(NOT_YET) {
+            Some(problem) => Outcome::NotYet(problem.to_owned()),
+            None => Outcome::WouldChange(status_text.to_owned()),
+        }
     }
 }
 

@@ -47,7 +47,14 @@ const SENDS: &[FieldDef] =
     &[FieldDef { name: "password", ty: FieldType::Str, doc: "the password" }];
 
 /// The kind `password`.
-pub(super) static KIND: Kind = Kind { sends: SENDS, ..Kind::new("password", FIELDS, build) };
+pub(super) static KIND: Kind = Kind {
+    sends: SENDS,
+    export_warning: Some((
+        "an export does not contain the password, so each collecting host makes its own",
+        "to share one secret, export a `file` with `seal` from a host that runs its own graph file",
+    )),
+    ..Kind::new("password", FIELDS, build)
+};
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);

@@ -88,6 +88,7 @@ pub(super) fn changed(result: Result<Outcome, String>) -> String {
 pub(super) fn would_change(result: Result<Outcome, String>) -> String {
     match result {
         Ok(Outcome::WouldChange(words)) => words,
+        Ok(outcome @ Outcome::NotYet(_)) => outcome.status_text().unwrap_or_default(),
         other => panic!("not a change in a dry run: {other:?}"),
     }
 }

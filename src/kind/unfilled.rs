@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::{Context, NOT_YET, Outcome, Resource, Watch};
+use super::{Context, Outcome, Resource, Watch};
 use crate::ident::ResourceId;
 
 /// Creates the substitute for a resource whose `recv` value has not arrived yet.
@@ -22,7 +22,7 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
          {from}, or give `{field}` an initial value"
     );
     let planned = format!("`{field}` set to a value from {from} (field `{key}`)");
-    Arc::new(Unfilled { why, planned })
+    Arc::new(Unfilled { why, planned: Outcome::WouldChange(planned) })
 }
 
 /// Creates the substitute for a resource that cannot get its `recv` value. For example, a command's
@@ -30,14 +30,14 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
 /// message ends with the text `why`.
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
     let why = format!("`{field}` needs `{key}` from {from}, but that value {why}");
-    Arc::new(Unfilled { planned: format!("{NOT_YET}{why}"), why })
+    Arc::new(Unfilled { planned: Outcome::NotYet(why.clone()), why })
 }
 
 #[derive(Debug)]
 struct Unfilled {
     why: String,
-    /// The text that a dry run reports as the planned change.
-    planned: String,
+    /// The outcome of a dry run.
+    planned: Outcome,
 }
 
 #[async_trait]
@@ -51,7 +51,7 @@ impl Resource for Unfilled {
             true => Err(self.why.clone()),
             // Some resources send their value only in a real run. So in a dry run, a missing value
             // is not an error.
-            false => Ok(Outcome::WouldChange(self.planned.clone())),
+            false => Ok(self.planned.clone()),
         }
     }
 }

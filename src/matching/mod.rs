@@ -18,7 +18,10 @@ mod template;
 mod vars;
 
 pub use pattern::{Globs, Labels, Pattern};
-pub use template::{Expression, Scope, Template, TemplateError, literal_prefix};
+pub use template::{
+    AtLine, CompileError, Expression, Finding, Rendered, Scope, Template, TemplateError,
+    literal_prefix,
+};
 pub use vars::Vars;
 
 pub use self::conditions::{Filter, Miss};

@@ -4,9 +4,8 @@
 use thiserror::Error as ThisError;
 
 use super::Vars;
-use super::eval::Run;
-use super::eval::parse;
-use super::eval::parse::{Expr, Part};
+use super::eval::parse::{Expr, Line, Part};
+use super::eval::{Run, lint, parse};
 use super::vars::Val;
 use crate::spec::Value;
 
@@ -34,6 +33,65 @@ impl Scope {
     }
 }
 
+/// Why a text is not a valid template.
+#[derive(Clone, Debug, PartialEq, Eq, ThisError)]
+pub enum CompileError {
+    /// The text uses a variable that its [`Scope`] does not have.
+    #[error("unknown variable {0}")]
+    UnknownVariable(String),
+    /// Any other error, with its message.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<String> for CompileError {
+    fn from(message: String) -> Self {
+        CompileError::Other(message)
+    }
+}
+
+impl From<&str> for CompileError {
+    fn from(message: &str) -> Self {
+        CompileError::Other(message.to_owned())
+    }
+}
+
+impl From<CompileError> for String {
+    fn from(error: CompileError) -> Self {
+        error.to_string()
+    }
+}
+
+/// An error, with the line of the template that causes it.
+#[derive(Clone, Debug, PartialEq, Eq, ThisError)]
+#[error("{error} (template line {line})")]
+pub struct AtLine<E> {
+    /// The line, counted from 1.
+    pub line: usize,
+    /// The error.
+    pub error: E,
+}
+
+/// A likely mistake in a template or an expression that compiles.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Finding {
+    /// The line, counted from 1.
+    pub line: usize,
+    /// What is wrong, and how to correct it.
+    pub message: String,
+    /// Whether every evaluation fails that reaches this place.
+    pub always_fails: bool,
+}
+
+/// The result of rendering a template.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rendered {
+    /// The text, or the reason why there is none.
+    pub text: Result<String, AtLine<TemplateError>>,
+    /// The places whose result differs from Jinja's or cannot be meant, for these values.
+    pub surprises: Vec<Finding>,
+}
+
 /// Why a template has no result.
 #[derive(Clone, Debug, PartialEq, Eq, ThisError)]
 pub enum TemplateError {
@@ -47,6 +105,14 @@ pub enum TemplateError {
     /// Any other error, with its message.
     #[error("{0}")]
     Other(String),
+}
+
+impl TemplateError {
+    /// Whether a value is undefined that may come from an export. The values below `me` describe
+    /// this host, so they never come from an export.
+    pub fn is_undefined_in_export(&self) -> bool {
+        matches!(self, TemplateError::Undefined(path) if !path.starts_with("me."))
+    }
 }
 
 /// Says why a template cannot insert this value into a path.
@@ -79,7 +145,12 @@ pub struct Expression(Expr);
 impl Expression {
     /// Compiles an expression and checks its syntax, its length and its variable names.
     pub fn new(source: &str, scope: Scope) -> Result<Self, String> {
-        parse::expression(source, scope).map(Expression)
+        Ok(Expression(parse::expression(source, scope)?))
+    }
+
+    /// Finds the mistakes that need no values.
+    pub fn findings(&self, scope: Scope) -> Vec<Finding> {
+        lint::findings(&[(1, Part::Put(self.0.clone()))], scope)
     }
 
     /// Evaluates the expression. If the result is not a boolean, returns an error with the reason.
@@ -94,23 +165,69 @@ impl Expression {
 
 /// A text with `{{ … }}` in it.
 #[derive(Clone, Debug)]
-pub struct Template(Vec<Part>);
+pub struct Template(Vec<Line>);
 
 impl Template {
     /// Compiles a template and checks its syntax, its length and its variable names.
-    pub fn new(source: &str, scope: Scope) -> Result<Self, String> {
+    pub fn new(source: &str, scope: Scope) -> Result<Self, CompileError> {
+        Template::with_lines(source, scope).map_err(|found| match found.line {
+            // Most templates in a graph file have only one line.
+            1 => found.error,
+            _ => CompileError::Other(found.to_string()),
+        })
+    }
+
+    /// Like [`Template::new`], but returns the line of an error separately.
+    pub fn with_lines(source: &str, scope: Scope) -> Result<Self, AtLine<CompileError>> {
         parse::template(source, scope).map(Template)
+    }
+
+    /// Finds the mistakes that need no values.
+    pub fn findings(&self, scope: Scope) -> Vec<Finding> {
+        lint::findings(&self.0, scope)
+    }
+
+    /// Like [`Template::text`], but also returns the line of an error, and warnings.
+    pub fn render(&self, vars: &Vars<'_>) -> Rendered {
+        let mut run = match Run::new(vars) {
+            Ok(run) => run,
+            Err(error) => {
+                return Rendered { text: Err(AtLine { line: 1, error }), surprises: Vec::new() };
+            }
+        };
+        let text = run.text(&self.0, false).map_err(|error| AtLine { line: run.line, error });
+        let finding = |(line, message): (usize, &str)| Finding {
+            line,
+            message: message.to_owned(),
+            always_fails: false,
+        };
+        Rendered { text, surprises: run.surprises.into_iter().map(finding).collect() }
+    }
+
+    /// Identifies the branches that an evaluation takes.
+    pub(crate) fn branches(&self, vars: &Vars<'_>) -> Vec<String> {
+        let Ok(mut run) = Run::new(vars) else { return Vec::new() };
+        run.branches = Some(Default::default());
+        drop(run.text(&self.0, false));
+        run.branches.into_iter().flatten().collect()
+    }
+
+    /// Whether the result may depend on the host.
+    pub(crate) fn reads_me(&self) -> bool {
+        lint::reads_me(&self.0)
     }
 
     /// Whether the template contains no expression.
     pub fn is_literal(&self) -> bool {
-        self.0.iter().all(|part| matches!(part, Part::Text(_)))
+        self.0.iter().all(|(_, part)| matches!(part, Part::Text(_)))
     }
 
     /// Evaluates the template. If the template is exactly one `{{ … }}`, the result has the type of
     /// that expression. Otherwise the result is a string.
     pub fn value(&self, vars: &Vars<'_>) -> Result<Value, TemplateError> {
-        let [Part::Put(expr)] = self.0.as_slice() else { return self.text(vars).map(Value::Str) };
+        let [(_, Part::Put(expr))] = self.0.as_slice() else {
+            return self.text(vars).map(Value::Str);
+        };
         let mut run = Run::new(vars)?;
         let value = run.value(expr)?;
         run.kept(&value)

@@ -312,3 +312,25 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn only_an_unknown_variable_has_its_own_compile_error() {
+    for (source, name) in [("{{ nobody }}", Some("nobody")), ("{{ me | nothing }}", None)] {
+        let found = match Template::new(source, Scope::Host).unwrap_err() {
+            CompileError::UnknownVariable(name) => Some(name),
+            CompileError::Other(_) => None,
+        };
+        assert_eq!(found.as_deref(), name, "{source}");
+    }
+}
+
+#[test]
+fn undefined_value_of_this_host_is_not_blamed_on_an_export() {
+    for (source, expected) in
+        [("{{ labels.none }}", true), ("{{ me.labels.none }}", false), ("{{ 1 // 0 }}", false)]
+    {
+        let template = Template::new(source, Scope::Export).unwrap();
+        let error = with(&["web1"], |all, me| template.text(&Vars::of_export(&all[0], me)));
+        assert_eq!(error.unwrap_err().is_undefined_in_export(), expected, "{source}");
+    }
+}

@@ -10,8 +10,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    Batch, Change, Committed, Compare, Entry, LeaseId, Op, Snapshot, Store, StoreError, Txn,
-    WATCH_QUEUE, WatchReceiver,
+    Batch, Change, Committed, Compare, Entry, LeaseId, Op, Rejection, Snapshot, Store, StoreError,
+    Txn, WATCH_QUEUE, WatchReceiver,
 };
 
 /// How many changes the store keeps. A watch needs these changes if it starts at a past revision or
@@ -274,7 +274,8 @@ impl State {
         for op in ops {
             let Op::Put { key, lease, .. } = op else { continue };
             if !puts.insert(key) {
-                return Err(StoreError::Refused(format!("key {key} is written twice")));
+                let why = format!("key {key} is written twice");
+                return Err(StoreError::Refused(Rejection::Other(why)));
             }
             if lease.is_some_and(|lease| !self.leases.contains_key(&lease.0)) {
                 return Err(StoreError::LeaseGone);
@@ -284,7 +285,8 @@ impl State {
             if let Op::Delete { key } = op
                 && puts.contains(key)
             {
-                return Err(StoreError::Refused(format!("key {key} is written and deleted")));
+                let why = format!("key {key} is written and deleted");
+                return Err(StoreError::Refused(Rejection::Other(why)));
             }
         }
         Ok(())

@@ -141,7 +141,21 @@ pub enum StoreError {
     LeaseGone,
     /// The store rejected the request. A retry would be rejected too.
     #[error("the store rejected the request: {0}")]
-    Refused(String),
+    Refused(Rejection),
+}
+
+/// Why the store rejected a request. Each variant has the store's own text.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum Rejection {
+    /// This host lacks the right to make the request.
+    #[error("{0}")]
+    PermissionDenied(String),
+    /// The database has reached its quota.
+    #[error("{0}")]
+    DatabaseFull(String),
+    /// Any other reason.
+    #[error("{0}")]
+    Other(String),
 }
 
 /// A key-value store with revisions, watches, transactions and leases.

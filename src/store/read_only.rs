@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::{Committed, LeaseId, Snapshot, Store, StoreError, Txn, WatchReceiver};
+use super::{Committed, LeaseId, Rejection, Snapshot, Store, StoreError, Txn, WatchReceiver};
 
 /// Passes reads to another store and rejects writes.
 pub struct ReadOnlyStore {
@@ -20,7 +20,7 @@ impl ReadOnlyStore {
     }
 
     fn reject<T>(&self) -> Result<T, StoreError> {
-        Err(StoreError::Refused(self.why.clone()))
+        Err(StoreError::Refused(Rejection::Other(self.why.clone())))
     }
 }
 

@@ -2,6 +2,7 @@
 //! was found.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::rc::Rc;
 
 use super::findings::Findings;
@@ -15,7 +16,7 @@ use crate::kind::{FieldDef, Kind};
 /// Example: "a graph file must be a map with `graph: NAME`".
 pub(super) fn map<'a>(
     node: &'a Node,
-    subject: &str,
+    subject: &(impl Display + ?Sized),
     shape: &str,
     sink: &mut Findings,
 ) -> Option<&'a [Entry]> {

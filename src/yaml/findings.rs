@@ -2,7 +2,8 @@
 
 use super::tree::node::Key;
 use super::tree::syntax_errors;
-use crate::diag::{Diagnostic, suggest};
+use crate::diag::{Diagnostic, Span, suggest};
+use crate::matching::Finding;
 
 /// The maximum number of messages to keep. With this limit, a file with many mistakes cannot fill
 /// the memory.
@@ -22,9 +23,28 @@ pub(super) struct Findings {
     pub(super) found: Vec<Diagnostic>,
     pub(super) errors: usize,
     hints: usize,
+    /// Whether a part of a template that can only fail is an error. An agent only warns, because
+    /// the template may never reach that part, and stored graph files must stay valid.
+    is_strict: bool,
 }
 
 impl Findings {
+    pub(super) fn strict() -> Self {
+        Findings { is_strict: true, ..Findings::default() }
+    }
+
+    /// Adds the findings about the template or expression at `span`.
+    pub(super) fn add_template(&mut self, lead: &str, span: Span, findings: Vec<Finding>) {
+        for Finding { line, message, always_fails } in findings {
+            let line = if line > 1 { format!(" (template line {line})") } else { String::new() };
+            let message = format!("{lead}: {message}{line}");
+            self.add(match always_fails && self.is_strict {
+                true => Diagnostic::error(span, message),
+                false => Diagnostic::warning(span, message),
+            });
+        }
+    }
+
     pub(super) fn add(&mut self, mut diagnostic: Diagnostic) {
         self.errors += usize::from(diagnostic.is_error());
         if self.found.len() < FOUND_MAX {

@@ -10,6 +10,7 @@ use crate::spec::CollectRule;
 
 mod expect;
 mod findings;
+mod lines;
 mod partial;
 mod program;
 mod rules;
@@ -39,14 +40,21 @@ pub fn parse(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
 
 /// Like [`parse`], but supports only the resource kinds in `kinds`.
 pub fn parse_with(kinds: &[&Kind], text: &str) -> (Option<Program>, Vec<Diagnostic>) {
-    let (program, found, _) = read_with(kinds, text, |_| ());
+    let (program, found, _) = read_with(kinds, text, Findings::default(), |_| ());
+    (program, found)
+}
+
+/// Like [`parse`], but a part of a template that can only fail is an error, not a warning.
+pub(crate) fn parse_strictly(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
+    let (program, found, _) = read_with(kind::all(), text, Findings::strict(), |_| ());
     (program, found)
 }
 
 /// Like [`parse`], but also returns where each resource starts in the text. After the file has
 /// changed, [`edit`] uses these positions to parse only the changed part.
 pub fn parse_to_edit(text: &str) -> (Option<Program>, Vec<Diagnostic>, Seams) {
-    let (program, found, seams) = read_with(kind::all(), text, |one| Seams::of(text, one));
+    let (program, found, seams) =
+        read_with(kind::all(), text, Findings::default(), |one| Seams::of(text, one));
     let seams = seams.filter(|_| found.is_empty()).unwrap_or_default();
     (program, found, seams)
 }
@@ -56,9 +64,9 @@ pub fn parse_to_edit(text: &str) -> (Option<Program>, Vec<Diagnostic>, Seams) {
 fn read_with<T>(
     kinds: &[&Kind],
     text: &str,
+    mut sink: Findings,
     look: impl FnOnce(&Document) -> T,
 ) -> (Option<Program>, Vec<Diagnostic>, Option<T>) {
-    let mut sink = Findings::default();
     let (program, looked) = tree::parser::document(text, &mut sink)
         .map(|one| {
             let looked = look(&one);
@@ -79,7 +87,15 @@ fn read_with<T>(
 /// Reads a file that contains only collect rules. The rules are returned only if there are no
 /// errors; warnings are allowed.
 pub fn rules(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
-    let mut sink = Findings::default();
+    read_rules(text, Findings::default())
+}
+
+/// Like [`rules`], but a part of a template that can only fail is an error, not a warning.
+pub(crate) fn rules_strictly(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
+    read_rules(text, Findings::strict())
+}
+
+fn read_rules(text: &str, mut sink: Findings) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     let rules = tree::parser::document(text, &mut sink)
         .map(|one| rules::side(kind::all(), &one.root, &mut sink));
     let Findings { mut found, errors, .. } = sink;

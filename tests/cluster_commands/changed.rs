@@ -4,44 +4,9 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use support::wait_with;
 
 use super::hosts::{Host, hosts, of, up, writer};
-
-/// The longest allowed pause between two writes while the cluster is resized. The pause usually
-/// lasts about 0.1 s.
-const GAP: Duration = Duration::from_secs(2);
-
-#[test]
-fn cluster_size_changes_without_losing_writes() {
-    let hosts = hosts(7, 1);
-    let writer = writer(&hosts);
-    for n in ["3", "5", "7", "5", "3", "1"] {
-        let started = std::time::Instant::now();
-        let said = hosts[1].cluster(&["size", n]);
-        assert_eq!(said.code, 0, "{}", said.all());
-        println!("size {n}: {:?}\n{}", started.elapsed(), said.out);
-        let voters = if n == "1" { "voter" } else { "voters" };
-        assert!(said.out.ends_with(&format!("done: {n} {voters}\n")), "{}", said.all());
-        // Each agent updates its view of the cluster only once a second. So wait until the status
-        // shows the new size.
-        hosts[0].until("the size", |report| {
-            [up(report).to_string(), report["cluster"]["voters"].to_string()] == [n, n]
-        });
-    }
-    let written = writer.end();
-    println!("{written:?}");
-    assert!(written.gap < GAP && written.failed == 0, "{written:?}");
-    let history = hosts[3].cluster(&["history", "--json", "--limit", "200"]).json();
-    let changes = history["changes"].as_array().unwrap();
-    let done = |kind: &str| {
-        let of_kind = |one: &&Value| one["change"]["kind"] == kind && one["outcome"] == "done";
-        changes.iter().filter(of_kind).count()
-    };
-    assert_eq!((done("promote"), done("remove")), (6, 6), "{history}");
-    let text = hosts[3].cluster(&["history", "--limit", "1"]);
-    assert_eq!(text.out.lines().count(), 1, "{}", text.out);
-    assert!(text.out.contains(": the cluster has too many voters (by h"), "{}", text.out);
-}
 
 #[test]
 fn size_rejects_impossible_and_explains_even_numbers() {
@@ -148,14 +113,8 @@ fn remove_needs_dead_member_or_force_and_a_quorum() {
     assert!(shown.out.contains(&format!("removes {name}")), "{}", shown.out);
     let shown = hosts[asked].cluster(&["remove", &name, "--force", "--dry-run", "--json"]).json();
     assert_eq!((&shown["host"], &shown["begun"]), (&name.as_str().into(), &false.into()));
-    let started = std::time::Instant::now();
-    let done = loop {
-        let said = hosts[asked].cluster(&["remove", &name]);
-        if said.code == 0 || started.elapsed() > super::hosts::LONG {
-            break said;
-        }
-        std::thread::sleep(Duration::from_millis(500));
-    };
+    let remove = || hosts[asked].cluster(&["remove", &name]);
+    let done = wait_with(|| remove().all(), || Some(remove()).filter(|said| said.code == 0));
     assert!(done.out.ends_with(" was removed from the cluster\n"), "{}", done.all());
     let report = hosts[asked].until("two voters", |report| report["cluster"]["voters"] == 2);
     assert_eq!(report["cluster"]["tolerance"], 0, "{report}");
@@ -218,4 +177,43 @@ fn host_that_is_away_keeps_its_place_until_its_time_ends() {
     assert_eq!(said.json()["done"], format!("planned absence of {name} cancelled"));
     hosts[0]
         .until("it is replaced", |report| up(report) == 3 && of(report, &name)["member"].is_null());
+}
+
+mod timing {
+    use support::assert_within;
+
+    use super::*;
+
+    #[test]
+    fn cluster_size_changes_without_losing_writes() {
+        let hosts = hosts(7, 1);
+        let writer = writer(&hosts);
+        for n in ["3", "5", "7", "5", "3", "1"] {
+            let started = std::time::Instant::now();
+            let said = hosts[1].cluster(&["size", n]);
+            assert_eq!(said.code, 0, "{}", said.all());
+            println!("size {n}: {:?}\n{}", started.elapsed(), said.out);
+            let voters = if n == "1" { "voter" } else { "voters" };
+            assert!(said.out.ends_with(&format!("done: {n} {voters}\n")), "{}", said.all());
+            // Each agent updates its view of the cluster only once a second. So wait until the
+            // status shows the new size.
+            hosts[0].until("the size", |report| {
+                [up(report).to_string(), report["cluster"]["voters"].to_string()] == [n, n]
+            });
+        }
+        let written = writer.end();
+        assert_eq!(written.failed, 0, "{written:?}");
+        // The pause usually lasts about 0.1 s.
+        assert_within(2, "the longest pause between writes", written.gap);
+        let history = hosts[3].cluster(&["history", "--json", "--limit", "200"]).json();
+        let changes = history["changes"].as_array().unwrap();
+        let done = |kind: &str| {
+            let of_kind = |one: &&Value| one["change"]["kind"] == kind && one["outcome"] == "done";
+            changes.iter().filter(of_kind).count()
+        };
+        assert_eq!((done("promote"), done("remove")), (6, 6), "{history}");
+        let text = hosts[3].cluster(&["history", "--limit", "1"]);
+        assert_eq!(text.out.lines().count(), 1, "{}", text.out);
+        assert!(text.out.contains(": the cluster has too many voters (by h"), "{}", text.out);
+    }
 }

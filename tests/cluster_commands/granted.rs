@@ -1,26 +1,22 @@
 //! Tests the permissions for exporting and collecting: labels, the policy, and the store's
 //! authentication.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 use nix::sys::signal::Signal;
 use quorate::store::etcd::{Access, Endpoints, EtcdStore};
 use quorate::store::{LeaseId, Op, Store, StoreError, Txn};
 use serde_json::Value;
+use support::{Said, wait_with};
 
-use crate::hosts::{Host, LONG, Said, up};
+use crate::hosts::{Host, up};
 
 /// Waits until `look` returns a value.
 fn wait<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
-    let started = Instant::now();
-    loop {
-        match look() {
-            Ok(found) => return found,
-            Err(last) => assert!(started.elapsed() < LONG, "{what}: {last}"),
-        }
-        std::thread::sleep(std::time::Duration::from_millis(50));
-    }
+    let last = RefCell::new(String::new());
+    let what = || format!("{what}: {}", last.borrow());
+    wait_with(what, || look().map_err(|why| last.replace(why)).ok())
 }
 
 /// Returns the names of the files that the host has collected into its directory `out`.
@@ -33,7 +29,7 @@ fn until_collected(host: &Host, wanted: &[&str]) {
     let wanted: BTreeSet<String> = wanted.iter().map(|one| (*one).to_owned()).collect();
     wait(&format!("{} collects {wanted:?}", host.name), || match collected(host) {
         found if found == wanted => Ok(()),
-        found => Err(format!("{found:?}\n{}", host.ask(&["status", "--json"]).all())),
+        found => Err(format!("{found:?}\n{}", host.log())),
     });
 }
 
@@ -86,7 +82,7 @@ fn delete(key: &str) -> Op {
 fn refused(what: &str, answer: Result<impl std::fmt::Debug, StoreError>) {
     match answer {
         Err(StoreError::Refused(why)) => {
-            assert!(why.contains("permission denied"), "{what}: {why}")
+            assert!(why.to_string().contains("permission denied"), "{what}: {why}")
         }
         other => panic!("{what} was not refused: {other:?}"),
     }
@@ -164,7 +160,7 @@ fn deny(late: &Host, hosts: &[Host], runtime: &tokio::runtime::Runtime) {
     wait("the permission is revoked", || {
         let own = put("x/default/file/h4/more", b"{}");
         match runtime.block_on(late_store.txn(Txn { when: Vec::new(), then: vec![own] })) {
-            Err(StoreError::Refused(why)) if why.contains("permission denied") => Ok(()),
+            Err(StoreError::Refused(quorate::store::Rejection::PermissionDenied(_))) => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
@@ -489,7 +485,7 @@ fn rules_file_follows_graph_rules_and_is_watched() {
     write("one-");
     let file = rules.display().to_string();
     let graph = host.path("site.yaml").display().to_string();
-    let checked = good(host.plain(&["check", "--collect", &file, &graph])).out;
+    let checked = good(support::quorate(&["check", "--collect", &file, &graph])).out;
     assert!(checked.ends_with("rules.yaml: ok\n"), "{checked}");
     host.start(&["--collect", &file]);
     until_collected(&host, &["one-a"]);

@@ -3,47 +3,15 @@
 use std::ops::Deref;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
 use nix::sys::signal::Signal;
+use quorate::agent::requests::socket::ask_cluster;
+use quorate::cluster::requests::{Answer, Request};
 use serde_json::Value;
-
-use crate::support::etcd::{etcd, ports};
-use crate::support::writer::Writer;
-use crate::support::{Agent, PROGRAM, host};
-
-/// A time limit that is long enough for every step, even on a loaded machine with two cores.
-pub(crate) const LONG: Duration = Duration::from_secs(crate::support::LONG);
-/// How often a condition is checked.
-const LOOK: Duration = Duration::from_millis(50);
-
-/// The result of a command.
-pub(crate) struct Said {
-    pub(crate) code: i32,
-    pub(crate) out: String,
-    pub(crate) err: String,
-}
-
-impl Said {
-    pub(crate) fn of(output: Output) -> Said {
-        let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text");
-        Said {
-            code: output.status.code().expect("an exit code"),
-            out: text(output.stdout),
-            err: text(output.stderr),
-        }
-    }
-
-    /// The whole output, for the message of a failed assertion.
-    pub(crate) fn all(&self) -> String {
-        format!("exit {}\n{}{}", self.code, self.out, self.err)
-    }
-
-    pub(crate) fn json(&self) -> Value {
-        serde_json::from_str(&self.out).unwrap_or_else(|_| panic!("no JSON: {}", self.all()))
-    }
-}
+use support::etcd::{etcd, ports};
+use support::writer::Writer;
+use support::{Agent, PROGRAM, Said, host, wait_with};
 
 /// A test host, together with its agent process if one is running.
 pub(crate) struct Host {
@@ -68,7 +36,11 @@ impl Host {
 
     /// Starts the host's agent with these extra arguments.
     pub(crate) fn start(&mut self, words: &[&str]) {
-        let mut command = program();
+        self.start_as(PROGRAM.command(), words);
+    }
+
+    /// Like [`Host::start`], but `command` names the agent's program.
+    pub(crate) fn start_as(&mut self, mut command: Command, words: &[&str]) {
         command.args(["run", "--hostname", &self.name, "--prefix"]).arg(self.state()).args(words);
         match &self.graph {
             Some(file) => command.arg("yaml").arg(file),
@@ -78,31 +50,9 @@ impl Host {
         self.agent = Some(self.spawn(command));
     }
 
-    /// The path of `name` in the host's folder.
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.folder().join(name)
-    }
-
     /// Writes the host's graph file. `DIR` in the text becomes the host's folder.
     pub(crate) fn graph(&mut self, text: &str) {
-        let (file, draft) = (self.path("site.yaml"), self.path("site.new"));
-        let text = text.replace("DIR", &self.folder().display().to_string());
-        std::fs::write(&draft, text).expect("a file");
-        std::fs::rename(&draft, &file).expect("a rename");
-        self.graph = Some(file);
-    }
-
-    /// Runs `quorate WORDS` without `--prefix`.
-    pub(crate) fn plain(&self, words: &[&str]) -> Said {
-        let mut command = program();
-        Said::of(command.args(words).output().expect("the program starts"))
-    }
-
-    /// Runs `quorate WORDS` on this host.
-    pub(crate) fn ask(&self, words: &[&str]) -> Said {
-        let mut command = program();
-        command.args(words).arg("--prefix").arg(self.state());
-        Said::of(command.output().expect("the program starts"))
+        self.graph = Some(self.write("site.yaml", text));
     }
 
     /// Starts the host's agent as a member of a cluster of this size.
@@ -143,9 +93,9 @@ impl Host {
 
     /// Runs `quorate cluster WORDS` on this host with the given etcd program.
     pub(crate) fn cluster_by(&self, etcd: &Path, words: &[&str]) -> Said {
-        let mut command = program();
+        let mut command = PROGRAM.command();
         command.arg("cluster").args(words).arg("--prefix").arg(self.state());
-        Said::of(command.env("QUORATE_ETCD", etcd).output().expect("the program starts"))
+        Said::run(command.env("QUORATE_ETCD", etcd))
     }
 
     /// Writes a wrapper script that makes etcd behave like version 3.6 and later. Those versions do
@@ -163,19 +113,19 @@ impl Host {
         file
     }
 
-    /// Waits until `cluster status` on this host satisfies `wanted`, and returns that status.
+    /// Waits until the report of `cluster status` on this host satisfies `wanted`, and returns it.
     pub(crate) fn until(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        let started = Instant::now();
-        loop {
-            let said = self.cluster(&["status", "--json"]);
-            let report = serde_json::from_str::<Value>(&said.out).unwrap_or_default();
-            if wanted(&report) {
-                return report;
-            }
-            let log = || self.agent.as_ref().map(Agent::log).unwrap_or_default();
-            assert!(started.elapsed() < LONG, "{what}: {}\n{}", said.all(), log());
-            std::thread::sleep(LOOK);
-        }
+        let report = || match ask_cluster(&self.state(), &Request::Status) {
+            Ok(Answer::Status(report)) => serde_json::to_value(report).expect("JSON"),
+            _ => Value::Null,
+        };
+        let what = || format!("{what}: {}\n{}", report(), self.log());
+        wait_with(what, || Some(report()).filter(&wanted))
+    }
+
+    /// The log of the running agent.
+    pub(crate) fn log(&self) -> String {
+        self.agent.as_ref().map(Agent::log).unwrap_or_default()
     }
 
     pub(crate) fn pid(&self) -> i32 {
@@ -188,7 +138,7 @@ impl Host {
 
     /// Waits until the agent exits, and returns its exit code.
     pub(crate) fn end(&mut self) -> Option<i32> {
-        self.agent.take().expect("an agent").end(crate::support::LONG).code()
+        self.agent.take().expect("an agent").end().code()
     }
 
     /// Signals the agent and waits until it exits.
@@ -206,17 +156,7 @@ impl Host {
 
 /// Runs `quorate state reset WORDS` on this host.
 pub(crate) fn state_reset(host: &Host, words: &[&str]) -> Said {
-    let mut command = program();
-    command.args(["state", "reset"]).args(words).arg("--prefix").arg(host.state());
-    Said::of(command.output().expect("the program starts"))
-}
-
-fn program() -> Command {
-    let mut command = Command::new(PROGRAM);
-    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
-        command.env_remove(name);
-    }
-    command
+    host.ask(&[&["state", "reset"], words].concat())
 }
 
 /// Starts a cluster of `n` hosts, named `h1`, `h2` and so on. The parameter `voters` is the desired

@@ -7,9 +7,9 @@ use std::time::Duration;
 use quorate::store::etcd::{Endpoints, EtcdStore};
 use quorate::store::{Op, Store, Txn};
 use serde_json::Value;
+use support::{Said, wait_with};
 
-use super::hosts::{Host, LONG, Said, hosts, of, state_reset, up};
-use crate::support::wait_with;
+use super::hosts::{Host, hosts, of, state_reset, up};
 
 /// Writes a key through this host's etcd.
 fn put(host: &Host, key: &str, value: &str) {
@@ -94,14 +94,8 @@ fn stopped_host_recovers_unless_a_quorum_is_possible() {
     hosts[1].kill();
     // Retry, because a killed agent's etcd keeps running for a moment.
     let wanted = "2 of 3 voters (h1, h3) can still form a quorum, so recovery is not needed";
-    let started = std::time::Instant::now();
-    let said = loop {
-        let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
-        if said.err.contains(wanted) || started.elapsed() > LONG {
-            break said;
-        }
-    };
-    assert!(said.err.contains(wanted), "{}", said.all());
+    let recover = || hosts[0].cluster(&["recover", "--lost-quorum"]);
+    wait_with(|| recover().all(), || recover().err.contains(wanted).then_some(()));
     hosts[2].kill();
     let other = hosts[0].cluster(&["recover", "--lost-quorum", "--from", "h2"]);
     assert_eq!(other.code, 3, "{}", other.all());
@@ -226,35 +220,6 @@ fn old_members_join_restored_cluster_only_after_rejoin() {
     assert!(of(&report, "h3")["member"].is_null(), "{report}");
 }
 
-/// A host is lost, and its snapshot is restored on a new machine. The restored store lists the old
-/// agent as online for another minute. The new agent must publish its exports without waiting that
-/// long.
-#[test]
-fn host_restored_on_a_new_machine_publishes_at_once() {
-    let start = |content: &str| {
-        let mut host = Host::new("h1");
-        host.graph(&format!(
-            "graph: g\nresources:\n  file:\n  - {{name: '@@a', path: /a, content: {content}}}\n"
-        ));
-        host.join(1, None);
-        host
-    };
-    let publishes = |host: &Host, content: &str| {
-        let get = || host.ask(&["exports", "get", "file[a]"]).all();
-        let status = || host.ask(&["status"]).all();
-        wait_with(30, status, || get().contains(content).then_some(()));
-    };
-    let mut lost = start("from-the-lost-host");
-    publishes(&lost, "from-the-lost-host");
-    let saved = lost.cluster(&["snapshot", "save", "--json"]).json();
-    lost.kill();
-    let new = start("from-the-new-host");
-    publishes(&new, "from-the-new-host");
-    let said = new.cluster(&["snapshot", "restore", saved["file"].as_str().unwrap()]);
-    assert_eq!(said.code, 0, "{}", said.all());
-    publishes(&new, "from-the-new-host");
-}
-
 /// A host has a `gather` rule that combines all exports into the file `list`. The test saves a
 /// snapshot, kills that host, and restores the snapshot on a new host. Both hosts use the same path
 /// for `list`, so the new host finds the old file.
@@ -272,11 +237,11 @@ fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let listed = || std::fs::read_to_string(&list).unwrap_or_default();
     let status = |host: &Host, text: &str| {
         let status = || host.ask(&["status"]).all();
-        wait_with(LONG.as_secs(), status, || status().contains(text).then_some(status()))
+        wait_with(status, || status().contains(text).then_some(status()))
     };
     let mut lost = hosts(1, 1).remove(0);
     assert_eq!(lost.ask(&["deploy", site.to_str().unwrap()]).code, 0);
-    wait_with(LONG.as_secs(), listed, || (listed() == "a").then_some(()));
+    wait_with(listed, || (listed() == "a").then_some(()));
     let saved = lost.cluster(&["snapshot", "save", "--json"]).json();
     lost.kill();
     let new = hosts(1, 1).remove(0);
@@ -293,7 +258,7 @@ fn restore_on_a_new_machine_keeps_a_gathered_file() {
     assert!(!waiting.contains("the store is unavailable"), "{waiting}");
     std::fs::remove_file(&list).unwrap();
     assert_eq!(new.ask(&["collect", "accept", "--store"]).code, 0);
-    wait_with(LONG.as_secs(), listed, || (listed() == "a").then_some(()));
+    wait_with(listed, || (listed() == "a").then_some(()));
 }
 
 #[test]
@@ -315,4 +280,39 @@ fn state_reset_needs_stopped_agent_and_archives_data() {
     assert_ne!(report["cluster"]["uuid"], before["cluster"]["uuid"]);
     let none = Host::new("h9");
     assert_eq!(state_reset(&none, &[]).code, 3);
+}
+
+mod timing {
+    use support::{assert_within, timed};
+
+    use super::*;
+
+    /// A host is lost, and its snapshot is restored on a new machine. The restored store lists the
+    /// old agent as online for another minute. The new agent must publish its exports without
+    /// waiting that long.
+    #[test]
+    fn host_restored_on_a_new_machine_publishes_at_once() {
+        let start = |content: &str| {
+            let mut host = Host::new("h1");
+            host.graph(&format!(
+                "graph: g\nresources:\n  file:\n  - {{name: '@@a', path: /a, content: {content}}}\n"
+            ));
+            host.join(1, None);
+            host
+        };
+        let publishes = |host: &Host, content: &str| {
+            let get = || host.ask(&["exports", "get", "file[a]"]).all();
+            let status = || host.ask(&["status"]).all();
+            wait_with(status, || get().contains(content).then_some(()));
+        };
+        let mut lost = start("from-the-lost-host");
+        publishes(&lost, "from-the-lost-host");
+        let saved = lost.cluster(&["snapshot", "save", "--json"]).json();
+        lost.kill();
+        let new = start("from-the-new-host");
+        publishes(&new, "from-the-new-host");
+        let said = new.cluster(&["snapshot", "restore", saved["file"].as_str().unwrap()]);
+        assert_eq!(said.code, 0, "{}", said.all());
+        assert_within(30, "the export", timed(|| publishes(&new, "from-the-new-host")).1);
+    }
 }

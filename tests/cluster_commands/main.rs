@@ -7,8 +7,7 @@ mod changed;
 mod granted;
 mod hosts;
 mod kept;
+mod protected;
 mod rolled;
 mod secured;
 mod seen;
-#[path = "../support/mod.rs"]
-mod support;

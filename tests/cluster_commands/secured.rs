@@ -4,9 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use support::Said;
+use support::authority::Authority;
 
-use crate::hosts::{Host, Said, hosts, of, up};
-use crate::support::authority::Authority;
+use crate::hosts::{Host, hosts, of, up};
 
 fn lost(host: &Host) {
     host.until("no quorum", |report| report["cluster"]["quorum"] == false);
@@ -225,7 +226,8 @@ fn https_on_a_cluster_without_tls_is_explained() {
     let (url, state) = (host.secured_url(), host.state().display().to_string());
     let peer = host.peer_url().replace("http:", "https:");
     let urls = ["--client-urls", &url, "--server-urls", &peer, "empty"];
-    let said = host.plain(&[&["run", "--hostname", "h1", "--prefix", &state], &urls[..]].concat());
+    let said =
+        support::quorate(&[&["run", "--hostname", "h1", "--prefix", &state], &urls[..]].concat());
     assert_eq!(said.code, 3, "{}", said.all());
     assert!(said.err.contains("belongs to a cluster without TLS"), "{}", said.all());
 }

@@ -1,6 +1,7 @@
 //! `cluster status` and `cluster explain`.
 
 use serde_json::Value;
+use support::wait_for;
 
 use super::hosts::{Host, hosts, of, up};
 
@@ -94,13 +95,7 @@ fn cluster_status_distinguishes_standalone_from_no_agent() {
     assert_eq!(said.code, 1, "{}", said.all());
     assert!(said.err.contains("no agent answers in"), "{}", said.err);
     host.start(&[]);
-    let started = std::time::Instant::now();
-    let said = loop {
-        let said = host.cluster(&["status"]);
-        if said.code != 1 || started.elapsed() > super::hosts::LONG {
-            break said;
-        }
-    };
+    let said = wait_for("an answer", || Some(host.cluster(&["status"])).filter(|it| it.code != 1));
     assert_eq!(said.code, 3, "{}", said.all());
     assert!(said.err.contains("is not in a cluster"), "{}", said.err);
 }

@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use serde_json::json;
-
-use crate::support::{Agent, LONG, PROGRAM, Site, wait_for};
+use support::{Agent, PROGRAM, Site, wait_for};
 
 /// A graph of this many files in `DIR/target`.
 fn files(n: usize) -> String {
@@ -30,12 +28,9 @@ fn at_rest(site: &Site, n: usize) -> Agent {
     std::fs::create_dir(site.path("target")).expect("a folder");
     site.write("site.yaml", &files(n));
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    agent.status_where(60, "all is applied", |status| {
-        let all = status["resources"].as_array();
-        status["converged"] == json!(true) && all.is_some_and(|all| all.len() == n)
-    });
+    agent.status_where("all is applied", |status| status.converged && status.resources.len() == n);
     let mut before = None;
-    wait_for(60, "the agent becomes idle", || {
+    wait_for("the agent becomes idle", || {
         // The agent counts as idle once it has not woken up for 100 ms.
         std::thread::sleep(Duration::from_millis(100));
         let now = Some(switches(agent.pid()));
@@ -76,7 +71,7 @@ fn idle_agent_with_1000_files_stays_asleep() {
     // The agent also watches the parent directories, so it wakes up when other tests create files
     // there. Retry until one measurement has few wake-ups. An agent that polls would fail every
     // measurement.
-    wait_for(LONG, "three seconds with at most 10 wake-ups", || {
+    wait_for("three seconds with at most 10 wake-ups", || {
         let before = switches(agent.pid());
         std::thread::sleep(Duration::from_secs(3));
         (switches(agent.pid()) - before <= 10).then_some(())
@@ -101,7 +96,12 @@ const COUNTED: &str = "trace=%file,fchmod,fsync,fdatasync,syncfs";
 
 /// Whether to skip a test because strace is missing. In CI, tests are never skipped.
 fn no_strace() -> bool {
-    Command::new("strace").arg("-V").output().is_err() && std::env::var_os("CI").is_none()
+    let missing = Command::new("strace").arg("-V").output().is_err();
+    let skips = missing && std::env::var_os("CI").is_none();
+    if skips {
+        support::skip("some tests need strace");
+    }
+    skips
 }
 
 /// Runs an agent under strace. The agent applies `site.yaml` once. Writes the trace to the file

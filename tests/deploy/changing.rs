@@ -1,28 +1,7 @@
 //! Tests the first deploy, repeated and simultaneous deploys, deploys to only some hosts, and
 //! rollbacks.
 
-use std::time::{Duration, Instant};
-
 use crate::cluster::{Cluster, put, records};
-
-/// The time limit for a deploy to reach all hosts.
-const FAST: Duration = Duration::from_secs(2);
-
-#[test]
-fn deploy_reaches_three_hosts_within_two_seconds() {
-    let cluster = Cluster::of_voters();
-    cluster.manages(&["motd"]);
-    cluster.write("files/motd", "welcome");
-    // A damaged `.git` must not affect the deploy.
-    cluster.write(".git/HEAD", "nothing");
-    let start = Instant::now();
-    let said = cluster.deploy(&[]).exits(0);
-    let took = start.elapsed();
-    println!("deployed in {took:?}");
-    cluster.all_have("motd", "welcome");
-    said.says("checked   2 files").says("deploy 1  stored").says("h1 h2 h3  converged");
-    assert!(took < FAST, "{took:?}");
-}
 
 #[test]
 fn second_deploy_runs_only_resources_of_changed_files() {
@@ -210,4 +189,23 @@ fn sealed_field_in_a_deploy_causes_a_warning() {
     cluster.write("h2.yaml", &format!("graph: site\nresources:\n  file: [{file}]\n"));
     let warning = "warning: h2.yaml:3: `seal` does not protect file[/pw] here";
     cluster.ask(&["plan", "site"]).exits(0).says(warning);
+}
+
+mod timing {
+    use support::{assert_within, timed};
+
+    use super::*;
+
+    #[test]
+    fn deploy_reaches_three_hosts_within_two_seconds() {
+        let cluster = Cluster::of_voters();
+        cluster.manages(&["motd"]);
+        cluster.write("files/motd", "welcome");
+        // A damaged `.git` must not affect the deploy.
+        cluster.write(".git/HEAD", "nothing");
+        let (said, took) = timed(|| cluster.deploy(&[]).exits(0));
+        cluster.all_have("motd", "welcome");
+        said.says("checked   2 files").says("deploy 1  stored").says("h1 h2 h3  converged");
+        assert_within(2, "the deploy", took);
+    }
 }

@@ -5,50 +5,17 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::future::Future;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::Command;
 
 use quorate::deploy;
 use quorate::store::etcd::{Endpoints, EtcdStore};
 use quorate::store::{Change, Op, Store, Txn};
 use serde_json::Value;
-
-use crate::support::host::{Host, healthy};
-use crate::support::{Agent, LONG, PROGRAM, wait_with};
+use support::host::{Host, healthy};
+use support::{Agent, PROGRAM, Said, StatusExt, wait_with};
 
 /// The prefix of all store keys that belong to deploys.
 const PREFIX: &str = "/quorate/1/deploy";
-
-/// The result of a command.
-#[derive(Debug)]
-pub(crate) struct Said {
-    pub(crate) code: Option<i32>,
-    pub(crate) out: String,
-    pub(crate) err: String,
-}
-
-impl Said {
-    pub(crate) fn of(output: Output) -> Said {
-        let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text");
-        Said { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
-    }
-
-    /// Checks the exit code.
-    pub(crate) fn exits(self, code: i32) -> Said {
-        assert_eq!(self.code, Some(code), "{}{}", self.out, self.err);
-        self
-    }
-
-    /// Checks that a text is in the output.
-    pub(crate) fn says(self, text: &str) -> Said {
-        let found = self.out.contains(text) || self.err.contains(text);
-        assert!(found, "no `{text}` in:\n{}{}", self.out, self.err);
-        self
-    }
-
-    pub(crate) fn json(&self) -> Value {
-        serde_json::from_str(&self.out).unwrap_or_else(|_| panic!("no JSON: {self:?}"))
-    }
-}
 
 /// Some hosts with their agents. The first one is `h1`, and commands run there.
 pub(crate) struct Cluster {
@@ -92,7 +59,7 @@ impl Cluster {
     /// Three voters.
     pub(crate) fn of_voters() -> Cluster {
         let mut cluster = Cluster::of(&[]);
-        let (hosts, agents) = crate::support::host::three();
+        let (hosts, agents) = support::host::three();
         cluster.agents = hosts.iter().map(|host| host.name.clone()).zip(agents).collect();
         cluster.hosts = hosts.into();
         cluster.all_converge();
@@ -138,6 +105,10 @@ impl Cluster {
 
     /// Waits until `deploy status` shows every host as converged.
     pub(crate) fn all_converge(&self) {
+        // Ask the sockets first, because that is cheap.
+        for agent in self.agents.values() {
+            agent.until(|status| status.converged);
+        }
         let count = self.hosts.len();
         self.until("all hosts converge", |states| {
             states.len() == count && states.values().all(|state| state == "converged")
@@ -152,7 +123,7 @@ impl Cluster {
             let logs: String = logs.collect();
             format!("{what}: {:?}\n{logs}", self.ask(&["status"]))
         };
-        wait_with(LONG, what, || good(&self.states()).then_some(()));
+        wait_with(what, || good(&self.states()).then_some(()));
     }
 
     /// The state of each host in `deploy status`.
@@ -228,37 +199,32 @@ impl Cluster {
     pub(crate) fn gets(&self, host: &str, name: &str, text: &str) {
         let log = || self.agents.get(host).map(Agent::log).unwrap_or_default();
         let what = || format!("{host} has {text:?}, not {:?}\n{}", self.file(host, name), log());
-        wait_with(LONG, what, || (self.file(host, name)? == text).then_some(()));
+        wait_with(what, || (self.file(host, name)? == text).then_some(()));
     }
 
     /// Returns the time when the resource `file[name]` on `host` entered its current state. A run
     /// of the resource updates this time.
-    pub(crate) fn since(&self, host: &str, name: &str) -> Value {
+    pub(crate) fn since(&self, host: &str, name: &str) -> Option<u64> {
         let status = self.agent(host).status();
         // Try two names. A local resource is named after its path, but a collected resource keeps
         // the name of its export.
-        let ids = [self.path(host, name).display().to_string(), name.to_owned()];
-        let ids = ids.map(|name| Value::String(format!("file[{name}]")));
-        let all = status["resources"].as_array().cloned().unwrap_or_default();
-        let one = all.iter().find(|one| ids.contains(&one["id"]));
-        one.unwrap_or_else(|| panic!("no {name} in {status:#}"))["since_ms"].clone()
+        let names = [self.path(host, name).display().to_string(), name.to_owned()];
+        let resource = names.iter().find_map(|name| status.resource(&format!("file[{name}]")));
+        resource.unwrap_or_else(|| panic!("no {name} in {status:?}")).since_ms
     }
 
     /// Builds the command `quorate deploy WORDS` for `h1`, without starting it.
     pub(crate) fn command(&self, words: &[&str]) -> Command {
-        let mut command = Command::new(PROGRAM);
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
-            command.env_remove(name);
-        }
+        let mut command = PROGRAM.command();
         // Run the command outside any git checkout.
-        command.current_dir(self.folder.path()).stdin(Stdio::null());
+        command.current_dir(self.folder.path());
         command.arg("deploy").args(words).arg("--prefix").arg(self.hosts[0].state());
         command
     }
 
     /// Runs `quorate deploy WORDS` on `h1`.
     pub(crate) fn ask(&self, words: &[&str]) -> Said {
-        Said::of(self.command(words).output().expect("the program starts"))
+        Said::run(&mut self.command(words))
     }
 
     /// Runs `quorate deploy WORDS` on the test's default directory, [`Cluster::directory`].

@@ -6,9 +6,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::cluster::Said;
-use crate::support::host::{Host, healthy};
-use crate::support::{Agent, PROGRAM};
+use support::host::{Host, healthy};
+use support::{Agent, PROGRAM, Role, Said};
 
 /// A cluster with TLS, and the files of a machine that is not part of it.
 struct Secure {
@@ -81,13 +80,37 @@ fn deployer_may_deploy_until_it_is_revoked() {
     cluster.deploy("one", &["--token-file", text(&token)]).exits(0).says("h1        converged");
     // This deploy needs no token, because the previous deploy saved a certificate.
     cluster.deploy("two", &[]).exits(0);
+    // The certificate also works with a seed that it was never used with.
+    let saved = fs::read_dir(cluster.folder.path().join("home/quorate/.deployer")).unwrap();
+    for folder in saved {
+        fs::write(folder.unwrap().path().join("urls"), "https://another-voter:2379\n").unwrap();
+    }
     cluster.on_host(&["cluster", "auth", "enable"]).exits(0);
     cluster.deploy("three", &[]).exits(0);
     let status = cluster.on_host(&["cluster", "auth", "status", "--json"]).json();
     let name = status["deployers"][0].as_str().expect("a deployer").to_owned();
     cluster.on_host(&["cluster", "auth", "revoke", &name]).exits(0);
-    cluster.deploy("four", &[]).exits(1);
+    cluster.deploy("four", &[]).exits(1).says("the certificate of this machine was revoked");
     cluster.deploy("four", &["--token-file", text(&token)]).exits(1);
+}
+
+#[test]
+fn deployer_learns_that_the_ca_was_replaced() {
+    let (cluster, _agent) = Secure::start();
+    let token = cluster.token(&["--deployer", "--uses", "2"]);
+    cluster.deploy("one", &["--token-file", text(&token)]).exits(0);
+    cluster.on_host(&["cluster", "authority", "change", "--allow-gap", "--pause", "0"]).exits(0);
+    cluster.deploy("two", &[]).exits(1).says("the CA was replaced");
+    let status = cluster.on_host(&["cluster", "auth", "status", "--json"]).json();
+    assert!(status["deployers"].is_null(), "{status}");
+    // The hash of a CA is no secret, so an old token must not work with the new hash either.
+    let old = fs::read_to_string(&token).unwrap();
+    let new = fs::read_to_string(cluster.token(&["--deployer"])).unwrap();
+    let (secret, hash) = (old.rsplit_once('.').unwrap().0, new.rsplit_once('.').unwrap().1);
+    fs::write(&token, format!("{secret}.{hash}")).unwrap();
+    cluster.deploy("two", &["--token-file", text(&token)]).exits(1).says("token is not valid");
+    fs::write(&token, new).unwrap();
+    cluster.deploy("two", &["--token-file", text(&token)]).exits(0);
 }
 
 #[test]
@@ -100,7 +123,7 @@ fn host_certificate_may_not_deploy_once_etcd_checks_users() {
     let own = ["--hostname", "h2", "--prefix", text(&state)];
     let words: Vec<String> = own.iter().chain(&words).map(|word| (*word).to_owned()).collect();
     let agent = second.start_with(&words);
-    agent.role(60, "client");
+    agent.role(Role::Client);
     let tls = state.join("tls");
     let files = ["host.crt", "host.key", "authority.crt"].map(|name| tls.join(name));
     let flags = ["--cert-file", "--key-file", "--trusted-ca-file"];

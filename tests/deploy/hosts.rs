@@ -3,9 +3,9 @@
 use nix::sys::signal::Signal;
 use quorate::exchange::records::keys;
 use quorate::store::Change;
+use support::StatusExt;
 
 use crate::cluster::Cluster;
-use crate::support::LONG;
 
 #[test]
 fn offline_host_applies_only_the_newest_deploy() {
@@ -16,7 +16,7 @@ fn offline_host_applies_only_the_newest_deploy() {
         cluster.deploy(&[]).exits(0)
     };
     deploy(&cluster, "one");
-    let (code, _) = cluster.agents.remove("h3").unwrap().stop(Signal::SIGTERM, LONG);
+    let code = cluster.agents.remove("h3").unwrap().stop(Signal::SIGTERM);
     assert_eq!(code, 0);
     deploy(&cluster, "two").says("h3        offline");
     deploy(&cluster, "three").says("h1 h2     converged").says("h3        offline");
@@ -39,7 +39,7 @@ fn status_check_fails_for_failed_and_offline_hosts() {
     cluster.ask(&["status", "--check"]).exits(6).says("1 resource failed");
     cluster.ask(&["rollback"]).exits(0);
     cluster.ask(&["status", "--check"]).exits(0);
-    assert_eq!(cluster.agents.remove("h3").unwrap().stop(Signal::SIGTERM, LONG).0, 0);
+    assert_eq!(cluster.agents.remove("h3").unwrap().stop(Signal::SIGTERM), 0);
     cluster.until("h3 is offline", |states| states["h3"] == "offline");
     cluster.ask(&["status", "--check"]).exits(6).says("h3        offline");
 }
@@ -80,10 +80,10 @@ fn restarted_agent_withdraws_no_export() {
     let since = cluster.since("h3", "web");
     let before = cluster.revision();
     for signal in [Signal::SIGKILL, Signal::SIGTERM] {
-        cluster.agents.remove("h2").unwrap().stop(signal, LONG);
+        cluster.agents.remove("h2").unwrap().stop(signal);
         cluster.start(&["h2"]);
-        cluster.agent("h2").until(LONG, |status| {
-            status["converged"] == true && status["deploy"]["id"] == 1 && status["exports"] == 1
+        cluster.agent("h2").until(|status| {
+            status.converged && status.deploy_id() == Some(1) && status.exports == 1
         });
     }
     cluster.all_converge();

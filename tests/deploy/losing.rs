@@ -5,9 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use support::StatusExt;
+use support::etcd::etcd;
+
 use crate::cluster::Cluster;
-use crate::support::LONG;
-use crate::support::etcd::etcd;
 
 #[test]
 fn restarted_host_applies_its_deploy_without_a_quorum() {
@@ -17,7 +18,7 @@ fn restarted_host_applies_its_deploy_without_a_quorum() {
     cluster.deploy(&[]).exits(0);
     cluster.kill("h2");
     cluster.kill("h3");
-    cluster.agent("h1").until(LONG, |status| status["cluster"]["quorum"] == false);
+    cluster.agent("h1").until(|status| status.lacks_quorum());
     cluster.write("files/motd", "two");
     cluster.deploy(&[]).exits(1).says("the store is unavailable");
     cluster.kill("h1");

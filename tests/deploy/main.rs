@@ -7,9 +7,9 @@ mod elsewhere;
 mod hosts;
 mod killing;
 mod losing;
+mod planning;
 mod rejecting;
 mod returning;
 mod sizes;
 mod steps;
-#[path = "../support/mod.rs"]
-mod support;
+mod telling;

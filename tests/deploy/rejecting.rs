@@ -131,7 +131,7 @@ fn nothing_is_stored_if_all_hosts_run_their_own_files() {
     cluster.kill("h1");
     let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
     let agent = cluster.host("h1").start_with(&words);
-    crate::support::host::healthy(&[&agent], 1);
+    support::host::healthy(&[&agent], 1);
     cluster.agents.insert("h1".to_owned(), agent);
     cluster.until("h1 follows deploys", |states| states["h1"] == "converged");
     cluster.deploy(&[]).exits(0);

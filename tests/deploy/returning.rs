@@ -6,8 +6,9 @@
 
 use std::fs;
 
+use support::{Status, StatusExt};
+
 use crate::cluster::Cluster;
-use crate::support::LONG;
 
 /// Sends a deploy to h2, and kills the only voter while h2 is still running the last resource of
 /// that deploy.
@@ -18,7 +19,7 @@ fn lose_store_during_deploy(return_after: &str) -> Cluster {
     cluster.deploy(&["--on", "h2", "--return-after", return_after, "--wait", "0"]).exits(6);
     cluster.gets("h2", "motd", "two");
     cluster.kill("h1");
-    cluster.agent("h2").until(LONG, |status| status["cluster"]["quorum"] == false);
+    cluster.agent("h2").until(|status| status.lacks_quorum());
     fs::write(cluster.path("h2", "go"), "").expect("a file");
     cluster
 }
@@ -36,7 +37,7 @@ fn returned_host_rejects_the_deploy_until_it_is_repeated() {
     cluster.gets("h2", "motd", "one");
     cluster.kill("h2");
     cluster.start(&["h1", "h2"]);
-    cluster.agent("h2").until(LONG, |status| status["deploy"]["id"] == 1);
+    cluster.agent("h2").until(|status| status.deploy_id() == Some(1));
     cluster.until("h2 rejects", |states| states.get("h2").is_some_and(|it| it == "rejected"));
     cluster.deploy(&["--on", "h2"]).exits(6).says("lost contact with the cluster").says("--again");
     assert_eq!(cluster.file("h2", "motd").as_deref(), Some("one"));
@@ -55,8 +56,8 @@ fn short_outage_causes_no_return() {
 #[test]
 fn deploy_without_a_return_converges_without_the_store() {
     let cluster = lose_store_during_deploy("0");
-    let is_done = |status: &serde_json::Value| status["converged"] == true;
-    cluster.agent("h2").until(LONG, |status| is_done(status) && status["deploy"]["id"] == 2);
+    let is_done = |status: &Status| status.converged;
+    cluster.agent("h2").until(|status| is_done(status) && status.deploy_id() == Some(2));
 }
 
 #[test]

@@ -1,14 +1,13 @@
 //! Tests with many deploys and with large deploys.
 
 use std::fs::{self, File};
-use std::time::Duration;
 
 use quorate::deploy::{self, BYTES_MAX, DeployRecord};
 use quorate::store::Store;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, noise, put, records};
-use crate::support::writer::Writer;
+use support::writer::Writer;
 
 /// The maximum total size of the deploys in the store, in bytes.
 const STORED_MAX: u64 = 256 << 20;
@@ -80,20 +79,26 @@ fn directory_of_50_mb_is_rejected_with_its_largest_files() {
     assert_eq!(written, Vec::<String>::new());
 }
 
-#[test]
-fn largest_deploy_delays_no_other_write_by_a_second() {
-    let cluster = Cluster::of_voters();
-    cluster.manages(&["data"]);
-    let graph = fs::metadata(cluster.directory().join("site.yaml")).unwrap().len() as usize;
-    cluster.write("files/data", "");
-    let data = noise(BYTES_MAX - graph);
-    fs::write(cluster.directory().join("files/data"), &data).unwrap();
-    let writer = Writer::start(&cluster.hosts.iter().collect::<Vec<_>>());
-    writer.goes_on(50);
-    cluster.deploy(&[]).exits(0);
-    let written = writer.end();
-    for host in ["h1", "h2", "h3"] {
-        assert!(fs::read(cluster.path(host, "data")).unwrap() == data, "{host}");
+mod timing {
+    use support::assert_within;
+
+    use super::*;
+
+    #[test]
+    fn largest_deploy_delays_no_other_write_by_a_second() {
+        let cluster = Cluster::of_voters();
+        cluster.manages(&["data"]);
+        let graph = fs::metadata(cluster.directory().join("site.yaml")).unwrap().len() as usize;
+        cluster.write("files/data", "");
+        let data = noise(BYTES_MAX - graph);
+        fs::write(cluster.directory().join("files/data"), &data).unwrap();
+        let writer = Writer::start(&cluster.hosts.iter().collect::<Vec<_>>());
+        writer.goes_on(50);
+        cluster.deploy(&[]).exits(0);
+        let written = writer.end();
+        for host in ["h1", "h2", "h3"] {
+            assert!(fs::read(cluster.path(host, "data")).unwrap() == data, "{host}");
+        }
+        assert_within(1, "the longest pause between writes", written.gap);
     }
-    assert!(written.gap < Duration::from_secs(1), "{written:?}");
 }

@@ -6,8 +6,9 @@ use std::process::Stdio;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use support::Said;
 
-use crate::cluster::{Cluster, Said};
+use crate::cluster::Cluster;
 
 #[test]
 fn steps_reach_all_hosts_in_order_with_one_deploy() {
@@ -15,7 +16,9 @@ fn steps_reach_all_hosts_in_order_with_one_deploy() {
     let commands = ["h1", "h2", "h3"].map(|host| (host, format!("echo {host} >>OUT/h1/order")));
     cluster.also_runs(&commands.each_ref().map(|(host, command)| (*host, command.as_str())));
     let said = cluster.deploy(&["--steps", "1,50%,all"]).exits(0);
-    said.says("step 1/3  h1\n").says("step 2/3  h1, h2\n").says("h1 h2 h3  converged");
+    // The change for h3 is its own, so it gets a step before the last one.
+    let said = said.says("step 1/4  h1\n").says("step 2/4  h1, h2\n");
+    said.says("step 3/4  h1, h2, h3\n").says("h1 h2 h3  converged");
     assert_eq!(cluster.file("h1", "order").as_deref(), Some("h1\nh2\nh3\n"));
     assert_eq!(cluster.stored()[0], [1, 2]);
     cluster.deploy(&[]).exits(0).says("nothing to deploy");
@@ -31,6 +34,16 @@ fn failed_step_is_rolled_back_and_spares_later_hosts() {
     assert_eq!(answer["rolled_back"][0], 2, "{answer}");
     cluster.all_have("motd", "one");
     assert_eq!(cluster.since("h3", "motd"), untouched);
+}
+
+#[test]
+fn first_step_takes_a_host_on_which_something_changes() {
+    let cluster = Cluster::before_second_deploy();
+    cluster.write("files/motd", "one");
+    let broken = "  exec: [{name: db, cmd: /bin/false, hosts: [h2, h3]}]\n";
+    cluster.write("site.yaml", &(cluster.managing(&["motd"]) + broken));
+    cluster.deploy(&["--steps", "1,all"]).exits(6).says("step 1/2  h2\n");
+    assert!(!cluster.agent("h3").log().contains("id=2"));
 }
 
 #[test]
@@ -92,7 +105,7 @@ fn steps_stop_after_a_deploy_of_somebody_else() {
 fn paused_steps_do_not_continue_past_an_offline_host() {
     let mut cluster = Cluster::before_second_deploy();
     cluster.deploy(&["--steps", "2"]).exits(0);
-    cluster.agents.remove("h2").unwrap().stop(Signal::SIGTERM, crate::support::LONG);
+    cluster.agents.remove("h2").unwrap().stop(Signal::SIGTERM);
     cluster.until("h2 is offline", |states| states["h2"] == "offline");
     cluster
         .deploy(&["--steps", "2,all"])

@@ -4,18 +4,19 @@ use std::process::Stdio;
 
 use quorate::cluster::Role;
 
-use crate::support::authority::{Authority, mode};
-use crate::support::etcd::etcd;
-use crate::support::in_process::{Site, etcdctl, put, refused, started, stop_all, until};
+use support::authority::{Authority, mode};
+use support::etcd::etcd;
+use support::host::Host;
+use support::in_process::{etcdctl, put, refused, started, stop_all, until};
 
 /// An external etcd process. Dropping this value kills the process.
 struct Existing {
     _child: tokio::process::Child,
-    site: Site,
+    site: Host,
 }
 
 async fn existing(authority: &Authority, until: i32) -> Existing {
-    let site = Site::new("theirs");
+    let site = Host::secured("theirs");
     let (cert, key) = authority.issue("server", &["127.0.0.1"], until);
     let (client, peer) = (site.client_url(), format!("http://127.0.0.1:{}", site.client + 1));
     let child = tokio::process::Command::new(etcd())
@@ -74,7 +75,7 @@ async fn agent_uses_external_etcd_with_ca_and_password() {
         assert!(done, "{words:?}: {said}");
     }
 
-    let site = Site::new("h1");
+    let site = Host::secured("h1");
     let password = |text: &str| {
         let file = site.path("password");
         std::fs::write(&file, text).unwrap();
@@ -101,7 +102,7 @@ async fn agent_uses_external_etcd_with_ca_and_password() {
     assert!(!put(&first.store, "/elsewhere", "1").await, "the role does not cover this key");
 
     // A second client finds the cluster record that the first client wrote.
-    let other = Site::new("h2");
+    let other = Host::secured("h2");
     let mut second = config(password("sesame"));
     second.host = quorate::ident::HostName::parse("h2").unwrap();
     second.state_dir = other.path("state");
@@ -117,7 +118,7 @@ async fn seed_with_expired_certificate_is_rejected() {
     let authority = Authority::new("ours");
     let found = existing(&authority, 2025).await;
     let url = found.site.client_url();
-    let mut config = Site::new("h1").client_config(&[&url]);
+    let mut config = Host::secured("h1").client_config(&[&url]);
     config.flags.tls.trusted_ca_file = Some(authority.file.clone());
     let want = format!(
         "the certificate of {url} expired on 2025-01-01 00:00 UTC; check this host's clock, or \

@@ -1,14 +1,15 @@
 //! Tests agents that read their certificates from files. In real use, another program maintains
 //! these files.
 
-use crate::support::authority::{Authority, mode};
-use crate::support::in_process::{Site, etcdctl, healthy, put, refused, started, stop_all};
+use support::authority::{Authority, mode};
+use support::host::Host;
+use support::in_process::{etcdctl, healthy, put, refused, started, stop_all};
 
 const LOCAL: [&str; 2] = ["127.0.0.1", "localhost"];
 
 /// Starts one agent with a valid certificate.
-async fn one(authority: &Authority) -> (Site, quorate::cluster::shell::ClusterHandle) {
-    let site = Site::new("h1");
+async fn one(authority: &Authority) -> (Host, quorate::cluster::shell::ClusterHandle) {
+    let site = Host::secured("h1");
     let mut config = site.config(&[]);
     authority.give(&mut config, &LOCAL, 2050);
     let handle = started(config).await;
@@ -20,7 +21,7 @@ async fn one(authority: &Authority) -> (Site, quorate::cluster::shell::ClusterHa
 async fn cluster_with_certificate_files_rejects_plain_clients() {
     let authority = Authority::new("ours");
     let (first, handle) = one(&authority).await;
-    let others = [Site::new("h2"), Site::new("h3")];
+    let others = [Host::secured("h2"), Host::secured("h3")];
     let mut handles = vec![handle];
     for site in &others {
         let mut config = site.config(&[&first.client_url()]);
@@ -60,7 +61,7 @@ async fn seed_with_unacceptable_tls_is_rejected_with_advice() {
     let (first, handle) = one(&ours).await;
     let url = first.client_url();
 
-    let site = Site::new("h2");
+    let site = Host::secured("h2");
     let mut config = site.config(&[&url]);
     theirs.give(&mut config, &LOCAL, 2050);
     let file = theirs.file.display();
@@ -90,7 +91,7 @@ async fn seed_with_unacceptable_tls_is_rejected_with_advice() {
     );
     assert_eq!(refused(config).await, (3, want));
 
-    let mut config = Site::plain("h2").client_config(&[&url.replace("https", "http")]);
+    let mut config = Host::new("h2").client_config(&[&url.replace("https", "http")]);
     config.flags.insecure_network = true;
     let plain = url.replace("https", "http");
     let want = format!(
@@ -106,13 +107,13 @@ async fn seed_with_unacceptable_tls_is_rejected_with_advice() {
 #[tokio::test(flavor = "multi_thread")]
 async fn seed_name_missing_in_its_certificate_is_rejected() {
     let authority = Authority::new("ours");
-    let first = Site::new("h1");
+    let first = Host::secured("h1");
     let mut config = first.config(&[]);
     authority.give(&mut config, &["h1.example", "127.0.0.1"], 2050);
     let handle = started(config).await;
     healthy(&[&handle], 1).await;
     let url = format!("https://localhost:{}", first.client);
-    let mut config = Site::new("h2").config(&[&url]);
+    let mut config = Host::secured("h2").config(&[&url]);
     authority.give(&mut config, &LOCAL, 2050);
     let want = format!(
         "the certificate of {url} does not contain the name localhost; in --seeds, use one of its \
@@ -124,12 +125,12 @@ async fn seed_name_missing_in_its_certificate_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn seed_without_tls_is_rejected_for_https_url() {
-    let first = Site::plain("h1");
+    let first = Host::new("h1");
     let handle = started(first.config(&[])).await;
     healthy(&[&handle], 1).await;
     let url = first.client_url().replace("http", "https");
     let authority = Authority::new("ours");
-    let mut config = Site::new("h2").config(&[&url]);
+    let mut config = Host::secured("h2").config(&[&url]);
     authority.give(&mut config, &LOCAL, 2050);
     let want = format!(
         "{url} does not use TLS; if that cluster was started with --insecure-network, use http:// \
@@ -142,7 +143,7 @@ async fn seed_without_tls_is_rejected_for_https_url() {
 #[tokio::test]
 async fn faulty_certificate_files_are_rejected_before_start() {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
-    let site = Site::new("h1");
+    let site = Host::secured("h1");
     let good = || {
         let mut config = site.config(&[]);
         ours.give(&mut config, &LOCAL, 2050);

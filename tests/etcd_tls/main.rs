@@ -7,7 +7,5 @@
 mod existing;
 mod files;
 mod rights;
-#[path = "../support/mod.rs"]
-mod support;
 mod table;
 mod tokens;

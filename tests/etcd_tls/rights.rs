@@ -7,17 +7,16 @@ use quorate::cluster::Role;
 use quorate::cluster::requests::{Answer, Request};
 use quorate::cluster::shell::{ClusterHandle, mint};
 
-use crate::support::in_process::{
-    Site, etcdctl, healthy, listed, post, put, started, stop_all, until,
-};
+use support::host::Host;
+use support::in_process::{etcdctl, healthy, listed, post, put, started, stop_all, until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// How many times a test checks a condition before it gives up. The conditions usually become true
 /// within two seconds.
 const TRIES: usize = 400;
 
-async fn founder() -> (Site, ClusterHandle) {
-    let site = Site::new("h1");
+async fn founder() -> (Host, ClusterHandle) {
+    let site = Host::secured("h1");
     let mut config = site.config(&[]);
     config.flags.dead_after = Some(HOUR);
     let handle = started(config).await;
@@ -26,8 +25,8 @@ async fn founder() -> (Site, ClusterHandle) {
 }
 
 /// Starts a host that joins with a token. If `client` is true, the host runs no etcd.
-async fn joined(first: (&Site, &ClusterHandle), name: &str, client: bool) -> (Site, ClusterHandle) {
-    let site = Site::new(name);
+async fn joined(first: (&Host, &ClusterHandle), name: &str, client: bool) -> (Host, ClusterHandle) {
+    let site = Host::secured(name);
     let url = first.0.client_url();
     let mut config = if client { site.client_config(&[&url]) } else { site.config(&[&url]) };
     let made = mint(first.1.store.as_ref(), first.1.state.path(), "h1", (HOUR, 1)).await;

@@ -12,8 +12,9 @@ use quorate::cluster::records::keys::HostRecord;
 use quorate::cluster::shell::etcd::users::Grants;
 use quorate::cluster::shell::{ClusterHandle, mint};
 
-use crate::support::authority::Authority;
-use crate::support::in_process::{Site, etcdctl, healthy, post, put, started, stop_all, until};
+use support::authority::Authority;
+use support::host::Host;
+use support::in_process::{etcdctl, healthy, post, put, started, stop_all, until};
 
 /// A request.
 #[derive(Clone, Copy)]
@@ -40,9 +41,9 @@ enum Who<'a> {
     /// A client without a certificate.
     Anybody,
     /// A host that is not an etcd member. It presents its host certificate.
-    Host(&'a Site),
+    Host(&'a Host),
     /// An etcd member that presents its certificate.
-    Member(&'a Site),
+    Member(&'a Host),
 }
 
 impl Deed {
@@ -63,7 +64,7 @@ impl Deed {
 /// Whether the etcd of `server` allows the request. The request `ChangeMembers` deliberately uses a
 /// member ID that does not exist. So the error "member not found" means that etcd allowed the
 /// request.
-async fn may(server: &Site, who: Who<'_>, deed: Deed) -> bool {
+async fn may(server: &Host, who: Who<'_>, deed: Deed) -> bool {
     let mut words = vec![format!("--endpoints={}", server.client_url())];
     let files = match who {
         Who::Anybody => None,
@@ -81,7 +82,7 @@ async fn may(server: &Site, who: Who<'_>, deed: Deed) -> bool {
     done || said.contains("member not found")
 }
 
-async fn row(server: &Site, who: Who<'_>) -> Vec<bool> {
+async fn row(server: &Host, who: Who<'_>) -> Vec<bool> {
     let deeds = [
         Deed::Read,
         Deed::Export,
@@ -98,7 +99,7 @@ async fn row(server: &Site, who: Who<'_>) -> Vec<bool> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_without_tls_allows_everything_to_anyone() {
-    let first = Site::plain("h1");
+    let first = Host::new("h1");
     let one = started(first.config(&[])).await;
     healthy(&[&one], 1).await;
     assert_eq!(row(&first, Who::Anybody).await, [true; 7]);
@@ -107,7 +108,7 @@ async fn cluster_without_tls_allows_everything_to_anyone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_let_hosts_in_and_auth_limits_them() {
-    let first = Site::new("h1");
+    let first = Host::secured("h1");
     let one = started(first.config(&[])).await;
     healthy(&[&one], 1).await;
     let (second, two) = client(&first, &one).await;
@@ -129,7 +130,7 @@ async fn certificates_let_hosts_in_and_auth_limits_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn enabling_auth_replaces_an_expired_operator_certificate() {
-    let first = Site::new("h1");
+    let first = Host::secured("h1");
     let one = started(first.config(&[])).await;
     healthy(&[&one], 1).await;
     let grants = Grants::from([("h1".into(), BTreeSet::new())]);
@@ -151,7 +152,7 @@ async fn enabling_auth_replaces_an_expired_operator_certificate() {
 ///
 /// The store records which host runs each member. This function writes the impostor's name into the
 /// member's record. It then requests the CA key with the impostor's certificate.
-async fn gets_key(one: &ClusterHandle, (first, host): (&Site, &Site), name: &str) -> bool {
+async fn gets_key(one: &ClusterHandle, (first, host): (&Host, &Host), name: &str) -> bool {
     let id = show_id(one.state.identity().member.expect("a member"));
     let claim = one.store.range(&format!("/quorate/1/host/{name}")).await.expect("an answer");
     let claim: HostRecord = keys::read(&claim.entries[0].value).expect("a claim");
@@ -162,9 +163,9 @@ async fn gets_key(one: &ClusterHandle, (first, host): (&Site, &Site), name: &str
     said.contains("PRIVATE KEY")
 }
 
-async fn client(first: &Site, one: &ClusterHandle) -> (Site, ClusterHandle) {
+async fn client(first: &Host, one: &ClusterHandle) -> (Host, ClusterHandle) {
     let made = mint(one.store.as_ref(), one.state.path(), "h1", (Duration::from_secs(60), 1)).await;
-    let site = Site::new("h2");
+    let site = Host::secured("h2");
     let mut config = site.client_config(&[&first.client_url()]);
     config.flags.tls.token = Some(made.expect("a token").token);
     let handle = started(config).await;

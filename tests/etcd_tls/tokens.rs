@@ -6,12 +6,10 @@ use std::time::{Duration, Instant};
 use quorate::cluster::Role;
 use quorate::cluster::shell::{ClusterHandle, Config, mint};
 use quorate::cluster::tls::Secret;
-
-use crate::support::authority::{Authority, mode};
-use crate::support::fits;
-use crate::support::in_process::{
-    Site, etcdctl, healthy, post, put, refused, started, stop_all, until,
-};
+use support::authority::{Authority, mode};
+use support::host::Host;
+use support::in_process::{etcdctl, healthy, post, put, refused, started, stop_all, until};
+use support::{DEADLINE, fits};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -26,17 +24,17 @@ fn with(mut config: Config, token: &Secret) -> Config {
 }
 
 /// The first host, which creates the CA.
-async fn founder() -> (Site, ClusterHandle) {
-    let site = Site::new("h1");
+async fn founder() -> (Host, ClusterHandle) {
+    let site = Host::secured("h1");
     let handle = started(site.config(&[])).await;
     healthy(&[&handle], 1).await;
     (site, handle)
 }
 
 /// Three voters. Two of them joined with tokens.
-async fn three() -> ([Site; 3], [ClusterHandle; 3]) {
+async fn three() -> ([Host; 3], [ClusterHandle; 3]) {
     let (first, handle) = founder().await;
-    let others = [Site::new("h2"), Site::new("h3")];
+    let others = [Host::secured("h2"), Host::secured("h3")];
     let seeds = [first.client_url()];
     let seeds = seeds.each_ref().map(String::as_str);
     let (one, other) = (token(&handle, HOUR, 1).await, token(&handle, HOUR, 1).await);
@@ -50,12 +48,12 @@ async fn three() -> ([Site; 3], [ClusterHandle; 3]) {
     ([first, second, third], handles)
 }
 
-fn key_of(site: &Site) -> Option<String> {
+fn key_of(site: &Host) -> Option<String> {
     std::fs::read_to_string(site.path("state/tls/authority.key")).ok()
 }
 
-async fn until_key(site: &Site) -> String {
-    for _ in 0..400 {
+async fn until_key(site: &Host) -> String {
+    for _ in 0..DEADLINE.as_millis() / 50 {
         if let Some(key) = key_of(site) {
             return key;
         }
@@ -65,12 +63,8 @@ async fn until_key(site: &Site) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_agents_join_by_tokens_within_5_seconds() {
-    let begun = Instant::now();
+async fn three_agents_join_by_tokens() {
     let (sites, handles) = three().await;
-    let took = begun.elapsed();
-    println!("three voters with TLS after {took:?}");
-    assert!(took < Duration::from_secs(5), "{took:?}");
     assert!(put(&handles[2].store, "/quorate/1/kv/a", "1").await);
 
     let modes = |path: &str| std::fs::metadata(sites[0].path(path)).unwrap().permissions().mode();
@@ -110,8 +104,8 @@ async fn any_voter_issues_certificates_without_the_first_host() {
     }
     stop_all([first]).await;
     let made = token(&second, HOUR, 1).await;
-    let fourth = Site::new("h4");
-    let seeds = sites.each_ref().map(Site::client_url);
+    let fourth = Host::secured("h4");
+    let seeds = sites.each_ref().map(Host::client_url);
     let seeds = seeds.each_ref().map(String::as_str);
     let spare = started(with(fourth.config(&seeds), &made)).await;
     until(&spare, "volunteer", |s| s.role == Role::Volunteer && s.reason.is_none()).await;
@@ -131,13 +125,13 @@ async fn used_forged_and_expired_tokens_are_rejected() {
     let brief = token(&handle, Duration::ZERO, 1).await;
 
     // Send the invalid join requests first, to check that they do not use up the valid token.
-    let config = Site::new("h2").config(&[&url]);
+    let config = Host::secured("h2").config(&[&url]);
     let want = "this host has no certificate for the cluster. Run `quorate cluster token` on a \
                 host in the cluster, and pass the result with --token. To use your own \
                 certificate, pass --cert-file, --key-file and --trusted-ca-file";
     assert_eq!(refused(config).await, (3, want.to_owned()));
 
-    let config = with(Site::new("h2").config(&[&url]), &Secret::from("abc"));
+    let config = with(Host::secured("h2").config(&[&url]), &Secret::from("abc"));
     let want = "invalid join token: expected three groups of hex digits separated by dots; copy \
         the full output of `quorate cluster token`";
     assert_eq!(refused(config).await, (2, want.to_owned()));
@@ -152,7 +146,7 @@ async fn used_forged_and_expired_tokens_are_rejected() {
     for forged in
         [format!("{id}.{turned}.{authority}"), format!("000000000000.{secret}.{authority}")]
     {
-        let config = with(Site::new("h2").config(&[&url]), &Secret::new(forged));
+        let config = with(Host::secured("h2").config(&[&url]), &Secret::new(forged));
         assert_eq!(refused(config).await, (3, unknown.clone()));
     }
 
@@ -161,26 +155,26 @@ async fn used_forged_and_expired_tokens_are_rejected() {
         "{join} uses a different CA than the join token; the seed may belong to another cluster, \
          so check `--seeds`"
     );
-    assert_eq!(refused(with(Site::new("h2").config(&[&url]), &other)).await, (3, want));
+    assert_eq!(refused(with(Host::secured("h2").config(&[&url]), &other)).await, (3, want));
 
     tokio::time::sleep(Duration::from_millis(1_100)).await;
-    let (code, said) = refused(with(Site::new("h2").config(&[&url]), &brief)).await;
+    let (code, said) = refused(with(Host::secured("h2").config(&[&url]), &brief)).await;
     let want = format!(
         "{join} did not issue a certificate: the token expired on *-*-* *:* UTC; create another \
          with `quorate cluster token`"
     );
     assert!(code == 3 && fits(&said, &want), "{said}");
 
-    let config = with(Site::new("h1").config(&[&url]), &good);
+    let config = with(Host::secured("h1").config(&[&url]), &good);
     let want = format!(
         "{join} did not issue a certificate: host name h1 is already used by another agent; choose \
          another name with `--hostname`"
     );
     assert_eq!(refused(config).await, (3, want));
 
-    let second = started(with(Site::new("h2").config(&[&url]), &good)).await;
+    let second = started(with(Host::secured("h2").config(&[&url]), &good)).await;
     until(&second, "known", |s| s.reason.is_none() && s.role != Role::Starting).await;
-    let (code, said) = refused(with(Site::new("h3").config(&[&url]), &good)).await;
+    let (code, said) = refused(with(Host::secured("h3").config(&[&url]), &good)).await;
     let want = format!(
         "{join} did not issue a certificate: the token was used by h2 on *-*-* *:* UTC; create \
          another with `quorate cluster token`"
@@ -192,7 +186,7 @@ async fn used_forged_and_expired_tokens_are_rejected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn token_file_must_be_private() {
     let (first, handle) = founder().await;
-    let site = Site::new("h2");
+    let site = Host::secured("h2");
     let file = site.path("token");
     std::fs::write(&file, format!("{}\n", token(&handle, HOUR, 1).await.expose())).unwrap();
     let config = || {
@@ -219,7 +213,7 @@ async fn joining_host_waits_for_seed_that_is_not_up_yet() {
     let (first, handle) = founder().await;
     let made = token(&handle, HOUR, 1).await;
     stop_all([handle]).await;
-    let second = started(with(Site::new("h2").config(&[&first.client_url()]), &made)).await;
+    let second = started(with(Host::secured("h2").config(&[&first.client_url()]), &made)).await;
     until(&second, "waiting", |s| {
         s.reason.as_ref().is_some_and(|why| why.starts_with("waiting for a certificate (https://"))
     })
@@ -235,14 +229,14 @@ async fn certificates_are_renewed_before_they_expire() {
         config.flags.tls.lifetime = Some(Duration::from_secs(12));
         config
     };
-    let first = Site::new("h1");
+    let first = Host::secured("h1");
     let handle = started(short(first.config(&[]))).await;
     healthy(&[&handle], 1).await;
     let made = token(&handle, HOUR, 1).await;
-    let site = Site::new("h2");
+    let site = Host::secured("h2");
     let client = started(with(site.client_config(&[&first.client_url()]), &made)).await;
     until(&client, "client", |s| s.role == Role::Client && s.reason.is_none()).await;
-    let held = |site: &Site| std::fs::read(site.path("state/tls/host.crt")).unwrap();
+    let held = |site: &Host| std::fs::read(site.path("state/tls/host.crt")).unwrap();
     let before = [held(&first), held(&site)];
     // Wait until the first certificates expire, so that only the renewed ones work.
     tokio::time::sleep(Duration::from_secs(16)).await;
@@ -264,7 +258,7 @@ async fn certificates_are_renewed_before_they_expire() {
 async fn only_voters_hold_the_ca_key() {
     let (first, handle) = founder().await;
     let made = token(&handle, HOUR, 1).await;
-    let site = Site::new("h2");
+    let site = Host::secured("h2");
     let client = started(with(site.client_config(&[&first.client_url()]), &made)).await;
     until(&client, "client", |s| s.role == Role::Client && s.reason.is_none()).await;
     let (port, state) = (first.client + 2, site.path("state"));
@@ -295,7 +289,7 @@ async fn only_voters_hold_the_ca_key() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_with_certificate_files_issues_no_tokens() {
     let authority = Authority::new("ours");
-    let site = Site::new("h1");
+    let site = Host::secured("h1");
     let mut config = site.config(&[]);
     authority.give(&mut config, &["127.0.0.1"], 2050);
     let handle = started(config).await;
@@ -308,14 +302,14 @@ async fn cluster_with_certificate_files_issues_no_tokens() {
 
 #[test]
 fn exec_commands_cannot_see_the_join_token() {
-    let site = Site::new("h1");
+    let site = Host::secured("h1");
     let (graph, seen) = (site.path("site.yaml"), site.path("seen"));
     let text = format!(
         "graph: x\nresources:\n  exec:\n  - name: e\n    cmd: env > {}\n    shell: /bin/sh\n",
         seen.display()
     );
     std::fs::write(&graph, text).unwrap();
-    let output = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let output = std::process::Command::new(support::PROGRAM)
         .args(["run", "--hostname", "h1", "--converged-timeout", "0", "--max-runtime", "20"])
         .arg("--prefix")
         .arg(site.path("state"))
@@ -328,4 +322,18 @@ fn exec_commands_cannot_see_the_join_token() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let seen = std::fs::read_to_string(seen).unwrap();
     assert!(seen.contains("OTHER=kept") && !seen.contains("sesame"), "{seen}");
+}
+
+mod timing {
+    use support::assert_within;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn three_agents_join_by_tokens_within_5_seconds() {
+        let started = Instant::now();
+        let (_sites, handles) = three().await;
+        assert_within(5, "three voters with TLS", started.elapsed());
+        stop_all(handles).await;
+    }
 }

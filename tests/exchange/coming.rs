@@ -2,6 +2,7 @@
 //! `when: ready`, and the removal of resources whose exports were withdrawn.
 
 use nix::sys::signal::Signal;
+use support::{State, StatusExt};
 
 use super::presence::Site;
 use super::*;
@@ -15,19 +16,12 @@ fn holds(site: &Site, name: &str, wanted: &str) {
 }
 
 fn rests(site: &Site) {
-    wait_for("rest", std::slice::from_ref(&site.lb1), || site.status("lb1", "converged") == true);
-}
-
-fn end(agent: &mut Agent, signal: Signal) {
-    assert!(agent.process.stop(signal).is_some(), "the agent does not exit: {}", agent.log());
+    site.lb1.until(|status| status.converged);
 }
 
 /// Returns the time at which the resource `id` on `lb1` entered its current state.
-fn since(site: &Site, id: &str) -> serde_json::Value {
-    let resources = site.status("lb1", "resources");
-    let all = resources.as_array().expect("lb1 runs");
-    let one = all.iter().find(|one| one["id"] == id);
-    one.unwrap_or_else(|| panic!("{id} is not there"))["since_ms"].clone()
+fn since(site: &Site, id: &str) -> u64 {
+    site.lb1.status().resource(id).and_then(|resource| resource.since_ms).expect(id)
 }
 
 #[test]
@@ -61,30 +55,6 @@ fn resource_after_empty_rule_is_not_run_again() {
 }
 
 #[test]
-fn waiting_rule_makes_one_graph_of_many_changes() {
-    let site = Site::of(
-        "graph: lb\nresources: {}\ncollect:\n- rule: list\n  kind: file\n  within: DIR/\n  \
-         wait: {quiet: 2s, max: 30s}\n  gather:\n    kind: file\n    name: list\n    path: \
-         DIR/list\n    content: \"{% for e in exports %}{{ e.name }} {% endfor %}\"\n",
-    );
-    rests(&site);
-    let generation = site.generation();
-    let names: Vec<String> = (0..5).map(|n| format!("f{n}")).collect();
-    let all: Vec<Agent> = names
-        .iter()
-        .map(|name| {
-            let graph = format!(
-                "graph: g\nresources: {{file: [{{name: \"@@{name}\", path: /x/{name}}}]}}\n"
-            );
-            Agent::start(site.folder.path(), &site.etcd, &format!("host-{name}"), &graph)
-        })
-        .collect();
-    holds(&site, "list", "f0 f1 f2 f3 f4 ");
-    assert_eq!(site.generation(), generation + 1, "one change of the graph");
-    drop(all);
-}
-
-#[test]
 fn export_is_published_after_the_resources_before_it() {
     let site = Site::of("graph: lb\nresources: {}\ncollect:\n- {kind: file, into: DIR/}\n");
     let web = "graph: web\nresources:\n  exec:\n  - name: made\n    cmd: test -e DIR/go\n    \
@@ -94,23 +64,20 @@ fn export_is_published_after_the_resources_before_it() {
         name: made}\n  to: {kind: file, name: cert}\n";
     let folder = site.folder.path();
     std::fs::create_dir(folder.join("web")).expect("a folder");
-    let web1 = Agent::start(folder, &site.etcd, "web1", web);
+    let web1 = agent(folder, &site.etcd, "web1", web);
     holds(&site, "now", "n");
     assert_eq!(text(&site, "cert"), "", "its predecessor has not succeeded yet");
-    assert_eq!(site.status("web1", "exports"), 1);
+    assert_eq!(web1.until(|status| status.exports > 0).exports, 1);
     std::fs::write(folder.join("go"), "").expect("a file");
     holds(&site, "cert", "c");
     // Make the `exec` fail again, and restart the agent. The export must stay published.
     drop(web1);
     std::fs::remove_file(folder.join("go")).expect("a file");
-    let _web1 = Agent::start(folder, &site.etcd, "web1", web);
-    wait_for("it is back", &[], || {
-        let failed = site.status("web1", "resources");
-        failed.as_array().is_some_and(|all| all.iter().any(|one| one["state"] == "failed"))
-    });
-    wait_for("the export stays published", &[], || site.status("web1", "exports") == 2);
+    let web1 = agent(folder, &site.etcd, "web1", web);
+    web1.status_where("it is back", |status| status.is("exec[made]", State::Failed));
+    web1.status_where("the export stays published", |status| status.exports == 2);
     rests(&site);
-    assert_eq!(site.status("lb1", "collected"), 2);
+    assert_eq!(site.lb1.status().collected, 2);
 }
 
 #[test]
@@ -125,16 +92,12 @@ fn purge_after_start_waits_until_all_exports_are_known() {
     rests(&site);
     let written = || std::fs::metadata(&kept).and_then(|found| found.modified()).ok();
     let before = written();
-    end(&mut site.lb1, Signal::SIGTERM);
+    site.lb1.stop(Signal::SIGTERM);
     std::fs::write(&stranger, "").expect("a file");
     site.etcd.kill();
-    site.lb1 = Agent::start(&folder, &site.etcd, "lb1", graph);
-    wait_for("the directory was checked", std::slice::from_ref(&site.lb1), || {
-        let all = site.status("lb1", "resources");
-        let ours =
-            |one: &serde_json::Value| one["id"].as_str().is_some_and(|id| id.ends_with("here/]"));
-        all.as_array().is_some_and(|all| all.iter().any(|one| ours(one) && one["state"] == "ok"))
-    });
+    site.lb1 = agent(&folder, &site.etcd, "lb1", graph);
+    let directory = format!("file[{}/here/]", folder.display());
+    site.lb1.status_where("the directory was checked", |status| status.is(&directory, State::Ok));
     assert!(stranger.exists() && written() == before, "{}", site.lb1.log());
     site.etcd.again(false);
     wait_for("the unmanaged file is removed", std::slice::from_ref(&site.lb1), || {
@@ -154,13 +117,13 @@ fn start_gathers_nothing_before_all_exports_are_known() {
     let written = || std::fs::metadata(&list).and_then(|found| found.modified()).ok();
     let before = written();
     for cached in [true, false] {
-        end(&mut site.lb1, Signal::SIGTERM);
+        site.lb1.stop(Signal::SIGTERM);
         if !cached {
             std::fs::remove_dir_all(folder.join("state-lb1")).expect("a folder");
         }
-        site.lb1 = Agent::start(&folder, &site.etcd, "lb1", presence::COLLECTS);
+        site.lb1 = agent(&folder, &site.etcd, "lb1", presence::COLLECTS);
         rests(&site);
-        assert_eq!(site.status("lb1", "collected"), 3);
+        assert_eq!(site.lb1.status().collected, 3);
         assert_eq!(written(), before, "{}", site.lb1.log());
     }
 }
@@ -180,10 +143,10 @@ fn withdrawn_file_is_removed_if_the_rule_says_so() {
     let _web1 = site.web1(&["b"], &[]);
     let lb1 = std::slice::from_ref(&site.lb1);
     wait_for("it is removed", lb1, || !here.join("a").exists());
-    wait_for("and forgotten", lb1, || site.status("lb1", "collected") == 1);
+    wait_for("and forgotten", lb1, || site.lb1.status().collected == 1);
     rests(&site);
     std::fs::write(here.join("a"), "mine\n").expect("a file");
-    let third = Agent::start(site.folder.path(), &site.etcd, "web3", &presence::exports(&["c"]));
+    let third = agent(site.folder.path(), &site.etcd, "web3", &presence::exports(&["c"]));
     holds(&site, "here/c", "c\n");
     assert_eq!(text(&site, "here/a"), "mine\n", "once");
     drop(third);
@@ -202,7 +165,7 @@ fn withdrawn_file_is_removed_by_the_next_run() {
         let text = presence::exports(names);
         if names.contains(&"b") { text } else { format!("{text}{directory}") }
     };
-    let web1 = Agent::start(&folder, &site.etcd, "web1", &exports(&["a"]));
+    let web1 = agent(&folder, &site.etcd, "web1", &exports(&["a"]));
     holds(&site, "here/a", "a\n");
     wait_for("the directory", std::slice::from_ref(&site.lb1), || here.join("d").is_dir());
     rests(&site);
@@ -214,22 +177,48 @@ fn withdrawn_file_is_removed_by_the_next_run() {
     holds(&site, "here/b", "b\n");
     let failed = || site.lb1.log().contains("file[d] failed: ");
     wait_for("it is not empty", std::slice::from_ref(&site.lb1), failed);
-    end(&mut site.lb1, Signal::SIGKILL);
+    site.lb1.stop(Signal::SIGKILL);
     drop(web1);
     let web1 = site.web1(&["b"], &[]);
-    wait_for("it is withdrawn", std::slice::from_ref(&web1), || {
-        site.status("web1", "exports") == 1
-    });
+    web1.status_where("it is withdrawn", |status| status.exports == 1);
     assert!(here.join("a").exists() && here.join("d").exists());
     std::fs::remove_file(here.join("d/mine")).expect("a file");
-    site.lb1 = Agent::start(&folder, &site.etcd, "lb1", graph);
+    site.lb1 = agent(&folder, &site.etcd, "lb1", graph);
     let lb1 = std::slice::from_ref(&site.lb1);
     wait_for("both go", lb1, || !here.join("a").exists() && !here.join("d").exists());
-    wait_for("both are forgotten", lb1, || site.status("lb1", "collected") == 1);
+    wait_for("both are forgotten", lb1, || site.lb1.status().collected == 1);
     rests(&site);
     std::fs::write(here.join("a"), "mine\n").expect("a file");
-    end(&mut site.lb1, Signal::SIGTERM);
-    site.lb1 = Agent::start(&folder, &site.etcd, "lb1", graph);
+    site.lb1.stop(Signal::SIGTERM);
+    site.lb1 = agent(&folder, &site.etcd, "lb1", graph);
     rests(&site);
     assert_eq!(text(&site, "here/a"), "mine\n", "once");
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn waiting_rule_makes_one_graph_of_many_changes() {
+        let site = Site::of(
+            "graph: lb\nresources: {}\ncollect:\n- rule: list\n  kind: file\n  within: DIR/\n  \
+             wait: {quiet: 2s, max: 30s}\n  gather:\n    kind: file\n    name: list\n    path: \
+             DIR/list\n    content: \"{% for e in exports %}{{ e.name }} {% endfor %}\"\n",
+        );
+        rests(&site);
+        let generation = site.generation();
+        let names: Vec<String> = (0..5).map(|n| format!("f{n}")).collect();
+        let all: Vec<Agent> = names
+            .iter()
+            .map(|name| {
+                let graph = format!(
+                    "graph: g\nresources: {{file: [{{name: \"@@{name}\", path: /x/{name}}}]}}\n"
+                );
+                agent(site.folder.path(), &site.etcd, &format!("host-{name}"), &graph)
+            })
+            .collect();
+        holds(&site, "list", "f0 f1 f2 f3 f4 ");
+        assert_eq!(site.generation(), generation + 1, "one change of the graph");
+        drop(all);
+    }
 }

@@ -50,12 +50,12 @@ impl Site {
         let seen = etcd.store();
         let watching =
             runtime.block_on(async { collector(seen.clone(), folder.path(), "seen", &["file"]) });
-        let lb1 = Agent::start(folder.path(), &etcd, "lb1", graph);
+        let lb1 = agent(folder.path(), &etcd, "lb1", graph);
         Site { etcd, folder, runtime, seen, watching, lb1 }
     }
 
     pub(super) fn web1(&self, names: &[&str], flags: &[&str]) -> Agent {
-        Agent::start_with(self.folder.path(), &self.etcd, "web1", &exports(names), flags)
+        agent_with(self.folder.path(), &self.etcd, "web1", &exports(names), flags)
     }
 
     /// Starts `web1` with one export for each of `names`. Waits until `lb1` has collected the
@@ -71,11 +71,8 @@ impl Site {
         let wanted: String = names.iter().map(|name| format!("{name}\n")).collect();
         let list = self.folder.path().join("list");
         let found = || std::fs::read_to_string(&list).unwrap_or_default();
-        let deadline = Instant::now() + LONG + TTL;
-        while found() != wanted {
-            assert!(Instant::now() < deadline, "{wanted:?}, is {:?}: {}", found(), self.lb1.log());
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let what = || format!("{wanted:?}, is {:?}: {}", found(), self.lb1.log());
+        wait_with(what, || (found() == wanted).then_some(()));
     }
 
     /// Returns the key and revision of each export record, publisher record and presence record of
@@ -122,19 +119,8 @@ impl Site {
         [self.seen.received_below(&keys::presence_prefix()), files + closing]
     }
 
-    /// Returns the field `key` from the status of the host `name`.
-    pub(super) fn status(&self, name: &str, key: &str) -> serde_json::Value {
-        let out = Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .args(["status", "--json", "--prefix"])
-            .arg(self.folder.path().join(format!("state-{name}")))
-            .output()
-            .expect("the program runs");
-        let status: serde_json::Value = serde_json::from_slice(&out.stdout).unwrap_or_default();
-        status[key].clone()
-    }
-
     pub(super) fn generation(&self) -> u64 {
-        self.status("lb1", "graph")["generation"].as_u64().expect("lb1 runs")
+        self.lb1.status().graph.generation
     }
 }
 
@@ -169,15 +155,15 @@ fn exports_of_killed_host_go_with_its_lease() {
 fn exporting_host_that_restarts_soon_causes_no_event() {
     let site = Site::new();
     site.ran(&["a", "b"]);
-    wait_for("rest", &[], || site.status("lb1", "converged") == true);
+    site.lb1.until(|status| status.converged);
     let (before, generation) = (site.keys(), site.generation());
     site.forget();
-    let _web1 = site.web1(&["a", "b"], &[]);
-    wait_for("it runs", &[], || site.status("web1", "exports") == 2);
+    let web1 = site.web1(&["a", "b"], &[]);
+    web1.until(|status| status.exports == 2);
     // The restart of `web1` must cause no watch event. To be sure that no event is still on its
     // way, let a third host export `c`, and wait until `c` is collected. Watch events arrive in
     // order, so all earlier events have been counted by then.
-    let third = Agent::start(site.folder.path(), &site.etcd, "web3", &exports(&["c"]));
+    let third = agent(site.folder.path(), &site.etcd, "web3", &exports(&["c"]));
     site.lists(&["a", "b", "c"]);
     drop(third);
     assert_eq!(site.keys(), before, "nothing was written");
@@ -231,7 +217,7 @@ fn second_agent_with_same_host_name_publishes_nothing() {
         let second =
             exporter(site.etcd.store(), &folder, "web1", &[published("file", "other", "1")]);
         let mut views = second.published.clone();
-        let refused = timeout(LONG, views.wait_for(|view| !view.messages.is_empty())).await;
+        let refused = timeout(DEADLINE, views.wait_for(|view| !view.messages.is_empty())).await;
         assert!(refused.is_ok_and(|refused| refused.is_ok()), "the conflict is reported");
         second
     });
@@ -243,21 +229,24 @@ fn second_agent_with_same_host_name_publishes_nothing() {
     assert_eq!(site.keys(), before);
     let other = site.folder.path().join("other");
     std::fs::create_dir(&other).expect("a folder");
-    let mut third = Agent::start(&other, &site.etcd, "web1", &exports(&["z"]));
-    let code = third.process.end().and_then(|status| status.code());
-    assert_eq!(code, Some(3), "{}", third.log());
+    let mut third = agent(&other, &site.etcd, "web1", &exports(&["z"]));
+    assert_eq!(third.exit_code(), 3, "{}", third.log());
     assert!(third.log().contains("web1"), "{}", third.log());
     assert_eq!(site.keys(), before, "an agent of that name does not even start");
     drop(first);
 }
 
-#[test]
-fn host_that_leaves_withdraws_its_exports_at_once() {
-    let site = Site::new();
-    let mut web1 = site.web1(&["a", "b"], &[]);
-    site.lists(&["a", "b"]);
-    web1.process.signal(nix::sys::signal::Signal::SIGINT);
-    let left = Instant::now();
-    site.lists(&[]);
-    assert!(left.elapsed() < TTL / 3, "the withdrawal took {:?}", left.elapsed());
+mod timing {
+    use support::{assert_within, timed};
+
+    use super::*;
+
+    #[test]
+    fn host_that_leaves_withdraws_its_exports_at_once() {
+        let site = Site::new();
+        let web1 = site.web1(&["a", "b"], &[]);
+        site.lists(&["a", "b"]);
+        web1.signal(nix::sys::signal::Signal::SIGINT);
+        assert_within(TTL.as_secs() / 3, "the withdrawal", timed(|| site.lists(&[])).1);
+    }
 }

@@ -2,13 +2,12 @@
 //! selected hosts can decrypt it.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use quorate::exchange::records::{keys, record};
 use quorate::store::{Change, Entry, Store};
 use tokio::time::timeout;
 
-use super::{Agent, Etcd, LONG, wait_for};
+use super::{Etcd, agent, wait_for};
 
 /// The secret in the sealed export. Only three hosts may read it: `lb1`, `lb2` and the exporting
 /// host.
@@ -44,17 +43,8 @@ collect:
 
 /// Runs a `quorate` command against the agent of `host`, and returns the output.
 fn ask(folder: &Path, host: &str, words: &[&str]) -> String {
-    let state = folder.join(format!("state-{host}"));
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
-        .args(words)
-        .arg("--prefix")
-        .arg(state)
-        .stdin(Stdio::null())
-        .output()
-        .expect("the program runs");
-    let [out, err] =
-        [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    format!("{out}{err}")
+    let said = super::ask(folder, host, words);
+    said.out + &said.err
 }
 
 /// All entries in the store.
@@ -141,20 +131,18 @@ fn sealed_fields_are_opened_only_by_named_hosts() {
         let file = folder.join(format!("{host}-db-password"));
         std::fs::read_to_string(file).is_ok_and(|found| found == text)
     };
-    let mut agents = vec![Agent::start(folder, &etcd, "web1", &exporting(SECRET))];
+    let mut agents = vec![agent(folder, &etcd, "web1", &exporting(SECRET))];
     let waits = "XE06 file[db-password] is not published: its recipients lb1 and lb2 have no \
         public keys yet";
     wait_for("it is held", &agents, || agents[0].log().contains(waits));
     assert!(record(&etcd).is_none(), "nothing is published before it can be sealed");
     for host in ["lb1", "lb2", "lb3"] {
-        agents.push(Agent::start(folder, &etcd, host, &collecting(host)));
+        agents.push(agent(folder, &etcd, host, &collecting(host)));
     }
     wait_for("both open it", &agents, || is("lb1", SECRET) && is("lb2", SECRET));
     let others = "XC13 file[db-password] from web1 is ignored: it is encrypted for 2 other \
                   hosts, but not for this host";
-    wait_for("the message on the third host", &agents, || {
-        ask(folder, "lb3", &["status", "--json"]).contains(others)
-    });
+    agents[3].until(|status| status.messages.iter().any(|message| message.contains(others)));
     assert!(!folder.join("lb3-db-password").exists());
     assert_hidden(folder, &etcd);
     assert_described(folder);
@@ -163,10 +151,8 @@ fn sealed_fields_are_opened_only_by_named_hosts() {
     // export again.
     let before = record(&etcd).expect("it is there");
     drop(agents.remove(0));
-    agents.insert(0, Agent::start(folder, &etcd, "web1", &exporting(SECRET)));
-    wait_for("it is back", &agents, || {
-        ask(folder, "web1", &["status", "--json"]).contains("\"exports\":1")
-    });
+    agents.insert(0, agent(folder, &etcd, "web1", &exporting(SECRET)));
+    agents[0].until(|status| status.exports == 1);
     assert_eq!(record(&etcd).expect("it is there"), before, "the record was not written again");
 
     // Delete the key of `lb1`. The exporting host must then encrypt the secret again, for the new
@@ -174,7 +160,7 @@ fn sealed_fields_are_opened_only_by_named_hosts() {
     drop(agents.remove(1));
     std::fs::remove_file(folder.join("state-lb1/seal.key")).expect("its key");
     std::fs::remove_file(folder.join("lb1-db-password")).expect("its file");
-    agents.push(Agent::start(folder, &etcd, "lb1", &collecting("lb1")));
+    agents.push(agent(folder, &etcd, "lb1", &collecting("lb1")));
     wait_for("it is sealed to the new key", &agents, || is("lb1", SECRET));
     assert!(record(&etcd).expect("it is there").revision > before.revision);
 
@@ -195,10 +181,8 @@ fn newly_sealed_field_is_never_published_in_the_open() {
         )
     };
     let waits = "edges:\n- {from: {kind: exec, name: made}, to: {kind: file, name: secret}}\n";
-    let web1 = [Agent::start(folder, &etcd, "web1", &graph("true", waits))];
-    wait_for("the other one is published", &web1, || {
-        ask(folder, "web1", &["status", "--json"]).contains("\"exports\":1")
-    });
+    let web1 = [agent(folder, &etcd, "web1", &graph("true", waits))];
+    web1[0].until(|status| status.exports == 1);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let (store, prefix) = (etcd.store(), keys::records_prefix());
     let mut watched = runtime.block_on(async {
@@ -224,6 +208,6 @@ fn newly_sealed_field_is_never_published_in_the_open() {
         }
         panic!("it was never published");
     };
-    let found = runtime.block_on(async { timeout(LONG, sealed).await });
+    let found = runtime.block_on(async { timeout(support::DEADLINE, sealed).await });
     assert!(found.is_ok(), "{}", web1[0].log());
 }

@@ -6,9 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-
-use crate::support::host::{Host, healthy};
-use crate::support::{LONG, wait_with};
+use support::host::{Host, healthy};
+use support::{Role, StatusExt, wait_with};
 
 #[test]
 fn host_without_etcd_is_a_client_and_says_what_to_install() {
@@ -26,13 +25,8 @@ fn host_without_etcd_is_a_client_and_says_what_to_install() {
     host.refused_as(without(&host.words(&[])), 3, &sentence);
     assert!(!host.state().exists(), "a refused start made a folder");
     let agent = host.spawn(without(&host.words(&[&seed])));
-    let status = agent.role(LONG, "client");
-    let status = if status["reason"] == sentence.as_str() {
-        status
-    } else {
-        agent.until(LONG, |s| s["role"] == "client" && s["reason"] == sentence.as_str())
-    };
-    assert_eq!(status["etcd"], serde_json::Value::Null);
+    let status = agent.until(|s| s.role == Role::Client && s.reason() == sentence);
+    assert_eq!(status.etcd, Some(None));
     healthy(&[&first, &agent], 1);
 }
 
@@ -68,6 +62,11 @@ fn named_etcd_must_exist_answer_and_support_learners() {
 
 #[test]
 fn disconnected_client_keeps_files_and_collects_afterwards() {
+    collect_after_outage();
+}
+
+/// Returns the time from the end of the outage until the client has collected a new export.
+pub(crate) fn collect_after_outage() -> Duration {
     let (seed, host) = (Host::new("h1"), Host::new("c1"));
     let exports = seed.folder().join("a.yaml");
     let export = |content: &str| {
@@ -76,8 +75,8 @@ fn disconnected_client_keeps_files_and_collects_afterwards() {
              content: {content}\n"
         );
         let draft = seed.folder().join("draft");
-        fs::write(&draft, text).unwrap();
-        fs::rename(draft, &exports).unwrap();
+        fs::write(&draft, text).expect("a file");
+        fs::rename(draft, &exports).expect("a file");
     };
     export("one");
     let graph = host.folder().join("c.yaml");
@@ -86,45 +85,46 @@ fn disconnected_client_keeps_files_and_collects_afterwards() {
         "graph: c\nresources:\n  file:\n  - name: {dir}/own\n    content: kept\n  - name: d\n    \
          path: {dir}/got/\n    state: exists\ncollect:\n- kind: file\n  pattern: {dir}/got/\n"
     );
-    fs::write(&graph, text).unwrap();
-    let first = seed.start_with(&seed.words_for(&[], &["yaml", exports.to_str().unwrap()]));
+    fs::write(&graph, text).expect("a file");
+    let first = seed
+        .start_with(&seed.words_for(&[], &["yaml", exports.to_str().expect("a path in UTF-8")]));
     healthy(&[&first], 1);
-    let client = host.client(&[&seed], &["yaml", graph.to_str().unwrap()]);
+    let client = host.client(&[&seed], &["yaml", graph.to_str().expect("a path in UTF-8")]);
     let read = |name: &str| fs::read_to_string(host.folder().join(name)).ok();
-    let collected = |text: &str, seconds| {
+    let collected = |text: &str| {
         let what = || format!("`{text}` is collected: {:?}\n{}", read("got/x"), client.log());
         let is = || read("got/x").filter(|got| got.trim() == text);
-        wait_with(seconds, what, is)
+        wait_with(what, is)
     };
-    collected("one", LONG);
+    collected("one");
     // Freeze the etcd of the seed, which is the only host that the client knows.
     seed.signal_etcd(Signal::SIGSTOP);
     std::thread::sleep(Duration::from_secs(6));
-    fs::remove_file(host.folder().join("own")).unwrap();
-    wait_with(5, || format!("the file is back\n{}", client.log()), || read("own"));
+    fs::remove_file(host.folder().join("own")).expect("a file");
+    wait_with(|| format!("the file is back\n{}", client.log()), || read("own"));
     assert_eq!(read("got/x").as_deref().map(str::trim), Some("one"), "collected files stay");
     seed.signal_etcd(Signal::SIGCONT);
     let healed = std::time::Instant::now();
     export("two");
-    collected("two", 4);
-    println!("collected again after {:?}", healed.elapsed());
+    collected("two");
+    healed.elapsed()
 }
 
 #[test]
 fn removed_member_stays_out_with_no_rejoin_flag() {
-    let (hosts, [first, second, mut third]) = crate::support::host::three();
+    let (hosts, [first, second, mut third]) = support::host::three();
     let fourth = Host::new("h4");
     let spare = fourth.start(&[&hosts[0]]);
-    spare.role(LONG, "volunteer");
+    spare.role(Role::Volunteer);
     third.kill();
-    spare.role(LONG * 2, "voter");
+    spare.role(Role::Voter);
     healthy(&[&first, &second, &spare], 3);
     let mut words = hosts[2].words(&[&hosts[0]]);
     words.insert(0, "--no-rejoin".into());
     let third = hosts[2].start_with(&words);
     let reason = "this host was removed from the cluster, and its old data is in archive/. To \
         rejoin as a new member, start the agent without `--no-rejoin`.";
-    third.until(LONG, |s| s["role"] == "removed" && s["reason"] == reason);
+    third.until(|s| s.role == Role::Removed && s.reason() == reason);
     assert_eq!(hosts[2].archived(), ["removed"]);
     assert!(hosts[2].etcds().is_empty());
 }

@@ -1,116 +1,145 @@
 //! Checks that the current version is compatible with the state, output and library interface of a
 //! released version.
 //!
-//! `tests/compat/1ad41e5.tar.gz` was made with quorate at commit 1ad41e5 and etcd 3.4.23. The
-//! archive comes from the host `compat`, the only voter of its cluster. It holds that host's state
-//! (`state/`), graph (`site.yaml`) and command output (`out/`).
+//! The archives in `tests/compat` were made with etcd 3.4.23, and with quorate at the commit in
+//! their name. Each comes from the host `compat`, the only voter of its cluster. It holds that
+//! host's state (`state/`), its graph (`site.yaml`) or newest deploy (`site/`), and command output
+//! (`out/`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
-
-use crate::support::etcd::etcd;
-use crate::support::process::Process;
-use crate::support::{LONG, PROGRAM, wait_with};
+use support::etcd::etcd;
+use support::host::Trace;
+use support::{Agent, Site, StatusExt, quorate};
 
 /// The client and peer URLs for the agent under test. They must match the URLs in the archived
-/// state directory from `tests/compat`.
+/// state directories.
 const ADDRESSES: [&str; 4] =
     ["--client-urls", "http://127.77.0.1:23790", "--server-urls", "http://127.77.0.1:23800"];
-/// The directory in which the archived graph (`site.yaml`) manages files.
+/// The directory in which the archived graphs manage files.
 const FILES: &str = "/tmp/quorate-compat";
+/// The first released version.
+const FIRST: &str = "1ad41e5.tar.gz";
+/// The first version that stores deploys.
+const WITH_DEPLOYS: &str = "050f5e2.tar.xz";
 
-fn unpack(folder: &Path) {
-    let file = File::open("tests/compat/1ad41e5.tar.gz").expect("the stored sample");
-    tar::Archive::new(flate2::read::GzDecoder::new(file)).unpack(folder).expect("it unpacks");
+fn unpack(archive: &str) -> Site {
+    let site = Site::new();
+    let mut tar = Command::new("tar");
+    tar.args(["--no-same-owner", "-xf", &format!("tests/compat/{archive}"), "-C"]);
+    assert!(tar.arg(site.folder()).status().expect("tar").success(), "{archive} unpacks");
+    site
 }
 
-/// The output of a command.
-fn said(words: &[&str], state: Option<&Path>) -> String {
-    let mut command = Command::new(PROGRAM);
-    command.args(words);
-    state.iter().for_each(|state| {
-        command.arg("--prefix").arg(state);
-    });
-    let output = command.output().expect("the program starts");
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{words:?}: {error}");
-    String::from_utf8(output.stdout).expect("text")
+/// Whether the program `xz`, which `tar` needs for [`WITH_DEPLOYS`], is installed. CI requires it.
+fn has_xz() -> bool {
+    std::env::var_os("CI").is_some() || Command::new("xz").arg("--version").output().is_ok()
+}
+
+/// An agent that runs on an archived state directory.
+struct Sample {
+    agent: Agent,
+    site: Site,
+    /// All samples use the same addresses and files, so only one can run at a time.
+    _lock: File,
+}
+
+impl Sample {
+    /// Starts the agent with this graph, and waits until it has converged.
+    fn start(archive: &str, graph: &[&str]) -> Sample {
+        let lock = File::create("/tmp/quorate-compat.lock").expect("a lock file");
+        lock.lock().expect("a lock");
+        fs::remove_dir_all(FILES).ok();
+        let site = unpack(archive);
+        let mut command = support::PROGRAM.command();
+        command.args(["run", "--hostname", "compat", "--prefix"]).arg(site.state()).args(ADDRESSES);
+        command.args(graph.iter().map(|word| site.fill(word))).env("QUORATE_ETCD", etcd());
+        let agent = site.spawn(command);
+        agent.until(|status| status.converged && status.collected == 1 && status.has_quorum());
+        Sample { agent, site, _lock: lock }
+    }
+
+    /// Runs a command, and checks that it prints all JSON keys of the stored answer `name`. Returns
+    /// the stored answer and the new one.
+    fn answers(&self, name: &str, words: &[&str]) -> (Value, Value) {
+        let old = self.site.read(&format!("out/{name}.json")).expect("a stored answer");
+        let old: Value = serde_json::from_str(&old).expect("JSON");
+        let new = self.site.ask(words).exits(0).json();
+        let mut wrong = Vec::new();
+        missing(name, &old, &new, &mut wrong);
+        assert!(wrong.is_empty(), "missing in what is printed now: {wrong:#?}");
+        (old, new)
+    }
+
+    /// Checks the answers that all samples have, and the managed files.
+    fn is_whole(&self) {
+        self.answers("status", &["status", "--json"]);
+        self.answers("cluster-explain", &["cluster", "explain", "--json"]);
+        self.answers("explain", &["collect", "explain", "--json"]);
+        let (old, new) = self.answers("exports", &["exports", "list", "--json"]);
+        assert_eq!(new["exports"], old["exports"], "the exports are those that were stored");
+        let (old, new) = self.answers("cluster-status", &["cluster", "status", "--json"]);
+        assert_eq!(new["cluster"]["uuid"], old["cluster"]["uuid"], "the cluster is the same");
+        assert_eq!(new["instance"], old["instance"], "the agent is the same");
+        // The managed files must be unchanged. One contains a generated password, which must not be
+        // generated again.
+        let sums = self.site.read("out/files.sha256").expect("stored sums");
+        for line in sums.lines() {
+            let (sum, name) = line.split_once("  ").expect("a sum and a name");
+            let bytes = fs::read(Path::new(FILES).join(name)).expect(name);
+            let found: String = Sha256::digest(bytes).iter().map(|b| format!("{b:02x}")).collect();
+            assert_eq!(found, sum, "{name}");
+        }
+    }
+
+    fn stop(mut self) {
+        assert_eq!(self.agent.stop(Signal::SIGTERM), 0, "{}", self.agent.log());
+        fs::remove_dir_all(FILES).expect("the files of this test");
+    }
 }
 
 #[test]
 fn state_of_released_version_opens() {
-    let folder = tempfile::tempdir().expect("a folder");
-    unpack(folder.path());
-    let state = folder.path().join("state");
-    let mut command = Command::new(PROGRAM);
-    command
-        .args(["run", "--hostname", "compat", "--prefix"])
-        .arg(&state)
-        .args(ADDRESSES)
-        .arg("yaml")
-        .arg(folder.path().join("site.yaml"))
-        .env("QUORATE_ETCD", etcd())
-        .stdin(Stdio::null())
-        .stderr(File::create(folder.path().join("log")).expect("a log"));
-    let mut agent = Process::start(&mut command);
-    let status = |words: &[&str]| -> Option<Value> {
-        let output = Command::new(PROGRAM).args(words).arg("--prefix").arg(&state).output().ok()?;
-        serde_json::from_slice(&output.stdout).ok()
-    };
-    let log = || fs::read_to_string(folder.path().join("log")).unwrap_or_default();
-    wait_with(
-        LONG,
-        || format!("the cluster is back and all is applied; {}", log()),
-        || {
-            let now = status(&["status", "--json"])?;
-            (now["converged"] == true && now["collected"] == 1 && now["cluster"]["quorum"] == true)
-                .then_some(())
-        },
-    );
+    let sample = Sample::start(FIRST, &["yaml", "DIR/site.yaml"]);
+    sample.is_whole();
+    sample.answers("graph", &["graph", "--format", "json"]);
+    sample.site.ask(&["cluster", "snapshot", "list"]).says("20261221T232301Z-1797895381-asked");
+    sample.stop();
+}
 
-    let mut wrong = Vec::new();
-    for (name, words) in [
-        ("status", &["status", "--json"][..]),
-        ("cluster-status", &["cluster", "status", "--json"]),
-        ("cluster-explain", &["cluster", "explain", "--json"]),
-        ("exports", &["exports", "list", "--json"]),
-        ("explain", &["collect", "explain", "--json"]),
-        ("graph", &["graph", "--format", "json"]),
-    ] {
-        let old =
-            fs::read(folder.path().join(format!("out/{name}.json"))).expect("a stored answer");
-        let old: Value = serde_json::from_slice(&old).expect("JSON");
-        let new: Value = serde_json::from_str(&said(words, Some(&state))).expect("JSON");
-        missing(name, &old, &new, &mut wrong);
-        if name == "exports" {
-            assert_eq!(new["exports"], old["exports"], "the exports are those that were stored");
-        }
-        if name == "cluster-status" {
-            assert_eq!(new["cluster"]["uuid"], old["cluster"]["uuid"], "the cluster is the same");
-            assert_eq!(new["instance"], old["instance"], "the agent is the same");
-        }
+/// The store has three deploys. The third is rolled back, and `site/` is the second.
+#[test]
+fn deploys_of_released_version_open() {
+    if !has_xz() {
+        return support::skip("one test needs xz");
     }
-    assert!(wrong.is_empty(), "missing in what is printed now: {wrong:#?}");
+    let sample = Sample::start(WITH_DEPLOYS, &["empty"]);
+    let Sample { agent, site, .. } = &sample;
+    agent.until(|status| status.deploy_id() == Some(2) && status.cluster_converged == Some(true));
+    sample.is_whole();
+    sample.answers("hosts", &["host", "list", "--json"]);
+    let (old, new) = sample.answers("deploy-status", &["deploy", "status", "--json"]);
+    assert_eq!(new["newest"], old["newest"]);
 
-    // The managed files must be unchanged. One contains a generated password, which must not be
-    // generated again.
-    let sums = fs::read_to_string(folder.path().join("out/files.sha256")).expect("stored sums");
-    for line in sums.lines() {
-        let (sum, name) = line.split_once("  ").expect("a sum and a name");
-        let bytes = fs::read(Path::new(FILES).join(name)).expect(name);
-        let found: String = Sha256::digest(bytes).iter().map(|b| format!("{b:02x}")).collect();
-        assert_eq!(found, sum, "{name}");
-    }
-    let snapshots = said(&["cluster", "snapshot", "list"], Some(&state));
-    assert!(snapshots.contains("20261221T232301Z-1797895381-asked"), "{snapshots}");
-    assert!(agent.stop(Signal::SIGTERM).is_some_and(|status| status.success()), "{}", log());
-    fs::remove_dir_all(FILES).expect("the files of this test");
+    let [directory, copy] = ["DIR/site", "DIR/copy"].map(|path| site.fill(path));
+    site.ask(&["deploy", "get", "2", &copy]).exits(0);
+    assert_eq!(Trace::of(Path::new(&copy)).contents(), Trace::of(Path::new(&directory)).contents());
+    site.ask(&["deploy", &directory]).exits(0);
+    let (old, new) = sample.answers("deploy-list", &["deploy", "list", "--json"]);
+    assert_eq!(new["deploys"], old["deploys"], "the same directory is not stored again");
+
+    fs::write(site.path("copy/files/motd"), "four\n").expect("an edit");
+    sample.answers("deploy-plan", &["deploy", "plan", &copy, "--json"]);
+    site.ask(&["deploy", "rollback"]).exits(0);
+    assert_eq!(agent.status().deploy_id(), Some(1));
+    assert_eq!(fs::read_to_string(Path::new(FILES).join("motd")).expect("a file"), "one\n");
+    sample.stop();
 }
 
 /// Collects the JSON keys that are in the old output but not in the new output. In lists, only the
@@ -136,19 +165,19 @@ fn missing(at: &str, old: &Value, new: &Value, wrong: &mut Vec<String>) {
 
 #[test]
 fn released_commands_flags_and_variables_exist() {
-    let folder = tempfile::tempdir().expect("a folder");
-    unpack(folder.path());
-    let old = fs::read_to_string(folder.path().join("out/help.txt")).expect("the stored help");
+    let stored = |archive| unpack(archive).read("out/help.txt").expect("the stored help");
+    let archives = [FIRST].into_iter().chain(has_xz().then_some(WITH_DEPLOYS));
+    let old: Vec<String> = archives.map(stored).collect();
     let mut commands: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for section in old.split("## quorate").skip(1) {
+    for section in old.iter().flat_map(|help| help.split("## quorate").skip(1)) {
         let (command, text) = section.split_once('\n').expect("a heading");
-        commands.insert(command.trim(), offered(text));
+        commands.entry(command.trim()).or_default().extend(offered(text));
     }
     assert!(commands.len() > 40, "{}", commands.len());
     for (command, offers) in commands {
         let mut words: Vec<&str> = command.split_whitespace().collect();
         words.push("--help");
-        let now = said(&words, None);
+        let now = quorate(&words).exits(0).out;
         let now = offered(&now);
         let gone: Vec<_> = offers.difference(&now).collect();
         assert!(gone.is_empty(), "quorate {command} lacks {gone:?}");

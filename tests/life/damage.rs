@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-
-use crate::support::host::{Host, healthy, three};
-use crate::support::writer::Writer;
-use crate::support::{LONG, wait_with};
+use support::host::{Host, healthy, kill, three};
+use support::writer::Writer;
+use support::{Role, wait_for, wait_with};
 
 fn log_of(host: &Host) -> PathBuf {
     let folder = fs::read_dir(host.state().join("etcd/member/wal")).expect("a test's own file");
@@ -34,28 +33,25 @@ fn flip(file: &Path, from: u64, step: u64, end: u64) {
 
 /// Kills the third of three voters, damages its state directory, and restarts the host. The host
 /// must archive the damaged data and become a voter with a new member ID. No write may be lost.
-fn comes_back_after(what: &str, damage: impl FnOnce(&[Host; 3])) {
+/// Returns the time from the restart until the host is a voter.
+fn comes_back_after(what: &str, damage: impl FnOnce(&[Host; 3])) -> Duration {
     let (hosts, [first, second, mut third]) = three();
     let writer = Writer::start(&[&hosts[0], &hosts[1]]);
     let old = hosts[2].identity("member");
-    // This wait gives the writer time to add some entries to etcd's log.
-    wait_with(
-        LONG,
-        || "the leader is seen".into(),
-        || first.try_status().filter(|s| s["cluster"]["leader"].is_string()),
-    );
-    third.kill();
+    // The damage must hit entries in etcd's log, not the unused space behind them.
+    writer.goes_on(50);
+    kill(&hosts[2], &mut third);
     damage(&hosts);
     let began = Instant::now();
     let third = hosts[2].start(&[&hosts[0]]);
-    third.until(LONG, |s| s["role"] == "voter" && hosts[2].identity("member") != old);
-    println!("{what}: back after {:?}", began.elapsed());
-    assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
+    third.until(|s| s.role == Role::Voter && hosts[2].identity("member") != old);
+    let took = began.elapsed();
     healthy(&[&first, &second, &third], 3);
     writer.end();
     let archived = hosts[2].archived();
     let had_data = what != "deleted";
     assert_eq!(archived.contains(&"disk-lost".to_owned()), had_data, "{what}: {archived:?}");
+    took
 }
 
 #[test]
@@ -73,7 +69,7 @@ fn member_rejoins_after_data_loss_while_running() {
     let old = hosts[2].identity("member");
     fs::remove_dir_all(hosts[2].state().join("etcd")).expect("a test's own file");
     hosts[2].signal_etcd(Signal::SIGKILL);
-    agents[2].until(LONG, |s| s["role"] == "voter" && hosts[2].identity("member") != old);
+    agents[2].until(|s| s.role == Role::Voter && hosts[2].identity("member") != old);
     let said = agents[2].log();
     let wanted =
         "will try to rejoin as a new member, because the etcd data on this host is missing";
@@ -92,7 +88,11 @@ fn member_rejoins_after_its_log_was_truncated() {
 
 #[test]
 fn member_rejoins_after_its_log_was_overwritten() {
-    comes_back_after("log overwritten", |hosts| flip(&log_of(&hosts[2]), 300, 97, 4_000));
+    rejoin_with_overwritten_log();
+}
+
+pub(crate) fn rejoin_with_overwritten_log() -> Duration {
+    comes_back_after("log overwritten", |hosts| flip(&log_of(&hosts[2]), 300, 97, 4_000))
 }
 
 #[test]
@@ -126,21 +126,25 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Without its state directory, the restarted h3 looks like a different agent that wants the same
-/// host name. The start is rejected until the killed agent's lease on that name has expired.
 #[test]
 fn host_rejoins_after_its_state_directory_was_deleted() {
+    rejoin_without_state();
+}
+
+/// Without its state directory, the restarted h3 looks like a different agent that wants the same
+/// host name. The start is rejected until the killed agent's lease on that name has expired.
+/// Returns the time until h3 is a voter again.
+pub(crate) fn rejoin_without_state() -> Duration {
     let (hosts, [first, second, mut third]) = three();
     let writer = Writer::start(&[&hosts[0], &hosts[1]]);
-    third.kill();
+    kill(&hosts[2], &mut third);
     fs::remove_dir_all(hosts[2].state()).expect("a test's own file");
     let began = Instant::now();
     let taken = "host name h3 is already used by another agent (instance *, pid *, at *); choose \
         another name with `--hostname`";
-    let third = loop {
+    let third = wait_for("the host name is free", || {
         let mut third = hosts[2].start(&[&hosts[0]]);
         let answers = wait_with(
-            LONG,
             || third.log(),
             || {
                 let refused = third.log().contains("error: ");
@@ -148,17 +152,17 @@ fn host_rejoins_after_its_state_directory_was_deleted() {
             },
         );
         if answers {
-            break third;
+            return Some(third);
         }
         third.refused(3, taken);
         assert!(!hosts[2].state().exists(), "a refused start made a folder");
-        assert!(began.elapsed().as_secs() < LONG, "the host name stays taken");
-    };
-    third.role(LONG, "voter");
+        None
+    });
+    third.role(Role::Voter);
     healthy(&[&first, &second, &third], 3);
-    println!("back after {:?}", began.elapsed());
-    assert!(began.elapsed() < Duration::from_secs(40), "{:?}", began.elapsed());
+    let took = began.elapsed();
     writer.end();
+    took
 }
 
 /// Damages the etcd log of the only member. The agent must leave the damaged data in place, because
@@ -168,7 +172,10 @@ fn only_member_keeps_its_damaged_data() {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);
     healthy(&[&agent], 1);
-    agent.kill();
+    // etcd takes damage in the last records of its log for an interrupted write, and repairs it.
+    // So append enough records behind the damaged ones.
+    Writer::start(&[&host]).end();
+    kill(&host, &mut agent);
     flip(&log_of(&host), 300, 97, 4_000);
     let damaged = fs::read(log_of(&host)).expect("a test's own file");
     let agent = host.start(&[]);
@@ -177,7 +184,7 @@ fn only_member_keeps_its_damaged_data() {
          unchanged. Fix the error shown in {}, then restart the agent or wait for the next retry.",
         host.state().canonicalize().expect("a test's own file").join("etcd.log").display()
     );
-    agent.blocked(LONG, &reason);
+    agent.blocked(&reason);
     assert_eq!(fs::read(log_of(&host)).expect("a test's own file"), damaged);
     assert!(host.archived().is_empty());
 }
@@ -190,7 +197,7 @@ fn first_host_killed_at_creation_starts_with_new_data() {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);
     healthy(&[&agent], 1);
-    agent.kill();
+    kill(&host, &mut agent);
     let uuid = host.identity("cluster_uuid");
     // Keep only the header of the log, and overwrite the rest with zeros. The header holds the
     // checksum, the IDs and the first snapshot marker.

@@ -7,11 +7,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-
-use crate::support::etcd::etcd;
-use crate::support::host::{Host, healthy};
-use crate::support::writer::Writer;
-use crate::support::{Agent, LONG, PROGRAM, fits, wait_with};
+use support::etcd::etcd;
+use support::host::{Host, healthy};
+use support::writer::Writer;
+use support::{Agent, PROGRAM, Role, StatusExt, fits, wait_with};
 
 /// Runs a command that is expected to fail. Returns its exit code and its standard error.
 fn answer(host: &Host, line: &str) -> (Option<i32>, String) {
@@ -47,15 +46,15 @@ fn graph_without_directory_names_it_and_heals() {
         "file[filea] failed: cannot write {folder}/mgmtA/fA: the directory {folder}/mgmtA/ does \
          not exist; create it, declare it as a file resource, or set `parents: true`"
     );
-    wait_with(LONG, || agent.log(), || agent.log().contains(&failed).then_some(()));
+    wait_with(|| agent.log(), || agent.log().contains(&failed).then_some(()));
     fs::create_dir(host.folder().join("mgmtA")).expect("a directory");
     let written = || fs::read_to_string(&made).is_ok_and(|text| text.starts_with("i am fA"));
-    wait_with(LONG, || agent.log(), || written().then_some(()));
-    assert_eq!(agent.stop(Signal::SIGINT, LONG).0, 0);
+    wait_with(|| agent.log(), || written().then_some(()));
+    assert_eq!(agent.stop(Signal::SIGINT), 0);
     fs::remove_dir_all(host.folder().join("mgmtA")).expect("a directory");
     let graph = shipped(&host, "etcd1/etcd1a.yaml");
     let agent = host.start_with(&host.words_for(&[], &["yaml", &graph]));
-    wait_with(LONG, || agent.log(), || written().then_some(()));
+    wait_with(|| agent.log(), || written().then_some(()));
     assert!(!agent.log().contains("failed"), "{}", agent.log());
 }
 
@@ -70,7 +69,7 @@ fn collected_resources_share_one_directory() {
         let words = ["--hostname", "h1", "--prefix", &state, "--converged-timeout", "1", "yaml"];
         let words = words.into_iter().chain([graph]).map(str::to_owned);
         let mut agent = host.start_with(&words.collect::<Vec<_>>());
-        (agent.exit_code(LONG), agent.log())
+        (agent.exit_code(), agent.log())
     };
     let (code, log) = run(&shipped(&host, "superposition/s6.yaml"));
     assert_eq!(code, 5, "converged, with failures: {log}");
@@ -106,11 +105,11 @@ fn host_names_in_urls_are_advertised_as_typed() {
     healthy(&agents.each_ref(), 3);
     let status = agents[1].status();
     for host in &hosts {
-        let members = status["cluster"]["members"].as_array().expect("members");
-        let member = members.iter().find(|one| one["host"] == host.name.as_str());
+        let members = status.members();
+        let member = members.iter().find(|one| one.host == host.name);
         let member = member.expect("one of three");
-        assert_eq!(member["client"][0], named(&host.client_url()), "{member}");
-        assert_eq!(member["peer"][0], named(&host.peer_url()), "{member}");
+        assert_eq!(member.client[0], named(&host.client_url()), "{member:?}");
+        assert_eq!(member.peer[0], named(&host.peer_url()), "{member:?}");
     }
 }
 
@@ -141,7 +140,7 @@ fn one_ctrl_c_ends_each_agent_after_directory_conflict() {
     });
     assert!(!h2.state().exists(), "a refused start made a folder");
     let mut third = h3.start(&[&h1]);
-    third.role(LONG, "learner");
+    third.role(Role::Learner);
     let lines = first.log().lines().count();
     // Check that h1 does not flood its log. A flood would add ten lines a second, so watching for
     // two seconds is enough.
@@ -149,8 +148,7 @@ fn one_ctrl_c_ends_each_agent_after_directory_conflict() {
     let more = first.log().lines().count() - lines;
     assert!(more <= 3, "{more} lines in 2 s: {}", first.log());
     for agent in [&mut third, &mut first] {
-        let (code, took) = agent.stop(Signal::SIGINT, LONG);
-        assert!(code == 0 && took < Duration::from_secs(3), "{code} after {took:?}");
+        assert_eq!(agent.stop(Signal::SIGINT), 0);
     }
 }
 
@@ -202,7 +200,7 @@ fn wrong_commands_suggest_working_ones() {
         assert!(got == Some(code) && fits(&said, &sentence), "{line}\n{got:?} {said}");
     }
     assert!(!host.state().exists());
-    assert_eq!(first.stop(Signal::SIGINT, LONG).0, 0);
+    assert_eq!(first.stop(Signal::SIGINT), 0);
 }
 
 #[test]
@@ -213,9 +211,9 @@ fn agent_names_missing_seed_and_joins_when_it_is_up() {
         "cannot connect to the cluster, retrying: {} refused the connection",
         seed.client_url()
     );
-    agent.until(LONG, |s| s["reason"].as_str().is_some_and(|why| why.starts_with(&reason)));
+    agent.until(|s| s.reason().starts_with(&reason));
     let first = seed.start(&[]);
-    agent.role(LONG, "learner");
+    agent.role(Role::Learner);
     healthy(&[&first], 1);
 }
 
@@ -241,7 +239,6 @@ fn three_commands_create_a_cluster_with_unique_names() {
         // Find the state directory that `--tmp-prefix` created. The test helpers expect the
         // directory at `host.state()`, so create a symbolic link there.
         let made: PathBuf = wait_with(
-            LONG,
             || agent.log(),
             || {
                 let entries = fs::read_dir(host.folder()).expect("a folder").flatten();

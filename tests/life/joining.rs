@@ -3,41 +3,51 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::support::etcd::{etcd, ports};
-use crate::support::host::{Host, WITH_FAULTS, healthy, insist};
-use crate::support::writer::Writer;
-use crate::support::{Agent, LONG, PROGRAM, wait_with};
+use support::etcd::{etcd, ports};
+use support::host::{Host, healthy, insist};
+use support::writer::Writer;
+use support::{Agent, Role, Status, StatusExt, wait_with};
 
-/// For each step of joining a cluster, kills a new host at that step and then restarts the host.
 #[test]
 fn joining_host_killed_at_any_step_joins_at_next_start() {
+    let steps = [
+        "claimed",
+        "volunteered",
+        "nominated",
+        "archived",
+        "joining",
+        "spawned",
+        "ready",
+        "member",
+    ];
+    join_after_kills(&steps);
+}
+
+/// For each step of joining a cluster, kills a new host at that step and then restarts the host.
+/// Returns the longest time from a restart until the host has joined.
+pub(crate) fn join_after_kills(steps: &[&str]) -> Duration {
     let seed = Host::new("h1");
     let first = seed.start(&[]);
     healthy(&[&first], 1);
-    for step in
-        ["claimed", "volunteered", "nominated", "archived", "joining", "spawned", "ready", "member"]
-    {
+    let mut slowest = Duration::ZERO;
+    for step in steps {
         let host = Host::new(&format!("h-{step}"));
-        let mut command = Command::new(WITH_FAULTS);
-        command.arg("run").args(host.words(&[&seed]));
-        command.env("QUORATE_ETCD", etcd()).env("QUORATE_FAULT", step);
-        let mut dying = host.spawn(command);
-        assert_eq!(dying.exit_code(LONG), 137, "{step}: {}", dying.log());
+        let mut dying = host.start_with_fault(&host.words(&[&seed]), Some(step));
+        assert_eq!(dying.exit_code(), 137, "{step}: {}", dying.log());
         let began = Instant::now();
         let mut second = insist(|| host.start(&[&seed]));
-        let joined = |s: &serde_json::Value| {
-            let members = s["cluster"]["members"].as_array().map_or(0, Vec::len);
-            s["role"] == "learner" && members == 2
+        let joined = |s: &Status| {
+            let members = s.members().len();
+            s.role == Role::Learner && members == 2
         };
-        second.until(LONG, joined);
-        println!("{step}: joined after {:?}", began.elapsed());
-        assert!(began.elapsed() < Duration::from_secs(30), "{step}: {:?}", began.elapsed());
-        assert_eq!(second.stop(nix::sys::signal::Signal::SIGINT, LONG).0, 0);
-        first.until(LONG, |s| s["cluster"]["members"].as_array().map_or(0, Vec::len) == 1);
+        second.until(joined);
+        slowest = slowest.max(began.elapsed());
+        assert_eq!(second.stop(nix::sys::signal::Signal::SIGINT), 0);
+        first.until(|s| s.members().len() == 1);
     }
+    slowest
 }
 
 /// A host ignores a seed that points to itself, even if the seed uses another name for the host,
@@ -66,48 +76,53 @@ fn stand_in(host: &Host, does: &str) -> PathBuf {
 }
 
 /// Checks that a broken host does not block other hosts from joining. The function `bad` starts h2
-/// with a broken etcd. This etcd never serves clients. The hosts h3 and h4 start later, and must be
-/// voters within 40 s.
-fn others_join_in_spite_of(what: &str, bad: impl FnOnce(&Host, &Host) -> Agent) {
+/// with a broken etcd. This etcd never serves clients. The hosts h3 and h4 start later. Returns the
+/// time until both are voters, and the longest pause between writes.
+fn others_join_in_spite_of(what: &str, bad: impl FnOnce(&Host, &Host) -> Agent) -> [Duration; 2] {
     let [seed, joiner, next, last] = ["h1", "h2", "h3", "h4"].map(Host::new);
     let first = seed.start(&[]);
     healthy(&[&first], 1);
     let writer = Writer::start(&[&seed]);
     let _bad = bad(&joiner, &seed);
-    first.until(LONG, |s| s["cluster"]["members"].as_array().map_or(0, Vec::len) == 2);
+    first.until(|s| s.members().len() == 2);
     let began = Instant::now();
     let good = [next.start(&[&seed]), last.start(&[&seed])];
-    first.until(80, |s| {
-        let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();
-        let votes = |host: &str| {
-            members.iter().any(|m| m["host"] == host && m["role"] == "voter" && m["up"] == true)
-        };
+    first.until(|s| {
+        let members = s.members();
+        let votes =
+            |host: &str| members.iter().any(|m| m.host == host && m.role == Role::Voter && m.up);
         votes("h3") && votes("h4")
     });
-    println!("{what}: both have joined after {:?}", began.elapsed());
-    assert!(began.elapsed() < Duration::from_secs(40), "{what}: {:?}", began.elapsed());
+    let took = began.elapsed();
     healthy(&good.each_ref(), 3);
     let written = writer.end();
     assert_eq!(written.failed, 0, "{what}: {written:?}");
-    assert!(written.gap < Duration::from_secs(2), "{what}: {written:?}");
+    [took, written.gap]
 }
 
 fn with_stand_in(joiner: &Host, seed: &Host, does: &str) -> Agent {
-    let mut command = Command::new(PROGRAM);
-    command.arg("run").args(joiner.words(&[seed])).env("QUORATE_ETCD", stand_in(joiner, does));
+    let mut command = joiner.command(&joiner.words(&[seed]));
+    command.env("QUORATE_ETCD", stand_in(joiner, does));
     joiner.spawn(command)
 }
 
 #[test]
 fn joining_host_that_never_answers_blocks_no_other() {
-    others_join_in_spite_of("silent", |joiner, seed| {
-        with_stand_in(joiner, seed, "exec sleep 1000")
-    });
+    join_beside_silent_host();
 }
 
-/// Slows down the etcd of the joining host, by freezing it for 0.9 s of every second.
+pub(crate) fn join_beside_silent_host() -> [Duration; 2] {
+    others_join_in_spite_of("silent", |joiner, seed| with_stand_in(joiner, seed, "exec sleep 1000"))
+}
+
 #[test]
 fn joining_host_that_answers_slowly_blocks_no_other() {
+    join_beside_slow_host();
+}
+
+/// Slows down the etcd of the joining host, by freezing it for 0.9 s of every second. Returns the
+/// same durations as [`others_join_in_spite_of`].
+pub(crate) fn join_beside_slow_host() -> [Duration; 2] {
     let [seed, joiner, next, last] = ["h1", "h2", "h3", "h4"].map(Host::new);
     let first = seed.start(&[]);
     healthy(&[&first], 1);
@@ -115,19 +130,18 @@ fn joining_host_that_answers_slowly_blocks_no_other() {
     let freezes = "while kill -STOP $$; do sleep 0.9; kill -CONT $$; sleep 0.1; done";
     let slow = format!("(sleep 0.1; {freezes}) 2>/dev/null &\nexec '{}' \"$@\"", etcd().display());
     let _slow = with_stand_in(&joiner, &seed, &slow);
-    first.until(LONG, |s| s["cluster"]["members"].as_array().map_or(0, Vec::len) == 2);
+    first.until(|s| s.members().len() == 2);
     let began = Instant::now();
     let _good = [next.start(&[&seed]), last.start(&[&seed])];
     // Wait for any three voters. The slow host may be one of them, since its etcd still answers.
-    first.until(80, |s| {
-        let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();
-        members.iter().filter(|m| m["role"] == "voter").count() >= 3
+    first.until(|s| {
+        let members = s.members();
+        members.iter().filter(|m| m.role == Role::Voter).count() >= 3
     });
-    println!("slow: three vote after {:?}", began.elapsed());
-    assert!(began.elapsed() < Duration::from_secs(40), "{:?}", began.elapsed());
+    let took = began.elapsed();
     let written = writer.end();
     assert_eq!(written.failed, 0, "{written:?}");
-    assert!(written.gap < Duration::from_secs(2), "{written:?}");
+    [took, written.gap]
 }
 
 #[test]
@@ -165,10 +179,10 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
         timers.chain(host.words(seeds)).collect::<Vec<_>>()
     };
     let first = founder.start_with(&with(&founder, &[], &["--etcd-heartbeat", "50"]));
-    first.role(LONG, "voter");
+    first.role(Role::Voter);
     let mut second = joiner.start_with(&with(&joiner, &[&founder], &["--etcd-heartbeat", "80"]));
     // In a cluster of two, the second host is a learner.
-    second.until(LONG, |s| s["role"] == "learner" || s["role"] == "voter");
+    second.until(|s| s.role == Role::Learner || s.role == Role::Voter);
     // Waits until the host's etcd runs with the cluster's heartbeat and election timeout. The wait
     // is needed because etcd may be down for a moment: the agent can restart it after the member
     // list has changed.
@@ -176,7 +190,7 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
         let both =
             || [flags(host, "--heartbeat-interval="), flags(host, "--election-timeout=")].concat();
         let wanted = ["--heartbeat-interval=50", "--election-timeout=500"];
-        wait_with(LONG, || format!("{:?}", both()), || (both() == wanted).then_some(()));
+        wait_with(|| format!("{:?}", both()), || (both() == wanted).then_some(()));
     };
     taken(&founder);
     taken(&joiner);
@@ -189,6 +203,6 @@ fn joining_host_adopts_and_keeps_cluster_timers() {
     drop(first);
     second.kill();
     let second = joiner.start_with(&with(&joiner, &[&founder], &["--etcd-heartbeat", "80"]));
-    wait_with(LONG, || second.log(), || joiner.etcds().first().copied());
+    wait_with(|| second.log(), || joiner.etcds().first().copied());
     taken(&joiner);
 }

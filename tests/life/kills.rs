@@ -10,9 +10,8 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-
-use crate::support::host::{Host, healthy, insist, numbers};
-use crate::support::{Agent, LONG, wait_with};
+use support::host::{Host, healthy, insist, kill, numbers};
+use support::{Agent, StatusExt};
 
 /// The cluster operation during which the test kills an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,15 +48,6 @@ fn moment(n: usize) -> Moment {
     Moment { during, decider, after: Duration::from_millis(dice(0..most)) }
 }
 
-/// Kills an agent. Its etcd must end within a second.
-fn kill(host: &Host, agent: &mut Agent) {
-    agent.kill();
-    let killed = Instant::now();
-    let what = || format!("{}: etcd {:?} is gone", host.name, host.etcds());
-    wait_with(2, what, || host.etcds().is_empty().then_some(()));
-    assert!(killed.elapsed() < Duration::from_secs(1), "{:?}", killed.elapsed());
-}
-
 /// Starts an agent on a new host, and kills the agent while it is creating a cluster.
 fn founds(after: Duration) {
     let host = Host::new("h1");
@@ -77,7 +67,7 @@ struct Site {
 
 impl Site {
     fn new() -> Site {
-        let (hosts, agents) = crate::support::host::three();
+        let (hosts, agents) = support::host::three();
         Site { hosts, agents: agents.into() }
     }
 
@@ -88,8 +78,8 @@ impl Site {
     /// The index of the host that runs the controller. The controller runs on the etcd leader.
     /// Returns 1 if h2 is the leader, otherwise 0 (h1).
     fn decider(&self) -> usize {
-        let status = self.agents[0].until(LONG, |s| s["cluster"]["leader"].is_string());
-        usize::from(status["cluster"]["leader"] == "h2")
+        let status = self.agents[0].until(|s| s.leader().is_some());
+        usize::from(status.leader() == Some("h2"))
     }
 
     /// Makes h3 join or leave, as `moment` says. Meanwhile, kills one agent and starts it again.
@@ -98,7 +88,7 @@ impl Site {
         match moment.during {
             During::Founding => unreachable!("a separate host tests cluster creation"),
             During::Joining => {
-                assert_eq!(self.agents[2].stop(Signal::SIGINT, LONG).0, 0);
+                assert_eq!(self.agents[2].stop(Signal::SIGINT), 0);
                 self.agents[2] = self.hosts[2].again(&self.hosts[0]);
             }
             During::Leaving => self.agents[2].signal(Signal::SIGINT),
@@ -111,7 +101,7 @@ impl Site {
             // If the test killed the controller instead of h3, then h3 may still be leaving the
             // cluster. Wait until h3 exits.
             if victim != 2 {
-                let code = self.agents[2].exit_code(LONG);
+                let code = self.agents[2].exit_code();
                 assert_eq!(code, 0, "{}", self.agents[2].log());
             }
             self.agents[2] = self.start(2);
@@ -123,10 +113,10 @@ impl Site {
         // Each host saves its own member ID. Wait until the cluster lists exactly these three IDs.
         // This can take a while if a host was killed while leaving. The restarted host may first
         // complete its departure, and then rejoin with a new ID.
-        self.agents[0].until(LONG, |s| {
+        self.agents[0].until(|s| {
             let own = self.hosts.each_ref().map(|host| host.identity("member"));
-            let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();
-            members.len() == 3 && members.iter().all(|m| own.contains(&m["id"]))
+            let members = s.members();
+            members.len() == 3 && members.iter().all(|m| own.iter().any(|id| *id == m.id))
         });
     }
 }

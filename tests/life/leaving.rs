@@ -5,17 +5,14 @@
 //! cluster size. With `QUORATE_LEAVES=20`, each way of leaving is tested 20 times for each cluster
 //! size.
 
-use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
 use quorate::store::Store;
 use quorate::store::etcd::{Endpoints, EtcdStore};
-
-use crate::support::etcd::etcd;
-use crate::support::host::Host;
-use crate::support::writer::{WRITES, Writer};
-use crate::support::{Agent, LONG, PROGRAM, wait_with};
+use support::host::Host;
+use support::writer::{WRITES, Writer};
+use support::{Agent, Role, StatusExt, wait_with};
 
 #[derive(Clone, Copy, Debug)]
 enum Way {
@@ -27,10 +24,8 @@ enum Way {
 const WAYS: [Way; 3] = [Way::Command, Way::Interrupt, Way::Terminate];
 
 fn quorate(host: &Host, words: &[&str]) -> String {
-    let mut command = Command::new(PROGRAM);
-    let output = command.args(words).arg("--prefix").arg(host.state()).output();
-    let output = output.expect("the program runs");
-    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    let said = host.ask(words);
+    said.out + &said.err
 }
 
 /// Waits until the cluster has a quorum and the expected number of members.
@@ -39,9 +34,9 @@ fn formed(agents: &[Agent]) {
     // tolerance.
     let size = if agents.len() == 4 { 3 } else { agents.len() };
     for agent in agents {
-        agent.until(LONG, |status| {
-            let members = status["cluster"]["members"].as_array().map_or(0, Vec::len);
-            members == size && status["cluster"]["quorum"] == true && status["role"] != "starting"
+        agent.until(|status| {
+            let members = status.members().len();
+            members == size && status.has_quorum() && status.role != Role::Starting
         });
     }
 }
@@ -54,9 +49,7 @@ fn leaves(size: usize, way: Way) {
         let at = words.iter().position(|word| word == "--ideal-cluster-size").expect("a size");
         words[at + 1] = "5".into();
         words.splice(0..0, ["--on-term".to_owned(), "leave".to_owned()]);
-        let mut command = Command::new(PROGRAM);
-        command.arg("run").args(words).env("QUORATE_ETCD", etcd()).stdin(Stdio::null());
-        host.spawn(command)
+        host.start_with(&words)
     };
     let mut agents: Vec<Agent> = hosts.iter().map(start).collect();
     formed(&agents);
@@ -73,7 +66,7 @@ fn leaves(size: usize, way: Way) {
         // `cluster leave` says that the host is the only voter.
         assert!(said.is_empty() || said.contains("h1 is the only voter"), "{said}");
         writer.end();
-        assert_eq!(agents[0].stop(Signal::SIGINT, LONG).0, 0, "{}", agents[0].log());
+        assert_eq!(agents[0].stop(Signal::SIGINT), 0, "{}", agents[0].log());
         assert_eq!(hosts[0].identity("phase"), "member");
         return;
     }
@@ -82,14 +75,12 @@ fn leaves(size: usize, way: Way) {
         Way::Interrupt => agents[0].signal(Signal::SIGINT),
         Way::Terminate => agents[0].signal(Signal::SIGTERM),
     }
-    let code = agents[0].exit_code(60);
+    let code = agents[0].exit_code();
     let took = began.elapsed();
     assert_eq!(code, 0, "{size} {way:?}: {said}{}", agents[0].log());
     assert_eq!(hosts[0].identity("phase"), "none", "{size} {way:?}: {}", agents[0].log());
     for agent in &agents[1..] {
-        agent.until(LONG, |status| {
-            status["cluster"]["quorum"] == true && status["cluster"]["leader"].is_string()
-        });
+        agent.until(|status| status.has_quorum() && status.leader().is_some());
     }
     let written = writer.end();
     println!("{size} hosts, {way:?}: left after {took:?}, {written:?}");
@@ -115,22 +106,16 @@ fn learner_recovers_cluster_after_only_voter_is_lost() {
     let hosts = ["h1", "h2"].map(Host::new);
     let mut agents = [hosts[0].start(&[]), hosts[1].start(&[&hosts[0]])];
     formed(&agents);
-    agents[1].role(LONG, "learner");
+    agents[1].role(Role::Learner);
     let writer = Writer::start(&hosts.each_ref());
     writer.goes_on(50);
     let written = writer.end().good;
     agents[0].kill();
-    wait_with(LONG, || "its etcd ends".into(), || hosts[0].etcds().is_empty().then_some(()));
-    let waited = wait_with(
-        LONG,
-        || format!("the loss is seen: {:?}", agents[1].try_status()),
-        || agents[1].try_status().filter(|status| status["cluster"]["quorum"] == false),
-    );
-    assert_eq!(waited["cluster"]["quorum"], false);
+    wait_with(|| "its etcd ends".into(), || hosts[0].etcds().is_empty().then_some(()));
+    agents[1].status_where("the loss is seen", StatusExt::lacks_quorum);
     let said = quorate(&hosts[1], &["cluster", "recover", "--lost-quorum"]);
     assert!(said.contains("recovered the cluster from the data of h2 (a learner)"), "{said}");
-    agents[1]
-        .until(LONG, |status| status["role"] == "voter" && status["cluster"]["quorum"] == true);
+    agents[1].until(|status| status.role == Role::Voter && status.has_quorum());
     let store = EtcdStore::new(Endpoints::new(vec![hosts[1].client_url()], None, true));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let there = runtime.block_on(async { store.keys(WRITES).await }).expect("an answer");

@@ -3,51 +3,17 @@
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-
-use crate::support::host::{Host, healthy, three, voters};
-use crate::support::writer::Writer;
-use crate::support::{Agent, LONG, wait_with};
+use support::host::{Host, healthy, three};
+use support::writer::Writer;
+use support::{Agent, Role, Status, StatusExt};
 
 /// How many seconds a cluster of three may take to replace a dead voter. This is the value of
 /// `--dead-after` (3 s) plus a margin of 5 s.
-const REPLACED: u64 = 3 + 5;
-
-fn position(hosts: &[Host], name: &str) -> usize {
-    hosts.iter().position(|host| host.name == name).expect("one of the hosts")
-}
-
-/// After the leader fails, writes must resume within 3 seconds. This test checks only that limit.
-/// To measure the actual delay, run `cargo xtask bench cluster --rows A7 --rounds 100`.
-#[test]
-fn writes_resume_within_3_seconds_after_leader_fails() {
-    for freezes in [false, true] {
-        let (hosts, mut agents) = three();
-        let status = agents[0].until(LONG, |s| s["cluster"]["leader"].is_string());
-        let leads = position(&hosts, status["cluster"]["leader"].as_str().expect("a leader"));
-        let writer = Writer::start(&hosts.each_ref());
-        writer.goes_on(50);
-        if freezes {
-            agents[leads].signal(Signal::SIGSTOP);
-            hosts[leads].signal_etcd(Signal::SIGSTOP);
-        } else {
-            agents[leads].kill();
-        }
-        writer.goes_on(50);
-        let written = writer.end();
-        assert!(written.gap < Duration::from_secs(3), "freezes: {freezes}: {written:?}");
-        if freezes {
-            hosts[leads].signal_etcd(Signal::SIGCONT);
-            agents[leads].signal(Signal::SIGCONT);
-        }
-    }
-}
+pub(crate) const REPLACED: u64 = 3 + 5;
 
 /// The ids of all members that an agent lists.
 fn members(agent: &Agent) -> Vec<(String, String)> {
-    let status = agent.status();
-    let members = status["cluster"]["members"].as_array().cloned().unwrap_or_default();
-    let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    members.iter().map(|one| (text(&one["host"]), text(&one["id"]))).collect()
+    agent.status().members().iter().map(|member| (member.host.clone(), member.id.clone())).collect()
 }
 
 /// Removing a dead voter gains nothing if no spare host can replace it. If the voter stays a
@@ -58,15 +24,11 @@ fn dead_voter_keeps_its_place_without_a_spare() {
     let before = members(&agents[0]);
     agents[2].kill();
     let killed = Instant::now();
-    let dead = |s: &serde_json::Value| {
-        voters(s) == 2 && s["cluster"]["quorum"] == true && s["role"] == "voter"
-    };
-    agents[0].until(LONG, dead);
+    let dead = |s: &Status| s.voters() == 2 && s.has_quorum() && s.role == Role::Voter;
+    agents[0].until(dead);
     // Wait until the cluster considers the killed voter dead. The wait includes 10 s for the killed
     // agent's etcd lease to expire.
-    wait_with(LONG, String::new, || {
-        (killed.elapsed() > Duration::from_secs(10 + REPLACED)).then_some(())
-    });
+    std::thread::sleep(Duration::from_secs(10 + REPLACED).saturating_sub(killed.elapsed()));
     assert_eq!(members(&agents[0]), before);
     agents[2] = hosts[2].again(&hosts[0]);
     healthy(&agents.each_ref(), 3);
@@ -79,18 +41,24 @@ fn voter_that_returns_in_time_keeps_its_place() {
     let (hosts, mut agents) = three();
     let spare = Host::new("h4");
     let waiting = spare.start(&[&hosts[0]]);
-    waiting.role(LONG, "volunteer");
+    waiting.role(Role::Volunteer);
     let before = members(&agents[0]);
     agents[2].kill();
-    agents[0].until(LONG, |s| voters(s) == 2);
+    agents[0].until(|s| s.voters() == 2);
     agents[2] = hosts[2].again(&hosts[0]);
     healthy(&agents.each_ref(), 3);
     assert_eq!(members(&agents[0]), before, "it returns with its id");
-    waiting.role(LONG, "volunteer");
+    waiting.role(Role::Volunteer);
 }
 
 #[test]
 fn two_dead_voters_of_five_are_removed_and_rejoin() {
+    lose_two_of_five();
+}
+
+/// Kills two of five voters, and restarts them after their removal. Returns the time until the
+/// removal.
+pub(crate) fn lose_two_of_five() -> Duration {
     let hosts = ["h1", "h2", "h3", "h4", "h5"].map(Host::new);
     let start = |n: usize| {
         let seeds = if n == 0 { vec![] } else { vec![&hosts[0]] };
@@ -105,18 +73,52 @@ fn two_dead_voters_of_five_are_removed_and_rejoin() {
     agents[3].kill();
     agents[4].kill();
     let killed = Instant::now();
-    agents[0].until(LONG, |s| {
-        let count = s["cluster"]["members"].as_array().map_or(0, Vec::len);
-        count == 3 && voters(s) == 3
+    agents[0].until(|s| {
+        let count = s.members().len();
+        count == 3 && s.voters() == 3
     });
-    println!("both are out {:?} after they were killed", killed.elapsed());
-    // A killed agent's etcd lease normally expires within 10 s. A leader election resets the timers
-    // of all leases, so the expiry can take up to 21 s.
-    assert!(killed.elapsed() < Duration::from_secs(21 + REPLACED), "{:?}", killed.elapsed());
+    let took = killed.elapsed();
     agents[3] = start(3);
     agents[4] = start(4);
     healthy(&agents.iter().collect::<Vec<_>>(), 5);
     let after = members(&agents[0]);
     let kept = after.iter().filter(|one| before.contains(one)).count();
     assert_eq!(kept, 3, "the two have new ids: {before:?} {after:?}");
+    took
+}
+
+mod timing {
+    use support::assert_within;
+
+    use super::*;
+
+    fn position(hosts: &[Host], name: &str) -> usize {
+        hosts.iter().position(|host| host.name == name).expect("one of the hosts")
+    }
+
+    /// After the leader fails, writes must resume within 3 seconds. This test checks only that
+    /// limit. To measure the actual delay, run `cargo xtask bench cluster`.
+    #[test]
+    fn writes_resume_within_3_seconds_after_leader_fails() {
+        for freezes in [false, true] {
+            let (hosts, mut agents) = three();
+            let status = agents[0].until(|s| s.leader().is_some());
+            let leads = position(&hosts, status.leader().expect("a leader"));
+            let writer = Writer::start(&hosts.each_ref());
+            writer.goes_on(50);
+            if freezes {
+                agents[leads].signal(Signal::SIGSTOP);
+                hosts[leads].signal_etcd(Signal::SIGSTOP);
+            } else {
+                agents[leads].kill();
+            }
+            writer.goes_on(50);
+            let written = writer.end();
+            assert_within(3, "the longest pause between writes", written.gap);
+            if freezes {
+                hosts[leads].signal_etcd(Signal::SIGCONT);
+                agents[leads].signal(Signal::SIGCONT);
+            }
+        }
+    }
 }

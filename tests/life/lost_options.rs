@@ -8,9 +8,8 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use nix::sys::signal::Signal;
-
-use crate::support::host::{Host, numbers};
-use crate::support::{Agent, LONG, PROGRAM, wait_with};
+use support::host::{Host, numbers};
+use support::{Agent, PROGRAM, wait_with};
 
 /// A graph that sets `purge: true` on a directory. The agent removes everything from that directory
 /// except managed and collected files.
@@ -104,8 +103,8 @@ impl Site {
             State::Member | State::Client => vec!["own", "self", "other"],
         };
         let site = Site { host, words, wanted, other };
-        wait_with(LONG, || agent.log(), || site.missing().is_empty().then_some(()));
-        agent.stop(Signal::SIGTERM, LONG);
+        wait_with(|| agent.log(), || site.missing().is_empty().then_some(()));
+        agent.stop(Signal::SIGTERM);
         site
     }
 
@@ -130,7 +129,7 @@ impl Site {
         };
         command.env("STATE_DIRECTORY", state).env("HOME", folder.path());
         let mut agent = self.host.spawn(command);
-        agent.end(LONG);
+        agent.end();
         let missing = self.missing();
         assert!(missing.is_empty(), "{wrong:?} deleted {missing:?}: {}", agent.log());
     }

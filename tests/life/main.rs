@@ -1,6 +1,7 @@
 //! Tests how hosts join a cluster, fail and leave. Also tests the cases in which an agent's start
 //! is rejected. Each agent runs as a process on a loopback address, with a real etcd.
 
+mod booting;
 mod clients;
 mod compat;
 mod damage;
@@ -15,5 +16,4 @@ mod names;
 mod pairs;
 mod refusals;
 mod stopping;
-#[path = "../support/mod.rs"]
-mod support;
+mod timing;

@@ -6,18 +6,23 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-
-use crate::support::etcd::{etcd, ports};
-use crate::support::host::{Host, healthy, three, voters};
-use crate::support::writer::Writer;
-use crate::support::{Agent, LONG, PROGRAM, wait_with};
+use support::etcd::{etcd, ports};
+use support::host::{Host, healthy, three};
+use support::writer::Writer;
+use support::{Agent, PROGRAM, Role, StatusExt, wait_with};
 
 #[test]
 fn killed_cluster_accepts_writes_with_two_of_three_hosts() {
+    restart_killed_cluster(&[[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]]);
+}
+
+/// Kills three voters and starts them again, once in each order. Returns the longest time from the
+/// start of the second host to the first write.
+fn restart_killed_cluster(orders: &[[usize; 3]]) -> Duration {
     let (hosts, agents) = three();
     let mut running = Vec::from(agents);
     let start = |host: &Host| host.again(&hosts[0]);
-    let orders = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+    let mut slowest = Duration::ZERO;
     for order in orders {
         running.iter_mut().for_each(Agent::kill);
         let [one, two, three] = order.map(|n| &hosts[n]);
@@ -27,43 +32,13 @@ fn killed_cluster_accepts_writes_with_two_of_three_hosts() {
         let second = start(two);
         let writer = Writer::start(&[one, two]);
         writer.goes_on(1);
-        println!("{order:?}: writes after {:?}", began.elapsed());
-        assert!(began.elapsed() < Duration::from_secs(10), "{order:?}: {:?}", began.elapsed());
+        slowest = slowest.max(began.elapsed());
         writer.end();
         let third = start(three);
         healthy(&[&first, &second, &third], 3);
         running = vec![first, second, third];
     }
-}
-
-#[test]
-fn member_is_listed_at_its_new_address_after_a_move() {
-    let (mut hosts, agents) = three();
-    let mut agents = Vec::from(agents);
-    let writer = Writer::start(&hosts.each_ref());
-    for n in [2, 1, 0] {
-        let id = hosts[n].identity("member");
-        assert_eq!(agents[n].stop(Signal::SIGTERM, LONG).0, 0);
-        (hosts[n].client, hosts[n].peer) = (ports(1), ports(1));
-        let (client, peer) = (hosts[n].client_url(), hosts[n].peer_url());
-        let began = Instant::now();
-        agents[n] = hosts[n].again(&hosts[0]);
-        for other in &agents {
-            other.until(LONG, |s| {
-                let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();
-                let moved = members.iter().find(|m| m["id"] == id);
-                moved.is_some_and(|m| m["peer"][0] == peer && m["client"][0] == client)
-            });
-        }
-        println!("h{} is listed at its new address after {:?}", n + 1, began.elapsed());
-        assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
-        healthy(&agents.iter().collect::<Vec<_>>(), 3);
-        assert_eq!(hosts[n].identity("member"), id, "it is the same member");
-        writer.goes_on(20);
-    }
-    let written = writer.end();
-    assert_eq!(written.failed, 0, "{written:?}");
-    assert!(written.gap < Duration::from_secs(2), "{written:?}");
+    slowest
 }
 
 /// Tests a host that learns of its removal only after its agent has started.
@@ -80,12 +55,12 @@ fn member_removed_while_away_rejoins_in_same_process() {
     let out = ["cluster", "remove", "h3", "--force", "--prefix"];
     let done = Command::new(PROGRAM).args(out).arg(hosts[0].state()).output().expect("it runs");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
-    agents[0].until(LONG, |s| {
-        let members = s["cluster"]["members"].as_array().cloned().unwrap_or_default();
-        members.len() == 2 && members.iter().all(|m| m["id"] != old)
+    agents[0].until(|s| {
+        let members = s.members();
+        members.len() == 2 && members.iter().all(|m| old != m.id)
     });
     for n in [1, 0] {
-        assert_eq!(agents[n].stop(Signal::SIGTERM, LONG).0, 0);
+        assert_eq!(agents[n].stop(Signal::SIGTERM), 0);
         hosts[n].peer = ports(1);
         agents[n] = hosts[n].again(&hosts[0]);
         healthy(&[&agents[0], &agents[1]], 2);
@@ -93,10 +68,10 @@ fn member_removed_while_away_rejoins_in_same_process() {
     hosts[0].signal_etcd(Signal::SIGSTOP);
     hosts[1].signal_etcd(Signal::SIGSTOP);
     agents[2] = hosts[2].start(&[&hosts[0]]);
-    agents[2].role(LONG, "starting");
+    agents[2].role(Role::Starting);
     hosts[0].signal_etcd(Signal::SIGCONT);
     hosts[1].signal_etcd(Signal::SIGCONT);
-    agents[2].until(LONG, |s| s["role"] == "voter" && hosts[2].identity("member") != old);
+    agents[2].until(|s| s.role == Role::Voter && hosts[2].identity("member") != old);
     assert_eq!(hosts[2].archived(), ["removed"]);
     let log = agents[2].log();
     assert!(!log.contains("restarting the agent"), "{log}");
@@ -114,7 +89,7 @@ fn rolling_etcd_upgrade_loses_no_write() {
     let writer = Writer::start(&hosts.each_ref());
     let before: Vec<_> = hosts.iter().map(|host| host.identity("member")).collect();
     for n in [2, 1, 0] {
-        assert_eq!(agents[n].stop(Signal::SIGTERM, LONG).0, 0);
+        assert_eq!(agents[n].stop(Signal::SIGTERM), 0);
         let seeds = [&hosts[0]];
         let words = hosts[n].words(if n == 0 { &[] } else { &seeds });
         let mut command = Command::new(PROGRAM);
@@ -135,7 +110,7 @@ fn rolling_etcd_upgrade_loses_no_write() {
     let mut command = Command::new(PROGRAM);
     command.arg("run").args(fourth.words(&[&hosts[0]])).env("QUORATE_ETCD", &next);
     let fourth = fourth.spawn(command);
-    assert_eq!(agents[2].stop(Signal::SIGINT, LONG).0, 0);
+    assert_eq!(agents[2].stop(Signal::SIGINT), 0);
     healthy(&[&agents[0], &agents[1], &fourth], 3);
     if next != etcd().canonicalize().expect("etcd is a program") {
         let second = agents.remove(1);
@@ -148,14 +123,54 @@ fn rolling_etcd_upgrade_loses_no_write() {
 fn older_ones_are_left_out(hosts: &[Host; 3], decides: &Agent, mut leaves: Agent) {
     let fifth = Host::new("h5");
     let fifth_agent = fifth.start(&[&hosts[0]]);
-    assert_eq!(leaves.stop(Signal::SIGINT, LONG).0, 0);
+    assert_eq!(leaves.stop(Signal::SIGINT), 0);
     let explained = || {
         let mut command = Command::new(PROGRAM);
         command.args(["cluster", "explain", "--prefix"]).arg(hosts[0].state());
         String::from_utf8_lossy(&command.output().expect("an answer").stdout).into_owned()
     };
     let barred = |text: String| text.contains("h5: its etcd 3").then_some(());
-    wait_with(LONG, explained, || barred(explained()));
-    fifth_agent.role(LONG, "volunteer");
-    decides.until(LONG, |status| voters(status) == 2);
+    wait_with(explained, || barred(explained()));
+    fifth_agent.role(Role::Volunteer);
+    decides.until(|status| status.voters() == 2);
+}
+
+mod timing {
+    use support::assert_within;
+
+    use super::*;
+
+    #[test]
+    fn killed_cluster_accepts_writes_within_10_seconds() {
+        assert_within(10, "the first write", restart_killed_cluster(&[[2, 1, 0]]));
+    }
+
+    #[test]
+    fn member_is_listed_at_its_new_address_after_a_move() {
+        let (mut hosts, agents) = three();
+        let mut agents = Vec::from(agents);
+        let writer = Writer::start(&hosts.each_ref());
+        for n in [2, 1, 0] {
+            let id = hosts[n].identity("member");
+            assert_eq!(agents[n].stop(Signal::SIGTERM), 0);
+            (hosts[n].client, hosts[n].peer) = (ports(1), ports(1));
+            let (client, peer) = (hosts[n].client_url(), hosts[n].peer_url());
+            let began = Instant::now();
+            agents[n] = hosts[n].again(&hosts[0]);
+            for other in &agents {
+                other.until(|s| {
+                    let members = s.members();
+                    let moved = members.iter().find(|m| id == m.id);
+                    moved.is_some_and(|m| m.peer == [&*peer] && m.client == [&*client])
+                });
+            }
+            assert_within(6, "the new address is listed", began.elapsed());
+            healthy(&agents.iter().collect::<Vec<_>>(), 3);
+            assert_eq!(hosts[n].identity("member"), id, "it is the same member");
+            writer.goes_on(20);
+        }
+        let written = writer.end();
+        assert_eq!(written.failed, 0, "{written:?}");
+        assert_within(2, "the longest pause between writes", written.gap);
+    }
 }

@@ -2,13 +2,11 @@
 //! address belongs to a different cluster.
 
 use std::fs;
-use std::time::Duration;
 
 use nix::sys::signal::Signal;
-
-use crate::support::host::{Host, healthy, three};
-use crate::support::writer::Writer;
-use crate::support::{Agent, LONG, fits, wait_with};
+use support::host::{Host, healthy, three};
+use support::writer::Writer;
+use support::{Agent, Role, Status, StatusExt, fits, wait_with};
 
 #[test]
 fn second_agent_on_a_directory_leaves_first_undisturbed() {
@@ -27,14 +25,11 @@ fn second_agent_on_a_directory_leaves_first_undisturbed() {
     for name in ["h1", "h2"] {
         let mut words = host.words(&[]);
         words[1] = name.into();
-        let took = host.start_with(&words).refused(3, &in_use);
-        println!("refused after {took:?}");
-        assert!(took < Duration::from_secs(1), "{took:?}");
+        host.start_with(&words).refused(3, &in_use);
     }
     assert_eq!(fs::read(host.state().join("lock")).unwrap(), lock);
     let written = writer.end();
     assert_eq!(written.failed, 0);
-    assert!(written.gap < Duration::from_secs(2), "{written:?}");
     host.untouched_by(&first, || {
         for name in ["h1", "h2"] {
             let mut words = host.words(&[]);
@@ -43,7 +38,7 @@ fn second_agent_on_a_directory_leaves_first_undisturbed() {
         }
     });
     let mut first = first;
-    assert_eq!(first.stop(Signal::SIGTERM, LONG).0, 0);
+    assert_eq!(first.stop(Signal::SIGTERM), 0);
     let mut words = host.words(&[]);
     words[1] = "h2".into();
     let of_other = format!(
@@ -59,22 +54,19 @@ fn one_of_ten_agents_gets_a_contested_name() {
     let first = seed.start(&[]);
     healthy(&[&first], 1);
     let twins: Vec<Host> = (0..10).map(|_| Host::new("h2")).collect();
-    let began = std::time::Instant::now();
     let mut agents: Vec<_> = twins.iter().map(|twin| (twin, twin.start(&[&seed]))).collect();
     let taken = "host name h2 is already used by another agent (instance *, pid *, at \
         http://127.0.0.1:*); choose another name with `--hostname`";
     let winner = wait_with(
-        LONG,
         || "one of them is a learner".into(),
-        || agents.iter().position(|(_, a)| a.try_status().is_some_and(|s| s["role"] == "learner")),
+        || agents.iter().position(|(_, a)| a.try_status().is_some_and(|s| s.role == Role::Learner)),
     );
     let winner = agents.remove(winner);
     for (twin, agent) in &mut agents {
         agent.refused(3, taken);
         assert!(!twin.state().exists(), "a refused start made a folder");
     }
-    println!("decided after {:?}", began.elapsed());
-    assert!(winner.1.try_status().is_some_and(|s| s["role"] == "learner"));
+    assert!(winner.1.try_status().is_some_and(|s| s.role == Role::Learner));
     healthy(&[&first], 1);
 }
 
@@ -83,24 +75,18 @@ fn name_in_use_is_rejected_and_kept_after_a_kill() {
     let (seed, host, twin) = (Host::new("h1"), Host::new("h2"), Host::new("h2"));
     let first = seed.start(&[]);
     let mut second = host.start(&[&seed]);
-    second.role(LONG, "learner");
+    second.role(Role::Learner);
     let taken = format!(
         "host name h2 is already used by another agent (instance *, pid {}, at {}); choose \
          another name with `--hostname`",
         second.pid(),
         host.client_url()
     );
-    let took = twin.refused(&twin.words(&[&seed]), 3, &taken);
-    println!("refused after {took:?}");
-    assert!(took < Duration::from_secs(2), "{took:?}");
+    twin.refused(&twin.words(&[&seed]), 3, &taken);
     second.kill();
     twin.refused(&twin.words(&[&seed]), 3, &taken);
     let second = host.start(&[&seed]);
-    let began = std::time::Instant::now();
-    second.until(LONG, |_| true);
-    println!("started {:?} after the kill", began.elapsed());
-    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
-    second.role(LONG, "learner");
+    second.role(Role::Learner);
     healthy(&[&first], 1);
 }
 
@@ -109,7 +95,7 @@ fn copied_state_directory_of_running_agent_is_rejected() {
     let (seed, host, mut copy) = (Host::new("h1"), Host::new("h2"), Host::new("h2"));
     let _first = seed.start(&[]);
     let second = host.start(&[&seed]);
-    second.role(LONG, "learner");
+    second.role(Role::Learner);
     fs::create_dir(copy.state()).unwrap();
     for name in ["lock", "identity.json", "endpoints.json"] {
         fs::copy(host.state().join(name), copy.state().join(name)).unwrap();
@@ -123,42 +109,7 @@ fn copied_state_directory_of_running_agent_is_rejected() {
     );
     copy.refused(&copy.words(&[&seed]), 3, &sentence);
     let status = second.try_status().expect("the first is undisturbed");
-    assert_eq!(status["role"], "learner");
-}
-
-/// h2 and h3 join a cluster with h1 as their seed. Then h1 loses its state directory, and creates a
-/// new cluster at the same address.
-#[test]
-fn wiped_seed_is_reported_within_4_seconds() {
-    let (hosts, [mut first, second, third]) = three();
-    let [h1, h2, h3] = &hosts;
-    let writer = Writer::start(&[h2, h3]);
-    let uuid =
-        |agent: &Agent| agent.try_status().map(|s| s["cluster"]["uuid"].clone()).expect("a status");
-    let old = uuid(&second);
-    first.kill();
-    fs::remove_dir_all(h1.state()).unwrap();
-    let first = h1.start(&[]);
-    healthy(&[&first], 1);
-    let is_reported = |status: &serde_json::Value| {
-        let note = status["cluster"]["note"].as_str().unwrap_or_default();
-        let want = format!("ignoring {}: it belongs to another cluster (*)", h1.client_url());
-        fits(note, &want)
-    };
-    let began = std::time::Instant::now();
-    second.until(LONG, is_reported);
-    println!("reported after {:?}", began.elapsed());
-    assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
-    assert_ne!(uuid(&first), old);
-    assert_eq!((uuid(&second), uuid(&third)), (old.clone(), old));
-    let members = |agent: &Agent| {
-        let status = agent.status();
-        let all = status["cluster"]["members"].as_array().cloned().unwrap_or_default();
-        all.iter().map(|m| m["id"].clone()).collect::<Vec<_>>()
-    };
-    let new = members(&first);
-    assert!(members(&second).iter().all(|id| !new.contains(id)), "the two clusters share a member");
-    writer.end();
+    assert_eq!(status.role, Role::Learner);
 }
 
 #[test]
@@ -167,8 +118,8 @@ fn state_of_one_cluster_is_rejected_at_seed_of_another() {
     let first = one.start(&[]);
     let _stranger = other.start(&[]);
     let mut second = host.start(&[&one]);
-    second.role(LONG, "learner");
-    assert_eq!(second.stop(Signal::SIGTERM, LONG).0, 0);
+    second.role(Role::Learner);
+    assert_eq!(second.stop(Signal::SIGTERM), 0);
     fs::remove_dir_all(host.state().join("etcd")).unwrap();
     // Kill h1, so that no host of the original cluster answers.
     drop(first);
@@ -180,4 +131,60 @@ fn state_of_one_cluster_is_rejected_at_seed_of_another() {
     );
     healthy(&[&_stranger], 1);
     host.refused(&host.words(&[&other]), 3, &sentence);
+}
+
+mod timing {
+    use support::{assert_within, timed};
+
+    use super::*;
+
+    /// h2 and h3 join a cluster with h1 as their seed. Then h1 loses its state directory, and
+    /// creates a new cluster at the same address.
+    #[test]
+    fn wiped_seed_is_reported_within_4_seconds() {
+        let (hosts, [mut first, second, third]) = three();
+        let [h1, h2, h3] = &hosts;
+        let writer = Writer::start(&[h2, h3]);
+        let uuid = |agent: &Agent| agent.status().cluster.expect("a cluster").uuid;
+        let old = uuid(&second);
+        first.kill();
+        fs::remove_dir_all(h1.state()).unwrap();
+        let first = h1.start(&[]);
+        healthy(&[&first], 1);
+        let is_reported = |status: &Status| {
+            let note = status.cluster.as_ref().and_then(|cluster| cluster.note.as_deref());
+            let want = format!("ignoring {}: it belongs to another cluster (*)", h1.client_url());
+            note.is_some_and(|note| fits(note, &want))
+        };
+        assert_within(4, "the report", timed(|| second.until(is_reported)).1);
+        assert_ne!(uuid(&first), old);
+        assert_eq!((uuid(&second), uuid(&third)), (old.clone(), old));
+        let members = |agent: &Agent| {
+            let status = agent.status();
+            let all = status.members();
+            all.iter().map(|m| m.id.clone()).collect::<Vec<_>>()
+        };
+        let new = members(&first);
+        assert!(
+            members(&second).iter().all(|id| !new.contains(id)),
+            "the two clusters share a member"
+        );
+        writer.end();
+    }
+
+    #[test]
+    fn conflicts_are_rejected_soon_and_delay_no_write() {
+        let (seed, host, twin) = (Host::new("h1"), Host::new("h2"), Host::new("h2"));
+        let _first = seed.start(&[]);
+        let mut second = host.start(&[&seed]);
+        second.role(Role::Learner);
+        let writer = Writer::start(&[&seed]);
+        let (_, took) = timed(|| seed.start(&[]).refused(3, "state directory * is in use by h1 *"));
+        assert_within(1, "the directory in use", took);
+        let (_, took) = timed(|| twin.start(&[&seed]).refused(3, "host name h2 is already used *"));
+        assert_within(2, "the name in use", took);
+        assert_within(2, "the longest pause between writes", writer.end().gap);
+        second.kill();
+        assert_within(2, "the start after a kill", timed(|| host.start(&[&seed]).status()).1);
+    }
 }

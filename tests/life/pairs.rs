@@ -13,10 +13,8 @@ use std::time::{Duration, Instant};
 use quorate::store::Store;
 use quorate::store::etcd::{Endpoints, EtcdStore};
 use serde_json::Value;
-
-use crate::support::etcd::etcd;
-use crate::support::host::{Host, WITH_FAULTS, healthy, insist, numbers};
-use crate::support::{Agent, LONG, PROGRAM, wait_with};
+use support::host::{Host, healthy, insist, numbers};
+use support::{Agent, PROGRAM, Status, StatusExt, wait_with};
 
 const JOINER: [&str; 9] = [
     "claimed",
@@ -38,8 +36,6 @@ const DECIDER: [&str; 7] = [
     "promote-made",
     "promote-closed",
 ];
-/// The time limit for recovery after the last kill: 15 s plus `--dead-after`.
-const CONVERGED: Duration = Duration::from_secs(15 + 3);
 
 /// Returns the IDs of the test cases to run. Each ID selects one step of [`JOINER`] and one step of
 /// [`DECIDER`].
@@ -56,10 +52,7 @@ fn start(host: &Host, seed: Option<&Host>, fault: Option<String>) -> Agent {
     let mut words = host.words(&seed.into_iter().collect::<Vec<_>>());
     let size = words.iter().position(|word| word == "--ideal-cluster-size").expect("a size");
     words[size + 1] = "5".into();
-    let mut command = Command::new(WITH_FAULTS);
-    command.arg("run").args(words).env("QUORATE_ETCD", etcd());
-    command.envs(fault.map(|step| ("QUORATE_FAULT", step)));
-    host.spawn(command)
+    host.start_with_fault(&words, fault.as_deref())
 }
 
 /// Returns an error if the store has leftover records of a membership change.
@@ -88,7 +81,7 @@ fn left_over(hosts: &[Host]) -> Result<(), String> {
 /// parameter `decider` is the step at which the controller dies. Returns how long the cluster takes
 /// to recover after the last kill. A recovered cluster has five voters, and no leftover records in
 /// the store.
-fn play(joiner: &str, decider: &str) -> Duration {
+pub(crate) fn play(joiner: &str, decider: &str) -> Duration {
     let hosts = ["h1", "h2", "h3", "h4", "h5"].map(Host::new);
     let armed = hosts[0].folder().join("armed");
     let fault = || Some(format!("{decider}@{}", armed.display()));
@@ -97,8 +90,8 @@ fn play(joiner: &str, decider: &str) -> Duration {
     healthy(&agents.iter().collect::<Vec<_>>(), 3);
     fs::write(&armed, "").expect("a test's own file");
     if decider == "claims" {
-        let status = agents[0].until(LONG, |s| s["cluster"]["leader"].is_string());
-        let heir = ["h1", "h2"].into_iter().find(|host| status["cluster"]["leader"] != *host);
+        let status = agents[0].until(|s| s.leader().is_some());
+        let heir = ["h1", "h2"].into_iter().find(|host| status.leader() != Some(host));
         let mut command = Command::new(PROGRAM);
         command.args(["cluster", "move-leader", heir.expect("one of two"), "--prefix"]);
         // Ignore the result, because the command may get no answer. In this test case, the agent on
@@ -114,50 +107,42 @@ fn play(joiner: &str, decider: &str) -> Duration {
             format!("{joiner} and {decider}: dead {dead:?}\n{logs}")
         };
         let mut found = None;
-        wait_with(LONG, what, || {
+        wait_with(what, || {
             // `is_gone` does not reap the process, so its exit code can still be read below.
             found = agents.iter().position(Agent::is_gone);
             found
         });
         last = Instant::now();
         let n = found.expect("one of them");
-        let code = agents[n].exit_code(LONG);
+        let code = agents[n].exit_code();
         assert_eq!(code, 137, "{joiner} and {decider}: {}", agents[n].log());
         assert!(dead.insert(n), "{joiner} and {decider}: h{} died twice", n + 1);
         agents[n] = insist(|| start(&hosts[n], seed(n), None));
     }
     assert!(dead.contains(&3), "{joiner} and {decider}: {dead:?}");
-    let whole = |s: &Value| {
-        let members = s["cluster"]["members"].as_array().map_or(0, Vec::len);
-        members == 5 && crate::support::host::voters(s) == 5 && s["cluster"]["quorum"] == true
+    let whole = |s: &Status| {
+        let members = s.members().len();
+        members == 5 && s.voters() == 5 && s.has_quorum()
     };
     let what = || {
         let logs =
             agents.iter().map(|agent| format!("{}\n{:?}\n", agent.log(), agent.try_status()));
         format!("{joiner} and {decider}:\n{}", logs.collect::<String>())
     };
-    wait_with(LONG, what, || {
+    wait_with(what, || {
         let all = |agent: &Agent| agent.try_status().is_some_and(|status| whole(&status));
         agents.iter().all(all).then_some(())
     });
-    let mut left = Ok(());
-    wait_with(LONG, String::new, || {
-        left = left_over(&hosts);
-        (left.is_ok() || last.elapsed() > CONVERGED).then_some(())
-    });
-    assert_eq!(left, Ok(()), "{joiner} and {decider}");
+    let what = || format!("{joiner} and {decider}: {:?}", left_over(&hosts));
+    wait_with(what, || left_over(&hosts).ok());
     last.elapsed()
 }
 
 #[test]
 fn join_completes_after_both_sides_were_killed() {
-    let mut slowest = Duration::ZERO;
     for n in wanted() {
         let (joiner, decider) = (JOINER[n / DECIDER.len()], DECIDER[n % DECIDER.len()]);
         let took = play(joiner, decider);
         println!("pair {n}: joiner {joiner}, decider {decider}: {took:?}");
-        assert!(took < CONVERGED, "pair {n}: joiner {joiner}, decider {decider}: {took:?}");
-        slowest = slowest.max(took);
     }
-    println!("the slowest: {slowest:?}");
 }

@@ -6,9 +6,7 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 
 use nix::sys::signal::Signal;
-
-use crate::support::LONG;
-use crate::support::host::{Host, healthy};
+use support::host::{Host, healthy};
 
 /// Replaces the value of a flag.
 fn with(mut words: Vec<String>, flag: &str, value: &str) -> Vec<String> {
@@ -155,7 +153,7 @@ fn port_in_use_is_rejected_with_its_owner() {
         host.client_url()
     );
     second.refused(&seed, 3, &sentence);
-    assert_eq!(agent.stop(Signal::SIGTERM, LONG).0, 0);
+    assert_eq!(agent.stop(Signal::SIGTERM), 0);
 }
 
 /// The agent must not start if its metrics port is in use. The test checks this on a new host, and
@@ -173,7 +171,7 @@ fn metrics_port_in_use_is_rejected_before_state_changes() {
     assert!(!host.state().exists());
     let mut agent = host.start(&[]);
     healthy(&[&agent], 1);
-    assert_eq!(agent.stop(Signal::SIGTERM, LONG).0, 0);
+    assert_eq!(agent.stop(Signal::SIGTERM), 0);
     host.refused(&words, 3, &sentence);
 }
 
@@ -182,7 +180,7 @@ fn state_without_valid_identity_is_rejected() {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);
     healthy(&[&agent], 1);
-    assert_eq!(agent.stop(Signal::SIGTERM, LONG).0, 0);
+    assert_eq!(agent.stop(Signal::SIGTERM), 0);
     let folder = host.state().canonicalize().unwrap();
     let file = folder.join("identity.json");
     let good = fs::read(&file).unwrap();
@@ -226,7 +224,7 @@ fn data_of_another_member_is_rejected_without_a_quorum() {
     for host in &hosts {
         let mut agent = host.start(&[]);
         healthy(&[&agent], 1);
-        assert_eq!(agent.stop(Signal::SIGTERM, LONG).0, 0);
+        assert_eq!(agent.stop(Signal::SIGTERM), 0);
     }
     let [one, two] = &hosts;
     let [mine, theirs] = hosts.each_ref().map(|h| h.state().canonicalize().unwrap());
@@ -257,7 +255,7 @@ fn cluster_state_is_rejected_without_cluster_options() {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);
     healthy(&[&agent], 1);
-    agent.stop(Signal::SIGTERM, LONG);
+    agent.stop(Signal::SIGTERM);
     let prefix = host.state().display().to_string();
     let alone = ["--hostname", "h1", "--prefix", &prefix, "empty"].map(str::to_owned);
     let sentence = format!(

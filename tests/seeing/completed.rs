@@ -3,9 +3,8 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
-use crate::support::{PROGRAM, Site, wait_for};
+use support::{PROGRAM, Site, wait_for};
 
 /// A graph with two exports. The export `kv[ab]` tests quoting, because a shell could mistake its
 /// name for a glob.
@@ -95,9 +94,10 @@ fn shell_completes_hosts_and_exports_of_the_agent() {
     let _agent = desk.0.agent(&["yaml", "DIR/site.yaml"]);
     let exports = ["quorate", "exports", "get", ""];
     let (file, kv) = ("file[/out]", "kv[ab]");
-    wait_for(10, "both are exported", || {
+    wait_for("both are exported", || {
         Some(desk.bash(&exports)).filter(|words| *words == set(&[file, kv]))
     });
+    // Completion gives up if the agent needs more than a second, so repeat each question.
     for (words, want) in [
         (&["quorate", "exports", "--from", ""][..], &["h1"][..]),
         (&["quorate", "exports", "--from", "h"], &["h1"]),
@@ -110,27 +110,38 @@ fn shell_completes_hosts_and_exports_of_the_agent() {
         (&["quorate", "ru"], &["run"]),
         (&["quorate", "run", "--ideal"], &["--ideal-cluster-size"]),
     ] {
-        assert_eq!(desk.bash(words), set(want), "{words:?}");
+        wait_for(&format!("{words:?}"), || (desk.bash(words) == set(want)).then_some(()));
     }
     for (what, want) in [("hosts", &["h1"][..]), ("exports", &[file, kv])] {
-        let words = desk.asks("zsh", ZSH, &[what]);
-        assert!(words.is_none_or(|words| words == set(want)), "zsh: {what}");
+        let is_right = || desk.asks("zsh", ZSH, &[what]).is_none_or(|words| words == set(want));
+        wait_for(&format!("zsh: {what}"), || is_right().then_some(()));
     }
     for (line, want) in [
         ("quorate exports --from ", &["h1"][..]),
         ("quorate host label ", &["h1"]),
         ("quorate exports get k", &[kv]),
     ] {
-        let words = desk.asks("fish", FISH, &[line]);
-        assert!(words.is_none_or(|words| words == set(want)), "fish: {line}");
+        let is_right = || desk.asks("fish", FISH, &[line]).is_none_or(|words| words == set(want));
+        wait_for(&format!("fish: {line}"), || is_right().then_some(()));
     }
 }
 
 #[test]
 fn shell_completes_flags_without_an_agent() {
     let desk = Desk::new();
-    let began = Instant::now();
     assert_eq!(desk.bash(&["quorate", "exports", "--from", ""]), set(&[]));
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
     assert_eq!(desk.bash(&["quorate", "run", "--no-w"]), set(&["--no-watch"]));
+}
+
+mod timing {
+    use support::{assert_within, timed};
+
+    use super::*;
+
+    #[test]
+    fn completion_without_an_agent_ends_within_5_seconds() {
+        let desk = Desk::new();
+        let (_, took) = timed(|| desk.bash(&["quorate", "exports", "--from", ""]));
+        assert_within(5, "completion", took);
+    }
 }

@@ -1,8 +1,6 @@
 //! Tests the output of quorate: printed graphs, the status, status updates, logs and metrics.
 
 mod completed;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -11,7 +9,7 @@ use std::process::{Child, Command, Output, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
-use support::{PROGRAM, Site, state_of, wait_for};
+use support::{PROGRAM, Site, State, StatusExt, wait_for};
 
 const ORDERED: &str = "\
 graph: site
@@ -67,12 +65,12 @@ impl Client {
 
     /// Waits for a line that fulfils the condition.
     fn line_where(&self, what: &str, good: impl Fn(&str) -> bool) -> String {
-        wait_for(10, what, || self.lines.try_recv().ok().filter(|line| good(line)))
+        wait_for(what, || self.lines.try_recv().ok().filter(|line| good(line)))
     }
 
     /// The exit code and the text on standard error.
     fn end(&mut self) -> (Option<i32>, String) {
-        let status = wait_for(10, "the client ends", || self.child.try_wait().expect("a child"));
+        let status = wait_for("the client ends", || self.child.try_wait().expect("a child"));
         let mut said = String::new();
         let mut stderr = self.child.stderr.take().expect("a pipe");
         stderr.read_to_string(&mut said).expect("a text");
@@ -133,7 +131,7 @@ fn graph_without_file_shows_states_of_the_agent() {
     site.write("site.yaml", ORDERED);
     let state = site.path("state").display().to_string();
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    agent.status_where(10, "all is done", |one| one["converged"] == true);
+    agent.status_where("all is done", |one| one.converged);
     let output = quorate(&["graph", "--prefix", &state, "--format", "json"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let picture: Value = serde_json::from_str(&stdout(&output)).expect("JSON");
@@ -161,7 +159,7 @@ fn watched_status_follows_changes_until_ctrl_c() {
     let state = site.path("state").display().to_string();
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let id = site.fill("file[DIR/a/f]");
-    agent.status_where(10, "the file fails", |one| state_of(one, &id) == "failed");
+    agent.status_where("the file fails", |one| one.is(&id, State::Failed));
     let mut client = Client::start(&["status", "--watch", "--json", "--prefix", &state]);
     let is = |state: &str| {
         let wanted = format!("\"state\":\"{state}\"");
@@ -187,16 +185,16 @@ fn watched_status_in_a_pipe_prints_only_changes() {
     let state = site.path("state").display().to_string();
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let id = site.fill("file[DIR/a/f]");
-    agent.status_where(10, "the file fails", |one| state_of(one, &id) == "failed");
+    agent.status_where("the file fails", |one| one.is(&id, State::Failed));
     let mut client = Client::start(&["status", "--watch", "--prefix", &state]);
     client.line_where("the host", |line| line == "host       h1");
     client.line_where("the failure", |line| line == "resources  1 failed");
     client.line_where("the end of the first answer", |line| line.starts_with("converged"));
     std::fs::create_dir(site.path("a")).expect("a folder");
-    let next = wait_for(10, "a line after the repair", || client.lines.try_recv().ok());
+    let next = wait_for("a line after the repair", || client.lines.try_recv().ok());
     assert!(next.starts_with("resources"), "only what is new: {next}");
     agent.signal(Signal::SIGTERM);
-    agent.end(10);
+    agent.end();
     assert_eq!(client.end(), (Some(1), "the agent has stopped\n".to_owned()));
 }
 
@@ -209,7 +207,7 @@ fn wide_status_shows_age_and_origin_of_filtered_resources() {
     );
     let state = site.path("state").display().to_string();
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    agent.status_where(10, "one fails", |one| state_of(one, "exec[e]") == "failed");
+    agent.status_where("one fails", |one| one.is("exec[e]", State::Failed));
     let ask = |args: &[&str]| quorate(&[&["status", "--prefix", &state], args].concat());
     let wide = stdout(&ask(&["--wide"]));
     let row = |id: &str| wide.lines().any(|line| line.contains(" local ") && line.contains(id));
@@ -236,12 +234,11 @@ fn status_text_shows_time_of_next_retry() {
     );
     let state = site.path("state").display().to_string();
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    let status = agent.status_where(10, "it will be tried again", |one| {
-        one["resources"][0]["next_retry_ms"].is_u64()
-    });
-    let one = &status["resources"][0];
-    let wait = one["next_retry_ms"].as_u64().zip(one["since_ms"].as_u64());
-    assert!(wait.is_some_and(|(next, since)| next - since >= 3_000_000), "{one}");
+    let status = agent
+        .status_where("it will be tried again", |one| one.resources[0].next_retry_ms.is_some());
+    let one = &status.resources[0];
+    let wait = one.next_retry_ms.zip(one.since_ms);
+    assert!(wait.is_some_and(|(next, since)| next - since >= 3_000_000), "{one:?}");
     let wide = stdout(&quorate(&["status", "--prefix", &state, "--wide"]));
     assert!(wide.lines().any(|line| line.contains("  49m ") && line.contains("exec[e]")), "{wide}");
 }
@@ -252,7 +249,7 @@ fn json_log_names_resource_and_run_without_content() {
     site.write("site.yaml", ORDERED);
     let words = ["--log-format", "json", "--converged-timeout", "0", "yaml", "DIR/site.yaml"];
     let mut agent = site.agent(&words);
-    assert_eq!(agent.end(10).code(), Some(0), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
     let log = agent.log();
     let lines: Vec<Value> =
         log.lines().map(|line| serde_json::from_str(line).expect("a JSON line")).collect();
@@ -272,7 +269,7 @@ fn text_log_omits_run_fields() {
     let site = Site::new();
     site.write("site.yaml", ORDERED);
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(10).code(), Some(0), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
     let line = site.fill(" INFO file[DIR/d/f]: ");
     assert!(agent.log().contains(&line), "{}", agent.log());
     assert!(!agent.log().contains("run{"), "{}", agent.log());
@@ -282,7 +279,7 @@ fn text_log_omits_run_fields() {
 fn ask_metrics(log: &str, request: &[u8]) -> String {
     let at = log.split_once("metrics on http://").and_then(|(_, rest)| rest.split_once('/'));
     let mut stream = TcpStream::connect(at.expect("an address").0).expect("it listens");
-    stream.set_read_timeout(Some(std::time::Duration::from_secs(20))).expect("a timeout");
+    stream.set_read_timeout(Some(support::DEADLINE)).expect("a timeout");
     stream.write_all(request).expect("a request");
     let mut answer = Vec::new();
     // Ignore read errors. If the server rejects the request, it may close the connection before the
@@ -297,7 +294,7 @@ fn metrics_are_served_despite_malformed_requests() {
     site.write("site.yaml", ORDERED);
     let words = ["--prometheus-listen", "127.0.0.1:0", "yaml", "DIR/site.yaml"];
     let agent = site.agent(&words);
-    agent.status_where(10, "all is done", |one| one["converged"] == true);
+    agent.status_where("all is done", |one| one.converged);
     let log = agent.log();
     let get = b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
     for (request, status) in [
@@ -322,7 +319,7 @@ fn metrics_are_served_despite_malformed_requests() {
     ] {
         assert!(answer.lines().any(|found| found == line), "{line} is not in\n{answer}");
     }
-    assert_eq!(agent.status()["converged"], true);
+    assert!(agent.status().converged);
 }
 
 #[test]
@@ -343,15 +340,15 @@ fn silent_clients_do_not_block_metrics() {
 fn metrics_on_the_network_need_consent() {
     let site = Site::new();
     let mut open = site.agent(&["--prometheus-listen", "0.0.0.0:0", "empty"]);
-    assert_eq!(open.end(10).code(), Some(3), "{}", open.log());
+    assert_eq!(open.end().code(), Some(3), "{}", open.log());
     assert!(open.log().contains("pass `--insecure-network`"), "{}", open.log());
     assert!(!site.path("state").exists(), "nothing was made");
     let words = ["--insecure-network", "--max-runtime", "1", "--metrics", "0.0.0.0:0", "empty"];
-    assert_eq!(site.agent(&words).end(10).code(), Some(4));
+    assert_eq!(site.agent(&words).end().code(), Some(4));
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let at = taken.local_addr().expect("an address").to_string();
     let mut agent = site.agent(&["--prometheus-listen", &at, "empty"]);
-    assert_eq!(agent.end(10).code(), Some(3), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(3), "{}", agent.log());
     assert!(agent.log().contains(&format!("cannot be served on {at}")), "{}", agent.log());
 }
 

@@ -5,14 +5,16 @@ use std::path::{Path, PathBuf};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 /// A certificate authority.
-pub(crate) struct Authority {
+pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    pub(crate) file: PathBuf,
+    /// The file with the certificate of the authority.
+    pub file: PathBuf,
     folder: tempfile::TempDir,
 }
 
 impl Authority {
-    pub(crate) fn new(name: &str) -> Authority {
+    /// Creates an authority with this common name.
+    pub fn new(name: &str) -> Authority {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -26,7 +28,7 @@ impl Authority {
 
     /// Issues a certificate for the given names. The certificate expires on 1 January of the given
     /// year. Returns two paths: the certificate file and the private key file.
-    pub(crate) fn issue(&self, stem: &str, names: &[&str], until: i32) -> (PathBuf, PathBuf) {
+    pub fn issue(&self, stem: &str, names: &[&str], until: i32) -> (PathBuf, PathBuf) {
         let names: Vec<String> = names.iter().map(|n| (*n).to_owned()).collect();
         let mut params = CertificateParams::new(names).expect("names");
         params.not_before = rcgen::date_time_ymd(2020, 1, 1);
@@ -42,7 +44,7 @@ impl Authority {
 }
 
 /// Sets the mode of a file.
-pub(crate) fn mode(file: &Path, mode: u32) {
+pub fn mode(file: &Path, mode: u32) {
     use std::os::unix::fs::PermissionsExt;
     std::fs::set_permissions(file, std::fs::Permissions::from_mode(mode)).expect("a mode");
 }

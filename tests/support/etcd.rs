@@ -5,10 +5,12 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use crate::program::profile_directory;
+
 /// The etcd program that the tests run. Tries `QUORATE_ETCD`, then PATH, and then the copy that
 /// `cargo xtask test` downloads into the target directory.
-pub(crate) fn etcd() -> PathBuf {
-    let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/tools/node/usr/bin/etcd");
+pub fn etcd() -> PathBuf {
+    let target = profile_directory().with_file_name("tools/node/usr/bin/etcd");
     let on_path = || {
         let path = std::env::var_os("PATH")?;
         std::env::split_paths(&path).map(|dir| dir.join("etcd")).find(|f| f.is_file())
@@ -43,7 +45,8 @@ impl Block {
         let start = std::process::id() % u32::from(blocks);
         for n in 0..blocks {
             let block = (start as u16 + n) % blocks;
-            let name = std::env::temp_dir().join(format!("quorate-test-ports-{block}"));
+            // Do not use `TMPDIR`, because each test may have its own.
+            let name = Path::new("/tmp").join(format!("quorate-test-ports-{block}"));
             // If the lock file belongs to another user and cannot be opened, skip this block of
             // ports.
             let file = File::options().create(true).append(true).open(name);
@@ -57,7 +60,7 @@ impl Block {
 }
 
 /// Finds `count` consecutive free ports and returns the first.
-pub(crate) fn ports(count: u16) -> u16 {
+pub fn ports(count: u16) -> u16 {
     static BLOCKS: Mutex<Vec<Block>> = Mutex::new(Vec::new());
     let mut blocks = BLOCKS.lock().unwrap_or_else(PoisonError::into_inner);
     loop {

@@ -3,27 +3,21 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::ops::Deref;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::{self, Signal};
 use nix::unistd::Pid;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use super::etcd::{etcd, ports};
-use super::{Agent, LONG, PROGRAM, RARE_LOOK, wait_with};
-
-/// The path of the `quorate` binary from the same build as the tests. Use it to inject crashes: a
-/// debug build kills itself at the fault point given in `QUORATE_FAULT`. Release builds ignore that
-/// variable.
-pub(crate) const WITH_FAULTS: &str = env!("CARGO_BIN_EXE_quorate");
+use crate::etcd::{etcd, ports};
+use crate::{Agent, PROGRAM, Site, StatusExt, WITH_FAULTS, wait_for, wait_with};
 
 /// Parses an environment variable as `N` or `N..M`. Calls `usual` if the variable is not set.
-pub(crate) fn numbers(variable: &str, usual: impl FnOnce() -> Vec<usize>) -> Vec<usize> {
+pub fn numbers(variable: &str, usual: impl FnOnce() -> Vec<usize>) -> Vec<usize> {
     let Ok(text) = std::env::var(variable) else { return usual() };
     let number = |text: &str| match text.parse::<usize>() {
         Ok(number) => number,
@@ -39,66 +33,80 @@ pub(crate) fn numbers(variable: &str, usual: impl FnOnce() -> Vec<usize>) -> Vec
 /// use. The name may still be in use if the old process was killed before it saved its identity.
 /// The cluster then treats the new process as a different agent, and rejects it until the old lease
 /// expires.
-pub(crate) fn insist(start: impl Fn() -> Agent) -> Agent {
-    let deadline = Instant::now() + Duration::from_secs(2 * LONG);
-    loop {
+pub fn insist(start: impl Fn() -> Agent) -> Agent {
+    wait_for("the host name is free", || {
         let mut agent = start();
         let refused = wait_with(
-            LONG,
             || agent.log(),
             || {
                 let refused = agent.log().contains("is already used by another agent");
                 refused.then_some(true).or_else(|| agent.try_status().map(|_| false))
             },
         );
-        if !refused {
-            return agent;
+        if refused {
+            agent.end();
         }
-        agent.end(LONG);
-        assert!(Instant::now() < deadline, "the host name stays taken:\n{}", agent.log());
-    }
+        (!refused).then_some(agent)
+    })
+}
+
+/// Kills an agent, and waits until its etcd has ended too. Until then, etcd may still write.
+pub fn kill(host: &Host, agent: &mut Agent) {
+    agent.kill();
+    wait_for("its etcd ends", || host.etcds().is_empty().then_some(()));
 }
 
 /// A host with its folder and its ports. Its agent can be started any number of times.
-pub(crate) struct Host {
-    pub(crate) name: String,
-    pub(crate) client: u16,
-    pub(crate) peer: u16,
-    folder: tempfile::TempDir,
+pub struct Host {
+    /// The host name.
+    pub name: String,
+    /// The port at which the host's etcd serves clients.
+    pub client: u16,
+    /// The port at which the host's etcd serves other members.
+    pub peer: u16,
+    /// The scheme of the host's URLs: `http` or `https`.
+    pub scheme: &'static str,
+    site: Site,
+}
+
+impl Deref for Host {
+    type Target = Site;
+
+    fn deref(&self) -> &Site {
+        &self.site
+    }
 }
 
 impl Host {
-    pub(crate) fn new(name: &str) -> Host {
-        let folder = tempfile::tempdir().expect("a temporary folder");
+    /// Creates a host without TLS.
+    pub fn new(name: &str) -> Host {
         // Reserve extra ports: with certificates, the agent also listens on port `peer + 1`.
         let client = ports(4);
-        Host { name: name.into(), client, peer: client + 1, folder }
+        Host { name: name.into(), client, peer: client + 1, scheme: "http", site: Site::new() }
     }
 
-    /// The host's folder. Its subfolder `state` is the state directory.
-    pub(crate) fn folder(&self) -> &Path {
-        self.folder.path()
+    /// Creates a host with TLS.
+    pub fn secured(name: &str) -> Host {
+        Host { scheme: "https", ..Host::new(name) }
     }
 
-    pub(crate) fn state(&self) -> PathBuf {
-        self.folder.path().join("state")
+    /// The URL at which the host's etcd serves clients.
+    pub fn client_url(&self) -> String {
+        format!("{}://127.0.0.1:{}", self.scheme, self.client)
     }
 
-    pub(crate) fn client_url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.client)
-    }
-
-    pub(crate) fn peer_url(&self) -> String {
-        format!("http://127.0.0.1:{}", self.peer)
+    /// The URL at which the host's etcd serves other members.
+    pub fn peer_url(&self) -> String {
+        format!("{}://127.0.0.1:{}", self.scheme, self.peer)
     }
 
     /// The `quorate run` arguments for a member of a three-voter cluster.
-    pub(crate) fn words(&self, seeds: &[&Host]) -> Vec<String> {
+    pub fn words(&self, seeds: &[&Host]) -> Vec<String> {
         self.words_for(seeds, &["empty"])
     }
 
     /// Like `words`, but with the given graph instead of an empty one.
-    pub(crate) fn words_for(&self, seeds: &[&Host], graph: &[&str]) -> Vec<String> {
+    pub fn words_for(&self, seeds: &[&Host], graph: &[&str]) -> Vec<String> {
         let mut words: Vec<String> = [
             ("--hostname", self.name.clone()),
             ("--prefix", self.state().display().to_string()),
@@ -118,18 +126,18 @@ impl Host {
     }
 
     /// Starts the host's agent.
-    pub(crate) fn start(&self, seeds: &[&Host]) -> Agent {
+    pub fn start(&self, seeds: &[&Host]) -> Agent {
         self.start_with(&self.words(seeds))
     }
 
     /// Starts the host's agent with `founder` as its seed. If this host is `founder`, it gets no
     /// seed.
-    pub(crate) fn again(&self, founder: &Host) -> Agent {
+    pub fn again(&self, founder: &Host) -> Agent {
         if self.name == founder.name { self.start(&[]) } else { self.start(&[founder]) }
     }
 
     /// Starts the host's agent as a client with this graph.
-    pub(crate) fn client(&self, seeds: &[&Host], graph: &[&str]) -> Agent {
+    pub fn client(&self, seeds: &[&Host], graph: &[&str]) -> Agent {
         let mut words = vec!["--hostname".to_owned(), self.name.clone()];
         words.extend(["--prefix".into(), self.state().display().to_string()]);
         for seed in seeds {
@@ -141,73 +149,70 @@ impl Host {
     }
 
     /// Sends a signal to the host's etcd.
-    pub(crate) fn signal_etcd(&self, signal: Signal) {
+    pub fn signal_etcd(&self, signal: Signal) {
         for pid in self.etcds() {
-            kill(Pid::from_raw(pid), signal).expect("a signal");
+            signal::kill(Pid::from_raw(pid), signal).expect("a signal");
         }
     }
 
     /// Starts the host's agent. Passes `words` as arguments to `quorate run`.
-    pub(crate) fn start_with(&self, words: &[String]) -> Agent {
+    pub fn start_with(&self, words: &[String]) -> Agent {
         self.spawn(self.command(words))
     }
 
     /// Builds the `quorate run` command for the host's agent, with `words` as the arguments.
-    pub(crate) fn command(&self, words: &[String]) -> Command {
-        let mut command = Command::new(PROGRAM);
+    pub fn command(&self, words: &[String]) -> Command {
+        let mut command = PROGRAM.command();
         command.arg("run").args(words).env("QUORATE_ETCD", etcd());
         command
     }
 
-    /// Starts a command as the host's agent.
-    pub(crate) fn spawn(&self, command: Command) -> Agent {
-        static RUNS: AtomicU16 = AtomicU16::new(0);
-        let run = RUNS.fetch_add(1, Ordering::Relaxed);
-        let log = self.folder.path().join(format!("log.{run}"));
-        Agent::spawn(command, self.state(), log)
+    /// Like `start_with`, but starts the debug agent. With `fault`, the agent kills itself at that
+    /// fault point.
+    pub fn start_with_fault(&self, words: &[String], fault: Option<&str>) -> Agent {
+        let mut command = WITH_FAULTS.command();
+        command.arg("run").args(words).env("QUORATE_ETCD", etcd());
+        command.envs(fault.map(|point| ("QUORATE_FAULT", point)));
+        self.spawn(command)
     }
 
     /// Starts the agent and checks that it fails with this exit code and message (`*` is a
     /// wildcard). The state directory must stay unchanged.
-    pub(crate) fn refused(&self, words: &[String], code: i32, sentence: &str) -> Duration {
-        self.refused_as(self.command(words), code, sentence)
+    pub fn refused(&self, words: &[String], code: i32, sentence: &str) {
+        self.refused_as(self.command(words), code, sentence);
     }
 
     /// Like `refused`, but runs the given command.
-    pub(crate) fn refused_as(&self, command: Command, code: i32, sentence: &str) -> Duration {
+    pub fn refused_as(&self, command: Command, code: i32, sentence: &str) {
         let before = Trace::of(&self.state());
-        let took = self.spawn(command).refused(code, sentence);
+        self.spawn(command).refused(code, sentence);
         let after = Trace::of(&self.state());
         assert_eq!(after, before, "the refused start changed {}", self.state().display());
-        took
     }
 
     /// Calls the closure `something`, and checks that it does not change the state directory of
     /// `agent`. The agent and its etcd are paused during the call, so that they write nothing
     /// themselves.
-    pub(crate) fn untouched_by(&self, agent: &Agent, something: impl FnOnce()) {
+    pub fn untouched_by(&self, agent: &Agent, something: impl FnOnce()) {
         let still = Still::now(self, agent);
-        let before = wait_with(
-            LONG,
-            || "the folder stops changing".into(),
-            || {
-                let seen = Trace::of(&self.state());
-                std::thread::sleep(RARE_LOOK);
-                Some(seen).filter(|seen| *seen == Trace::of(&self.state()))
-            },
-        );
+        // A process may finish a write before it stops.
+        let mut last = None;
+        let before = wait_for("the folder stops changing", || {
+            let earlier = last.replace(Trace::of(&self.state()));
+            earlier.filter(|earlier| Some(earlier) == last.as_ref() && still.has_stopped())
+        });
         something();
         assert_eq!(Trace::of(&self.state()), before, "{} was changed", self.state().display());
         drop(still);
     }
 
     /// The IDs of the etcd processes that use this host's data.
-    pub(crate) fn etcds(&self) -> Vec<i32> {
+    pub fn etcds(&self) -> Vec<i32> {
         etcds(&self.state())
     }
 
     /// A field of the host's `identity.json`.
-    pub(crate) fn identity(&self, field: &str) -> Value {
+    pub fn identity(&self, field: &str) -> Value {
         let text = fs::read(self.state().join("identity.json")).expect("an identity");
         let identity: Value = serde_json::from_slice(&text).expect("a readable identity");
         identity[field].clone()
@@ -215,7 +220,7 @@ impl Host {
 
     /// Returns the reasons why the agent has archived old data, one per archive. The name of each
     /// archive contains a reason, such as `removed`.
-    pub(crate) fn archived(&self) -> Vec<String> {
+    pub fn archived(&self) -> Vec<String> {
         let Ok(archive) = fs::read_dir(self.state().join("archive")) else { return Vec::new() };
         let mut names: Vec<String> =
             archive.flatten().map(|e| e.file_name().to_string_lossy().into_owned()).collect();
@@ -231,8 +236,15 @@ impl Still {
     fn now(host: &Host, agent: &Agent) -> Still {
         let all = host.etcds().into_iter().chain([agent.pid()]).map(Pid::from_raw);
         let still = Still(all.collect());
-        still.0.iter().for_each(|pid| kill(*pid, Signal::SIGSTOP).expect("a signal"));
+        still.0.iter().for_each(|pid| signal::kill(*pid, Signal::SIGSTOP).expect("a signal"));
         still
+    }
+
+    /// Whether all threads of all processes have stopped.
+    fn has_stopped(&self) -> bool {
+        let threads = self.0.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")));
+        let mut states = threads.flatten().flatten().map(|thread| thread.path().join("status"));
+        states.all(|file| fs::read_to_string(file).is_ok_and(|text| text.contains("State:\tT")))
     }
 }
 
@@ -241,29 +253,21 @@ impl Drop for Still {
         // Resume the processes even after a failure, because a stopped process cannot handle the
         // signal to exit.
         for pid in &self.0 {
-            kill(*pid, Signal::SIGCONT).ok();
+            signal::kill(*pid, Signal::SIGCONT).ok();
         }
     }
 }
 
-/// The number of responding voters according to `status`.
-pub(crate) fn voters(status: &Value) -> usize {
-    let members = status["cluster"]["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-    members.iter().filter(|m| m["role"] == "voter" && m["up"] == true).count()
-}
-
 /// Waits until each agent sees this number of voters and a leader.
-pub(crate) fn healthy(agents: &[&Agent], size: usize) {
+#[track_caller]
+pub fn healthy(agents: &[&Agent], size: usize) {
     for agent in agents {
-        agent.until(LONG, |s| {
-            let cluster = &s["cluster"];
-            voters(s) == size && cluster["quorum"] == true && cluster["leader"].is_string()
-        });
+        agent.until(|now| now.voters() == size && now.has_quorum() && now.leader().is_some());
     }
 }
 
 /// Three hosts that have formed a cluster of three voters.
-pub(crate) fn three() -> ([Host; 3], [Agent; 3]) {
+pub fn three() -> ([Host; 3], [Agent; 3]) {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
     let agents = [hosts[0].start(&[]), hosts[1].start(&[&hosts[0]]), hosts[2].start(&[&hosts[0]])];
     healthy(&agents.each_ref(), 3);
@@ -272,12 +276,12 @@ pub(crate) fn three() -> ([Host; 3], [Agent; 3]) {
 
 /// Everything in a directory: the kind and mode of each entry, and the digest of each file.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Trace(BTreeMap<PathBuf, (u32, String)>);
+pub struct Trace(BTreeMap<PathBuf, (u32, String)>);
 
 impl Trace {
     /// Reads the current content of the directory. The result is empty if the directory does not
     /// exist.
-    pub(crate) fn of(folder: &Path) -> Trace {
+    pub fn of(folder: &Path) -> Trace {
         let mut found = BTreeMap::new();
         let mut left = vec![folder.to_owned()];
         while let Some(path) = left.pop() {
@@ -294,10 +298,19 @@ impl Trace {
         }
         Trace(found)
     }
+
+    /// The relative path and the digest of each entry, and whether its owner may execute it.
+    pub fn contents(&self) -> Vec<(&Path, &str, bool)> {
+        let Some(root) = self.0.keys().next() else { return Vec::new() };
+        let entries = self.0.iter().map(|(path, (mode, digest))| {
+            (path.strip_prefix(root).unwrap_or(path), digest.as_str(), mode & 0o100 != 0)
+        });
+        entries.collect()
+    }
 }
 
 /// The IDs of the etcd processes that keep their data in the state directory `state`.
-pub(crate) fn etcds(state: &Path) -> Vec<i32> {
+pub fn etcds(state: &Path) -> Vec<i32> {
     let folder = state.parent().expect("a folder").canonicalize().expect("the folder is there");
     let wanted = format!("--data-dir={}/state/etcd", folder.display());
     let mut found = Vec::new();

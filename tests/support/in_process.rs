@@ -1,7 +1,6 @@
-//! Hosts for tests. Their agents run inside the test process, and etcd runs in child processes. The
-//! hosts talk to each other over the loopback interface.
+//! Runs the cluster code of a [`Host`] inside the test process. Its etcd is still a child process.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,44 +9,16 @@ use quorate::cluster::{ClusterStatus, Role, StartError};
 use quorate::ident::HostName;
 use quorate::store::{Op, Store, Txn};
 
-use super::authority::Authority;
-use super::etcd::{etcd, ports};
+use crate::authority::Authority;
+use crate::etcd::etcd;
+use crate::host::Host;
+use crate::{DEADLINE, WITH_FAULTS};
 
-/// A time limit that is long enough for every step, even on a loaded machine with two cores.
-pub(crate) const LONG: Duration = Duration::from_secs(super::LONG);
-
-/// A host with its folder and its ports. Its agent can be started any number of times.
-pub(crate) struct Site {
-    pub(crate) name: String,
-    dir: tempfile::TempDir,
-    pub(crate) client: u16,
-    pub(crate) scheme: &'static str,
-}
-
-impl Site {
-    pub(crate) fn new(name: &str) -> Site {
-        let dir = tempfile::tempdir().expect("a temporary folder");
-        Site { name: name.into(), dir, client: ports(4), scheme: "https" }
-    }
-
-    pub(crate) fn plain(name: &str) -> Site {
-        Site { scheme: "http", ..Site::new(name) }
-    }
-
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
-    }
-
-    pub(crate) fn client_url(&self) -> String {
-        format!("{}://127.0.0.1:{}", self.scheme, self.client)
-    }
-
-    pub(crate) fn peer_url(&self) -> String {
-        format!("{}://127.0.0.1:{}", self.scheme, self.client + 1)
-    }
-
-    pub(crate) fn config(&self, seeds: &[&str]) -> Config {
+impl Host {
+    /// The settings of a member of a three-voter cluster.
+    pub fn config(&self, seeds: &[&str]) -> Config {
         Config {
+            graph: quorate::cluster::shell::GraphSource::Deploys,
             host: HostName::parse(&self.name).expect("a host name"),
             named: true,
             state_dir: self.path("state"),
@@ -60,12 +31,12 @@ impl Site {
                 ..ClusterSettings::default()
             },
             etcd_path: Some(etcd()),
-            child_program: Some(env!("CARGO_BIN_EXE_quorate").into()),
+            child_program: Some(WITH_FAULTS.to_string().into()),
         }
     }
 
     /// The settings of an agent that is only a client and runs no etcd.
-    pub(crate) fn client_config(&self, seeds: &[&str]) -> Config {
+    pub fn client_config(&self, seeds: &[&str]) -> Config {
         let mut config = self.config(seeds);
         config.flags.no_server = true;
         config.flags.client_urls.clear();
@@ -74,7 +45,8 @@ impl Site {
     }
 }
 
-pub(crate) async fn started(config: Config) -> ClusterHandle {
+/// Starts the cluster code of an agent.
+pub async fn started(config: Config) -> ClusterHandle {
     let name = config.host.clone();
     match start(config).await {
         Ok(handle) => handle,
@@ -84,7 +56,7 @@ pub(crate) async fn started(config: Config) -> ClusterHandle {
 
 /// Starts an agent and expects the start to fail. Returns the exit code and the error message.
 /// Panics if the state directory already exists, or if the failed start creates it.
-pub(crate) async fn refused(config: Config) -> (u8, String) {
+pub async fn refused(config: Config) -> (u8, String) {
     let folder = config.state_dir.clone();
     assert!(!folder.exists(), "{} is there before the start", folder.display());
     let error: StartError = match start(config).await {
@@ -96,11 +68,7 @@ pub(crate) async fn refused(config: Config) -> (u8, String) {
 }
 
 /// Waits until the status fulfils the condition. After a timeout, panics with the last status.
-pub(crate) async fn until(
-    handle: &ClusterHandle,
-    what: &str,
-    wanted: impl Fn(&ClusterStatus) -> bool,
-) {
+pub async fn until(handle: &ClusterHandle, what: &str, wanted: impl Fn(&ClusterStatus) -> bool) {
     let mut status = handle.status.clone();
     // An agent that runs no etcd updates its cluster status only when asked. So keep asking, as
     // `quorate status` would.
@@ -116,7 +84,7 @@ pub(crate) async fn until(
             () = asking => false,
         }
     };
-    let reached = tokio::time::timeout(LONG, reached).await;
+    let reached = tokio::time::timeout(DEADLINE, reached).await;
     assert!(reached == Ok(true), "{what}: {:#?}", handle.status.borrow());
 }
 
@@ -125,7 +93,8 @@ fn voters(status: &ClusterStatus) -> usize {
     members.filter(|m| m.role == Role::Voter && m.up).count()
 }
 
-pub(crate) async fn healthy(handles: &[&ClusterHandle], size: usize) {
+/// Waits until each agent sees this number of voters and a leader.
+pub async fn healthy(handles: &[&ClusterHandle], size: usize) {
     for handle in handles {
         until(handle, "voters", |s| {
             voters(s) == size && s.cluster.as_ref().is_some_and(|c| c.quorum && c.leader.is_some())
@@ -134,22 +103,25 @@ pub(crate) async fn healthy(handles: &[&ClusterHandle], size: usize) {
     }
 }
 
-pub(crate) async fn put(store: &Arc<dyn Store>, key: &str, value: &str) -> bool {
+/// Writes a key. Returns whether the store accepted it.
+pub async fn put(store: &Arc<dyn Store>, key: &str, value: &str) -> bool {
     let put = Op::Put { key: key.into(), value: value.into(), lease: None };
     store.txn(Txn { when: Vec::new(), then: vec![put] }).await.is_ok_and(|c| c.applied)
 }
 
-pub(crate) async fn stop(handle: ClusterHandle, mode: StopMode) {
+/// Stops an agent.
+pub async fn stop(handle: ClusterHandle, mode: StopMode) {
     handle.stop(tokio::sync::watch::channel(mode).1).await;
 }
 
-pub(crate) async fn stop_all(handles: impl IntoIterator<Item = ClusterHandle>) {
+/// Stops agents at once. They stay members.
+pub async fn stop_all(handles: impl IntoIterator<Item = ClusterHandle>) {
     let stops = handles.into_iter().map(|h| stop(h, StopMode::Stay));
     futures_util::future::join_all(stops).await;
 }
 
 /// Runs etcdctl. Returns whether it succeeded, and its output.
-pub(crate) async fn etcdctl(words: &[String]) -> (bool, String) {
+pub async fn etcdctl(words: &[String]) -> (bool, String) {
     let program = etcd().with_file_name("etcdctl");
     let mut command = tokio::process::Command::new(program);
     command.env("ETCDCTL_API", "3").args(["--dial-timeout=2s", "--command-timeout=3s"]);
@@ -160,7 +132,7 @@ pub(crate) async fn etcdctl(words: &[String]) -> (bool, String) {
 
 impl Authority {
     /// Gives an agent a certificate signed by this certificate authority.
-    pub(crate) fn give(&self, config: &mut Config, names: &[&str], until: i32) {
+    pub fn give(&self, config: &mut Config, names: &[&str], until: i32) {
         let (cert, key) = self.issue(config.host.as_str(), names, until);
         let tls = &mut config.flags.tls;
         tls.cert_file = Some(cert);
@@ -171,14 +143,14 @@ impl Authority {
 
 /// Requests the member list from a peer port, and returns whether the request succeeded. Uses the
 /// certificate from the state directory `state`.
-pub(crate) async fn listed(port: u16, state: &Path) -> bool {
+pub async fn listed(port: u16, state: &Path) -> bool {
     let answer = exchange(port, "GET /members HTTP/1.0\r\n\r\n", state, true).await;
     answer.contains("peerURLs")
 }
 
 /// Sends a POST request to the port on which an agent issues certificates, and returns the
 /// response. If `own` is true, the client presents the host's certificate.
-pub(crate) async fn post(port: u16, path: &str, body: &str, state: &Path, own: bool) -> String {
+pub async fn post(port: u16, path: &str, body: &str, state: &Path, own: bool) -> String {
     let length = body.len();
     let request = format!("POST {path} HTTP/1.0\r\nContent-Length: {length}\r\n\r\n{body}");
     exchange(port, &request, state, own).await

@@ -5,42 +5,37 @@ use std::process::{Child, Command, ExitStatus};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::{LONG, RARE_LOOK, look_for};
+use crate::wait_for;
 
 /// A running program. Dropping it kills the program, so a failed test leaves nothing behind.
-pub(crate) struct Process(Child);
+pub struct Process(Child);
 
 impl Process {
-    pub(crate) fn start(command: &mut Command) -> Process {
+    /// Starts the command.
+    pub fn start(command: &mut Command) -> Process {
         Process(command.spawn().unwrap_or_else(|why| panic!("cannot start {command:?}: {why}")))
     }
 
     /// The process ID.
-    pub(crate) fn pid(&self) -> i32 {
+    pub fn pid(&self) -> i32 {
         i32::try_from(self.0.id()).expect("a process ID")
     }
 
-    /// Sends a signal, unless the program has already exited.
-    pub(crate) fn signal(&mut self, signal: Signal) {
-        if self.try_end().is_none() {
-            kill(Pid::from_raw(self.pid()), signal).expect("a signal");
-        }
+    /// Sends a signal. Do not call this after the exit status was read.
+    pub fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.pid()), signal).expect("a signal");
     }
 
     /// The exit status, or `None` while the program runs.
-    pub(crate) fn try_end(&mut self) -> Option<ExitStatus> {
+    pub fn try_end(&mut self) -> Option<ExitStatus> {
         self.0.try_wait().expect("a child process")
     }
 
-    /// Waits for the exit status. Returns `None` if the program still runs after [`LONG`] seconds.
-    pub(crate) fn end(&mut self) -> Option<ExitStatus> {
-        look_for(LONG, RARE_LOOK, || self.try_end())
-    }
-
-    /// Sends a signal, and then waits like [`Process::end`].
-    pub(crate) fn stop(&mut self, signal: Signal) -> Option<ExitStatus> {
+    /// Sends a signal, and waits for the exit status.
+    #[track_caller]
+    pub fn stop(&mut self, signal: Signal) -> ExitStatus {
         self.signal(signal);
-        self.end()
+        wait_for("the program ends", || self.try_end())
     }
 }
 

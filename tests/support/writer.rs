@@ -11,11 +11,11 @@ use quorate::store::etcd::{Endpoints, EtcdStore};
 use quorate::store::follow::{FollowEvent, follow};
 use quorate::store::{Change, Op, Store, Txn};
 
-use super::host::Host;
-use super::{LONG, wait_with};
+use crate::host::Host;
+use crate::wait_with;
 
 /// Writes one key after the other and remembers the acknowledged ones.
-pub(crate) struct Writer {
+pub struct Writer {
     end: Arc<AtomicBool>,
     good: Arc<AtomicUsize>,
     thread: JoinHandle<Written>,
@@ -23,20 +23,20 @@ pub(crate) struct Writer {
 
 /// The result of the writes.
 #[derive(Debug)]
-pub(crate) struct Written {
+pub struct Written {
     /// Acknowledged writes.
-    pub(crate) good: usize,
+    pub good: usize,
     /// Acknowledged writes that are missing at the end.
-    pub(crate) lost: Vec<usize>,
+    pub lost: Vec<usize>,
     /// The number of rejected or unanswered writes.
-    pub(crate) failed: usize,
+    pub failed: usize,
     /// The longest time between two acknowledgements.
-    pub(crate) gap: Duration,
+    pub gap: Duration,
 }
 
 impl Writer {
     /// Begins to write to these hosts.
-    pub(crate) fn start(hosts: &[&Host]) -> Writer {
+    pub fn start(hosts: &[&Host]) -> Writer {
         let urls: Vec<String> = hosts.iter().map(|h| h.client_url()).collect();
         let end = Arc::new(AtomicBool::new(false));
         let ended = Arc::clone(&end);
@@ -50,14 +50,14 @@ impl Writer {
     }
 
     /// Waits until the number of acknowledged writes has grown by `more`.
-    pub(crate) fn goes_on(&self, more: usize) {
+    pub fn goes_on(&self, more: usize) {
         let wanted = self.good.load(Ordering::Relaxed) + more;
         let what = || format!("{more} more writes");
-        wait_with(LONG, what, || (self.good.load(Ordering::Relaxed) >= wanted).then_some(()));
+        wait_with(what, || (self.good.load(Ordering::Relaxed) >= wanted).then_some(()));
     }
 
     /// Waits for 100 more successful writes, stops writing, and reads all keys back.
-    pub(crate) fn end(self) -> Written {
+    pub fn end(self) -> Written {
         self.goes_on(100);
         self.end.store(true, Ordering::Relaxed);
         let written = self.thread.join().expect("a writer");
@@ -69,7 +69,7 @@ impl Writer {
 }
 
 /// The prefix of the written keys.
-pub(crate) const WRITES: &str = "/quorate/1/kv/life/";
+pub const WRITES: &str = "/quorate/1/kv/life/";
 
 async fn write(urls: Vec<String>, end: &AtomicBool, count: &AtomicUsize) -> Written {
     let endpoints = Endpoints::new(urls, None, true);
@@ -104,7 +104,7 @@ async fn write(urls: Vec<String>, end: &AtomicBool, count: &AtomicUsize) -> Writ
 
 /// Keeps `endpoints` up to date with the URLs of the current voters. The controller publishes these
 /// URLs under one key in the store, and this function watches that key.
-pub(crate) async fn learn(store: EtcdStore, endpoints: Arc<Endpoints>) {
+pub async fn learn(store: EtcdStore, endpoints: Arc<Endpoints>) {
     let mut news = follow(Arc::new(store), &keys::endpoints());
     while let Some(message) = news.recv().await {
         let record = match message {

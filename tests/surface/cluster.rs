@@ -3,65 +3,29 @@
 //!
 //! Needs the etcd program, like `tests/etcd.rs`.
 
-use std::process::{Command, Stdio};
+use support::etcd::{etcd, ports};
+use support::{Agent, PROGRAM, Site, State, StatusExt, wait_for};
 
-use nix::sys::signal::Signal;
-
-use super::support::etcd::{etcd, ports};
-use super::support::process::Process;
-use super::support::{PROGRAM, Site, state_of, wait_for};
-
-/// An agent of a cluster. Dropping this value sends SIGTERM and waits for the exit, so that the
-/// agent can stop its etcd.
-struct Host(Process);
-
-impl Host {
-    /// Starts an agent with the host name `name`. It runs the graph `NAME.yaml` from the test
-    /// folder `site`.
-    fn start(site: &Site, name: &str, flags: &[String]) -> Host {
-        let log = std::fs::File::create(site.path(&format!("{name}.log"))).expect("a log");
-        let mut command = Command::new(PROGRAM);
-        command
-            .args(["run", "--hostname", name, "--prefix"])
-            .arg(site.path(&format!("{name}.state")))
-            .args(flags)
-            .arg("yaml")
-            .arg(site.path(&format!("{name}.yaml")))
-            .env("QUORATE_ETCD", etcd())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log);
-        Host(Process::start(&mut command))
-    }
-}
-
-impl Drop for Host {
-    fn drop(&mut self) {
-        let has_exited = self.0.stop(Signal::SIGTERM).is_some();
-        assert!(has_exited || std::thread::panicking(), "the agent does not exit after SIGTERM");
-    }
-}
-
-/// Starts a cluster of these hosts. Their graphs are in the test folder `site`. The first host runs
-/// etcd.
-fn cluster(site: &Site, names: &[&str]) -> Vec<Host> {
-    let client = format!("http://127.0.0.1:{}", ports(1));
-    let flag = |name: &str, value: &str| [name.to_owned(), value.to_owned()];
-    let first = [
-        flag("--ideal-cluster-size", "1"),
-        flag("--client-urls", &client),
-        flag("--server-urls", &format!("http://127.0.0.1:{}", ports(1))),
-    ]
-    .concat();
-    let others = [&flag("--seeds", &client)[..], &["--no-server".to_owned()]].concat();
+/// Starts a cluster of these hosts. Each runs the graph `NAME.yaml` from the test folder `site`.
+/// The first host runs etcd.
+fn cluster(site: &Site, names: &[&str]) -> Vec<Agent> {
+    let [client, peer] = [ports(1), ports(1)].map(|port| format!("http://127.0.0.1:{port}"));
+    let first = ["--ideal-cluster-size", "1", "--client-urls", &client, "--server-urls", &peer];
+    let others = ["--seeds", &client, "--no-server"];
     let start = |(at, name): (usize, &&str)| {
-        Host::start(site, name, if at == 0 { &first } else { &others })
+        let [state, graph, log] =
+            ["state", "yaml", "log"].map(|ending| site.path(&format!("{name}.{ending}")));
+        let mut command = PROGRAM.command();
+        command.args(["run", "--hostname", name, "--prefix"]).arg(&state);
+        command.args(if at == 0 { &first[..] } else { &others }).arg("yaml").arg(graph);
+        command.env("QUORATE_ETCD", etcd());
+        Agent::spawn(command, state, log)
     };
     names.iter().enumerate().map(start).collect()
 }
 
 fn holds(site: &Site, host: &str, name: &str, text: &str) {
-    wait_for(30, &format!("{name} holds {text:?}"), || {
+    wait_for(&format!("{name} holds {text:?}"), || {
         let log = || site.read(&format!("{host}.log")).unwrap_or_default();
         let ended = log().contains("error: ");
         assert!(!ended, "{}", log());
@@ -110,17 +74,10 @@ fn empty_pattern_keeps_path_of_exporting_host() {
     let collect = "collect:\n- {kind: file, pattern: ''}\n";
     site.write("a.yaml", &format!("graph: g\nresources:\n{file}{collect}"));
     site.write("b.yaml", &format!("graph: g\nresources:\n  noop:\n  - name: n\n{collect}"));
-    let _running = cluster(&site, &["a", "b"]);
+    let agents = cluster(&site, &["a", "b"]);
     holds(&site, "a", "f3", "three");
-    for host in ["a", "b"] {
-        wait_for(30, &format!("{host} has collected it"), || {
-            let mut command = Command::new(PROGRAM);
-            command.args(["status", "--json", "--prefix"]);
-            let output =
-                command.arg(site.path(&format!("{host}.state"))).output().expect("it runs");
-            let status = serde_json::from_slice(&output.stdout).ok()?;
-            (state_of(&status, "file[f3]") == "ok").then_some(())
-        });
+    for agent in &agents {
+        agent.until(|status| status.is("file[f3]", State::Ok));
     }
     std::fs::remove_file(site.path("f3")).expect("it was there");
     holds(&site, "b", "f3", "three");
@@ -152,15 +109,15 @@ fn shipped(letter: &str) {
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let id = format!("file[file{letter}]");
     let failed = |generation: u64| {
-        agent.status_where(10, &format!("{id} fails"), |one| {
-            let newer = one["graph"]["generation"].as_u64() >= Some(generation);
-            newer && state_of(one, &id) == "failed"
+        agent.status_where(&format!("{id} fails"), |one| {
+            let newer = one.graph.generation >= generation;
+            newer && one.is(&id, State::Failed)
         })
     };
     let status = failed(1);
-    assert!(status.to_string().contains(&site.fill("DIR/mgmt")), "{status}");
+    assert!(status.errors().contains(&site.fill("DIR/mgmt")), "{status:?}");
     for round in 0..3 {
-        let generation = agent.status()["graph"]["generation"].as_u64().unwrap_or(0);
+        let generation = agent.status().graph.generation;
         site.write("site.yaml", &graph(&format!("  noop:\n  - name: n{round}\n")));
         failed(generation + 1);
     }
@@ -168,6 +125,6 @@ fn shipped(letter: &str) {
     site.write("site.yaml", &graph(directory));
     let name = format!("mgmt/f{letter}");
     let wanted = format!("from {letter}");
-    wait_for(10, &name, || site.read(&name).filter(|text| *text == wanted));
+    wait_for(&name, || site.read(&name).filter(|text| *text == wanted));
     assert!(!site.path("mgmt/mgmt").exists(), "the directory was not collected into itself");
 }

@@ -3,35 +3,12 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use support::{Site, State, StatusExt, wait_for};
+
 use super::converged;
-use super::support::{Site, state_of, wait_for};
 
 fn lines(site: &Site, name: &str) -> usize {
     site.read(name).unwrap_or_default().lines().count()
-}
-
-#[test]
-fn command_runs_at_the_interval_of_its_timer() {
-    let site = Site::new();
-    site.write(
-        "site.yaml",
-        "graph: g\nresources:\n  timer:\n  - {name: fast, interval: 1}\n  - {name: slow, interval: \
-         3}\n  exec:\n  - {name: fast, cmd: echo tick >> DIR/fast, shell: /bin/sh}\n  - {name: \
-         slow, \
-         cmd: echo tick >> DIR/slow, shell: /bin/sh}\nedges:\n- {from: {kind: timer, name: fast}, \
-         to: \
-         {kind: exec, name: fast}, notify: true}\n- {from: {kind: timer, name: slow}, to: {kind: \
-         exec, \
-         name: slow}, notify: true}\n",
-    );
-    let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    let enough = |name: &str, count| {
-        wait_for(15, name, || Some(lines(&site, name)).filter(|lines| *lines >= count))
-    };
-    enough("slow", 2);
-    // Expect one run at the start, and three more runs triggered by the timer. The count can vary
-    // on a busy machine.
-    assert!((3..=6).contains(&enough("fast", 3)), "{:?}", site.read("fast"));
 }
 
 #[test]
@@ -46,12 +23,12 @@ fn ended_watchcmd_is_an_event_and_restarts() {
          second}}\n",
     );
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(15, "one run at the start and two after exits", || {
+    wait_for("one run at the start and two after exits", || {
         Some(()).filter(|()| lines(&site, "first") >= 3)
     });
-    assert!(lines(&site, "second") >= 1);
+    wait_for("the second command", || site.read("second"));
     let status = agent.status();
-    assert_ne!(state_of(&status, "exec[first]"), "failed", "{status}");
+    assert!(!status.is("exec[first]", State::Failed), "{status:?}");
 }
 
 #[test]
@@ -64,7 +41,7 @@ fn message_without_priority_is_logged_at_each_tick() {
          notify: true}\n",
     );
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(15, "three times", || {
+    wait_for("three times", || {
         Some(()).filter(|()| agent.log().matches("hello from the graph").count() >= 3)
     });
 }
@@ -77,7 +54,7 @@ fn missing_journal_is_named() {
         "graph: g\nresources:\n  msg:\n  - {name: m, body: hello, journal: true, syslog: false}\n",
     );
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    let code = agent.end(10).code();
+    let code = agent.end().code();
     if Path::new("/run/systemd/journal/socket").exists() {
         assert_eq!(code, Some(0), "{}", agent.log());
     } else {
@@ -108,7 +85,7 @@ fn keys_are_set_removed_and_compared() {
         ),
     );
     let mut agent = site.agent(&["--converged-timeout", "1", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(20).code(), Some(0), "the graph converges: {}", agent.log());
+    assert_eq!(agent.end().code(), Some(0), "the graph converges: {}", agent.log());
     let log = agent.log();
     let said = |id: &str| log.matches(&format!("kv[{id}]: ")).count();
     assert_eq!((said("a"), said("b"), said("c")), (1, 1, 1), "each step once: {log}");
@@ -126,7 +103,7 @@ fn failed_command_gives_its_own_exit_code() {
          DIR/other\n",
     );
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(20).code(), Some(5), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(5), "{}", agent.log());
     assert!(agent.log().contains("exec[e] failed"), "{}", agent.log());
     assert_eq!(site.read("other").as_deref(), Some("done\n"));
 }
@@ -160,7 +137,7 @@ fn command_runs_as_its_user_and_group() {
             ),
         );
         let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-        let code = agent.end(20).code();
+        let code = agent.end().code();
         if !root {
             assert_eq!(code, Some(5), "only root runs as somebody else: {}", agent.log());
             continue;
@@ -168,5 +145,32 @@ fn command_runs_as_its_user_and_group() {
         assert_eq!(code, Some(0), "{fields}: {}", agent.log());
         let made = site.path("made").metadata().expect("it was made");
         assert_eq!((made.uid(), made.gid()), owner, "{fields}");
+    }
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn command_runs_at_the_interval_of_its_timer() {
+        let site = Site::new();
+        site.write(
+            "site.yaml",
+            "graph: g\nresources:\n  timer:\n  - {name: fast, interval: 1}\n  - {name: slow, \
+             interval: 3}\n  exec:\n  - {name: fast, cmd: echo tick >> DIR/fast, shell: \
+             /bin/sh}\n  - {name: slow, \
+             cmd: echo tick >> DIR/slow, shell: /bin/sh}\nedges:\n- {from: {kind: timer, name: \
+             fast}, to: \
+             {kind: exec, name: fast}, notify: true}\n- {from: {kind: timer, name: slow}, to: \
+             {kind: exec, \
+             name: slow}, notify: true}\n",
+        );
+        let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
+        let enough = |name: &str, count| {
+            wait_for(name, || Some(lines(&site, name)).filter(|lines| *lines >= count))
+        };
+        enough("slow", 2);
+        // Expect one run at the start, and three more runs triggered by the timer.
+        assert!((3..=6).contains(&enough("fast", 3)), "{:?}", site.read("fast"));
     }
 }

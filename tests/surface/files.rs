@@ -5,26 +5,23 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
-use super::support::{Agent, PROGRAM, Site, state_of, wait_for};
+use support::{Agent, PROGRAM, Site, State, Status, StatusExt, wait_for};
+
 use super::{converged, refused};
 
 /// Waits until a file in the test's folder has this content.
-fn holds(site: &Site, seconds: u64, name: &str, text: &str) {
-    wait_for(seconds, &format!("{name} holds {text:?}"), || {
-        site.read(name).filter(|found| found == text)
-    });
+fn holds(site: &Site, name: &str, text: &str) {
+    wait_for(&format!("{name} holds {text:?}"), || site.read(name).filter(|found| found == text));
 }
 
 /// Waits until a resource has this state. `DIR` in `id` stands for the test's folder.
-fn has_state(site: &Site, agent: &Agent, id: &str, state: &str) -> serde_json::Value {
+fn has_state(site: &Site, agent: &Agent, id: &str, state: State) -> Status {
     let id = site.fill(id);
-    agent.status_where(10, &format!("{id} is {state}"), |one| state_of(one, &id) == state)
+    agent.status_where(&format!("{id} is {state}"), |status| status.is(&id, state))
 }
 
-fn error_of(status: &serde_json::Value, id: &str) -> String {
-    let all = status["resources"].as_array().expect("a list");
-    let found = all.iter().find(|one| one["id"] == id).expect("it is there");
-    found["error"].as_str().unwrap_or_default().to_owned()
+fn error_of<'a>(status: &'a Status, id: &str) -> &'a str {
+    status.resource(id).expect("it is there").error.as_deref().unwrap_or_default()
 }
 
 /// The total number of runs of all resources, according to the agent's metrics.
@@ -51,11 +48,11 @@ fn files_come_after_their_managed_directory() {
     let shown = String::from_utf8_lossy(&picture.stdout);
     assert!(shown.find("file[directory]") < shown.find("file[inner]"), "{shown}");
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    holds(&site, 10, "foo/inner", "inner");
-    let status = has_state(&site, &agent, "file[deep]", "failed");
-    assert!(error_of(&status, "file[deep]").contains(&site.fill("DIR/foo/bar")), "{status}");
+    holds(&site, "foo/inner", "inner");
+    let status = has_state(&site, &agent, "file[deep]", State::Failed);
+    assert!(error_of(&status, "file[deep]").contains(&site.fill("DIR/foo/bar")), "{status:?}");
     std::fs::create_dir(site.path("foo/bar")).expect("a directory");
-    holds(&site, 5, "foo/bar/f1", "deep");
+    holds(&site, "foo/bar/f1", "deep");
 }
 
 #[test]
@@ -68,12 +65,12 @@ fn missing_parent_blocks_only_its_own_file() {
          - name: flat\n    path: DIR/f\n    content: flat\n",
     );
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    let status = has_state(&site, &agent, "file[deep]", "failed");
-    assert!(error_of(&status, "file[deep]").contains(&site.fill("DIR/a")), "{status}");
-    holds(&site, 10, "f", "flat");
+    let status = has_state(&site, &agent, "file[deep]", State::Failed);
+    assert!(error_of(&status, "file[deep]").contains(&site.fill("DIR/a")), "{status:?}");
+    holds(&site, "f", "flat");
     std::fs::create_dir_all(site.path("a/b/c")).expect("directories");
-    holds(&site, 5, "a/b/c/f", "deep");
-    has_state(&site, &agent, "file[deep]", "ok");
+    holds(&site, "a/b/c/f", "deep");
+    has_state(&site, &agent, "file[deep]", State::Ok);
 }
 
 #[test]
@@ -101,7 +98,7 @@ fn content_of_absent_file_is_rejected() {
     std::fs::write(site.path("f4"), "old").expect("a file");
     site.write("site.yaml", &FOUR.replace("    content: four\n", ""));
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(20).code(), Some(0), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
     let made = |name: &str| site.path(name).metadata().expect(name).mtime_nsec();
     let seconds = |name: &str| site.path(name).metadata().expect(name).mtime();
     let moments = ["f1", "f2", "f3"].map(|name| (seconds(name), made(name)));
@@ -121,19 +118,19 @@ fn missing_source_leaves_mirrored_tree_untouched() {
          DIR/source/\n    recurse: true\n    force: true\n",
     );
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    holds(&site, 10, "tree/a", "a");
-    holds(&site, 10, "tree/sub/b", "b");
+    holds(&site, "tree/a", "a");
+    holds(&site, "tree/sub/b", "b");
     std::fs::write(site.path("tree/sub/b"), "edited").expect("a file");
-    holds(&site, 5, "tree/sub/b", "b");
+    holds(&site, "tree/sub/b", "b");
     std::fs::rename(site.path("source"), site.path("away")).expect("a move");
     // The agent may not have noticed that `source/` is gone. Delete a copied file, so that the
     // agent tries to restore it from `source/`.
     std::fs::remove_file(site.path("tree/a")).expect("it was there");
-    let status = has_state(&site, &agent, "file[tree]", "failed");
-    assert!(error_of(&status, "file[tree]").contains(&site.fill("DIR/source")), "{status}");
+    let status = has_state(&site, &agent, "file[tree]", State::Failed);
+    assert!(error_of(&status, "file[tree]").contains(&site.fill("DIR/source")), "{status:?}");
     assert_eq!(site.read("tree/sub/b").as_deref(), Some("b"), "nothing was emptied");
     std::fs::rename(site.path("away"), site.path("source")).expect("a move");
-    holds(&site, 10, "tree/a", "a");
+    holds(&site, "tree/a", "a");
 }
 
 #[test]
@@ -168,18 +165,18 @@ fn new_graph_leaves_files_of_old_one_on_disk() {
     let site = Site::new();
     site.write("site.yaml", &half("old"));
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    holds(&site, 10, "old", "old");
-    holds(&site, 10, "kept", "kept");
-    holds(&site, 10, "runs", "run\n");
+    holds(&site, "old", "old");
+    holds(&site, "kept", "kept");
+    holds(&site, "runs", "run\n");
     let about = || site.path("kept").metadata().map(|of| (of.ino(), of.mtime(), of.mtime_nsec()));
     let before = about().expect("it is there");
     site.write("site.yaml", &half("new"));
-    holds(&site, 10, "new", "new");
-    agent.status_where(10, "old is gone", |one| state_of(one, "file[old]") == "absent");
+    holds(&site, "new", "new");
+    agent.status_where("old is gone", |one| one.resource("file[old]").is_none());
     assert_eq!(site.read("old").as_deref(), Some("old"), "left on disk");
     std::fs::write(site.path("old"), "edited").expect("a file");
     std::fs::write(site.path("new"), "edited").expect("a file");
-    holds(&site, 5, "new", "new");
+    holds(&site, "new", "new");
     assert_eq!(site.read("old").as_deref(), Some("edited"), "not watched any more");
     assert_eq!(about().expect("it is there"), before);
     assert_eq!(
@@ -203,26 +200,9 @@ fn graph_creates_and_removes_files() {
          exists}\n",
     );
     let mut agent = site.agent(&["--converged-timeout", "1", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(20).code(), Some(0), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
     assert!(["f1", "f2", "f3"].iter().all(|name| site.path(name).is_file()));
     assert!(site.path("dir1").is_dir() && !site.path("f4").exists());
-}
-
-#[test]
-fn changed_files_heal_within_a_second() {
-    let site = Site::new();
-    site.write("site.yaml", "graph: g\nresources:\n  file:\n  - {name: DIR/f, content: x}\n");
-    let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    holds(&site, 10, "f", "x");
-    for round in 0..4 {
-        match round {
-            2 => std::fs::write(site.path("f"), "edited").expect("a file"),
-            _ => std::fs::remove_file(site.path("f")).expect("it was there"),
-        }
-        holds(&site, 1, "f", "x");
-    }
-    agent.signal(nix::sys::signal::Signal::SIGINT);
-    assert_eq!(agent.end(10).code(), Some(0));
 }
 
 #[test]
@@ -231,7 +211,7 @@ fn agent_without_resources_exits_with_0_on_interrupt() {
     let mut agent = site.agent(&["empty"]);
     agent.status();
     agent.signal(nix::sys::signal::Signal::SIGINT);
-    assert_eq!(agent.end(10).code(), Some(0));
+    assert_eq!(agent.end().code(), Some(0));
 }
 
 #[test]
@@ -253,7 +233,7 @@ fn file_owner_can_be_name_or_number() {
          root}\n  - {name: DIR/numbered, content: x, owner: 1, group: 2}\n",
     );
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    let code = agent.end(20).code();
+    let code = agent.end().code();
     if !nix::unistd::geteuid().is_root() {
         assert_eq!(code, Some(5), "only root can change the owner: {}", agent.log());
         return;
@@ -269,12 +249,12 @@ fn moved_file_is_created_again() {
     std::fs::create_dir(site.path("d")).expect("a directory");
     site.write("site.yaml", "graph: g\nresources:\n  file:\n  - {name: DIR/d/f1, content: x}\n");
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    has_state(&site, &agent, "file[DIR/d/f1]", "ok");
+    has_state(&site, &agent, "file[DIR/d/f1]", State::Ok);
     std::fs::rename(site.path("d/f1"), site.path("d/f2")).expect("a move");
-    holds(&site, 5, "d/f1", "x");
+    holds(&site, "d/f1", "x");
     // The agent also receives an event for its own write. Wait until it has handled that event.
-    agent.status_where(10, "it is quiet", |one| one["converged"] == true);
-    let before = wait_for(10, "the count stays", || {
+    agent.status_where("it is quiet", |one| one.converged);
+    let before = wait_for("the count stays", || {
         let first = runs(&site);
         (0..20).all(|_| runs(&site) == first).then_some(first)
     });
@@ -284,7 +264,7 @@ fn moved_file_is_created_again() {
     // Make sure that the agent has seen all the writes to `f2`: delete `f1`, and wait until it is
     // restored. This works because the agent handles file events in order.
     std::fs::remove_file(site.path("d/f1")).expect("it was there");
-    holds(&site, 5, "d/f1", "x");
+    holds(&site, "d/f1", "x");
     let after = runs(&site) - before;
     assert!((1..10).contains(&after), "{after} runs for one event");
 }
@@ -295,12 +275,12 @@ fn moved_parent_directory_is_noticed_and_heals_on_return() {
     std::fs::create_dir_all(site.path("a/b")).expect("directories");
     site.write("site.yaml", "graph: g\nresources:\n  file:\n  - {name: DIR/a/b/f, content: x}\n");
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    has_state(&site, &agent, "file[DIR/a/b/f]", "ok");
+    has_state(&site, &agent, "file[DIR/a/b/f]", State::Ok);
     std::fs::rename(site.path("a"), site.path("moved")).expect("a move");
-    has_state(&site, &agent, "file[DIR/a/b/f]", "failed");
+    has_state(&site, &agent, "file[DIR/a/b/f]", State::Failed);
     std::fs::write(site.path("moved/b/f"), "edited meanwhile").expect("a file");
     std::fs::rename(site.path("moved"), site.path("a")).expect("a move");
-    holds(&site, 5, "a/b/f", "x");
+    holds(&site, "a/b/f", "x");
 }
 
 #[test]
@@ -330,13 +310,36 @@ fn edit_of_one_in_10000_files_touches_only_that_file() {
         "yaml",
         "DIR/site.yaml",
     ]);
-    wait_for(60, "all are made", || Some(()).filter(|()| agent.log().contains("converged")));
+    wait_for("all are made", || Some(()).filter(|()| agent.log().contains("converged")));
     let before = about();
     site.write("site.yaml", &graph(Some(7_777)));
-    holds(&site, 30, "many/7777", "changed");
-    agent.status_where(30, "it is quiet", |one| one["converged"] == true);
+    holds(&site, "many/7777", "changed");
+    agent.status_where("it is quiet", |one| one.converged);
     let after = about();
     let touched: Vec<usize> = (0..count).filter(|at| before[*at] != after[*at]).collect();
     assert_eq!(touched, [7_777]);
     assert_ne!(before[7_777].0, after[7_777].0, "written beside and renamed");
+}
+
+mod timing {
+    use support::{assert_within, timed};
+
+    use super::*;
+
+    #[test]
+    fn changed_files_heal_within_a_second() {
+        let site = Site::new();
+        site.write("site.yaml", "graph: g\nresources:\n  file:\n  - {name: DIR/f, content: x}\n");
+        let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
+        holds(&site, "f", "x");
+        for round in 0..4 {
+            match round {
+                2 => std::fs::write(site.path("f"), "edited").expect("a file"),
+                _ => std::fs::remove_file(site.path("f")).expect("it was there"),
+            }
+            assert_within(1, "the repair", timed(|| holds(&site, "f", "x")).1);
+        }
+        agent.signal(nix::sys::signal::Signal::SIGINT);
+        assert_eq!(agent.end().code(), Some(0));
+    }
 }

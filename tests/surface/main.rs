@@ -2,9 +2,6 @@
 //! `examples/yaml` to a quorate test. A second table does the same for mgmt's YAML-related test
 //! scripts. The tests use their own graphs, with shorter sleeps and intervals.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod cluster;
 mod driven;
 mod files;
@@ -23,7 +20,7 @@ fn converged(graph: &str) -> Site {
     let site = Site::new();
     site.write("site.yaml", graph);
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(20).code(), Some(0), "{graph}{}", agent.log());
+    assert_eq!(agent.end().code(), Some(0), "{graph}{}", agent.log());
     site
 }
 
@@ -132,8 +129,8 @@ const SHELL_ROWS: [(&str, Shown); 29] = [
     ("graph-exit2", (METAS, "fn interrupt_ends_agent_that_waits_for_a_retry")),
     ("graph-fanin-1", (ORDER, "fn command_waits_for_all_three_predecessors")),
     ("sema-1", (ORDER, "fn global_semaphore_limits_all_resources")),
-    ("etcd-two-hosts", ("tests/etcd.rs", "fn three_agents_form_a_cluster_within_5_seconds")),
-    ("etcd-three-hosts", ("tests/etcd.rs", "fn three_agents_form_a_cluster_within_5_seconds")),
+    ("etcd-two-hosts", ("tests/etcd.rs", "fn three_agents_form_a_cluster()")),
+    ("etcd-three-hosts", ("tests/etcd.rs", "fn three_agents_form_a_cluster()")),
     (
         "etcd-conflicting-server",
         ("tests/etcd.rs", "fn start_with_conflicting_directory_name_or_port_is_rejected"),

@@ -3,20 +3,12 @@
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use support::{Site, State, Status, StatusExt, wait_for};
 
 use super::converged;
-use super::support::{Site, state_of, wait_for};
 
 fn lines(site: &Site, name: &str) -> usize {
     site.read(name).unwrap_or_default().lines().count()
-}
-
-/// Changes a managed file and returns the time until it is restored.
-fn healed_after(site: &Site, name: &str, seconds: u64) -> Duration {
-    let started = Instant::now();
-    std::fs::write(site.path(name), "spoilt").expect("a file");
-    wait_for(seconds, &format!("{name} is healed"), || site.read(name).filter(|text| text == "x"));
-    started.elapsed()
 }
 
 #[test]
@@ -38,14 +30,11 @@ fn noop_logs_a_planned_change_once() {
     );
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let file = site.fill("file[DIR/f]");
-    let since = |status: &serde_json::Value| {
-        let all = status["resources"].as_array().expect("a list of resources");
-        all.iter().find(|one| one["id"] == file.as_str()).map(|one| one["since_ms"].clone())
-    };
-    let waits = |status: &serde_json::Value| state_of(status, &file) == "would-change";
-    let first = since(&agent.status_where(10, "it is looked at", waits));
+    let since = |status: &Status| status.resource(&file).map(|resource| resource.since_ms);
+    let waits = |status: &Status| status.is(&file, State::WouldChange);
+    let first = since(&agent.status_where("it is looked at", waits));
     std::fs::write(site.path("f"), "two").expect("a file");
-    agent.status_where(10, "it is looked at again", |now| waits(now) && since(now) != first);
+    agent.status_where("it is looked at again", |now| waits(now) && since(now) != first);
     let log = agent.log();
     assert_eq!(log.matches("content would be written").count(), 1, "{log}");
 }
@@ -68,51 +57,6 @@ fn infinite_limit_without_burst_is_no_limit() {
     assert_eq!(site.read("f").as_deref(), Some("x"));
 }
 
-#[test]
-fn burst_heals_at_once_and_the_rest_one_by_one() {
-    let site = Site::new();
-    site.write(
-        "site.yaml",
-        "graph: g\nresources:\n  file:\n  - name: DIR/f\n    content: x\n    meta: {limit: 1, \
-        burst: \
-         5}\n",
-    );
-    let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    wait_for(10, "it is made", || site.read("f").filter(|text| text == "x"));
-    let first = healed_after(&site, "f", 5);
-    assert!(first < Duration::from_secs(1), "{first:?}");
-    // Damage the file eight more times. Each repair is one run of the resource. `burst: 5` allows
-    // five runs without delay, including the repair above. After those, `limit: 1` allows only one
-    // run per second.
-    let rest: Duration = (0..8).map(|_| healed_after(&site, "f", 10)).sum();
-    assert!(rest >= Duration::from_secs(2), "{rest:?} for eight after a burst of five");
-}
-
-#[test]
-fn polled_file_heals_at_next_poll() {
-    let site = Site::new();
-    site.write(
-        "site.yaml",
-        "graph: g\nresources:\n  file:\n  - {name: DIR/slow, content: x, meta: {poll: 2}}\n  - \
-        {name: \
-         DIR/watched, content: x}\n  - {name: DIR/fast, content: x, meta: {poll: 1}}\n",
-    );
-    let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    for name in ["slow", "watched", "fast"] {
-        wait_for(10, "they are made", || site.read(name).filter(|text| text == "x"));
-    }
-    let watched = healed_after(&site, "watched", 5);
-    assert!(watched < Duration::from_secs(1), "{watched:?}");
-    // Damage the file twice, and time only the second repair. The second damage happens right after
-    // a poll, so its repair has to wait a whole poll interval.
-    healed_after(&site, "slow", 5);
-    let slow = healed_after(&site, "slow", 5);
-    assert!((1..4).contains(&slow.as_secs()), "{slow:?} for a poll of 2 s");
-    healed_after(&site, "fast", 5);
-    let fast = healed_after(&site, "fast", 5);
-    assert!(fast < Duration::from_secs(2) + slow / 8, "{fast:?} for a poll of 1 s");
-}
-
 /// A command with three retries. It succeeds only if `DIR/good` exists.
 const TRYING: &str = "graph: g\nresources:\n  exec:\n  - name: e\n    shell: /bin/sh\n    cmd: \
 echo \
@@ -126,7 +70,7 @@ fn file_polled_each_second_can_converge() {
         "graph: g\nresources:\n  file:\n  - {name: DIR/f, content: x, meta: {poll: 1}}\n",
     );
     let mut agent = site.agent(&["--converged-timeout", "1", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(20).code(), Some(0), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
 }
 
 #[test]
@@ -137,7 +81,7 @@ fn log_shows_exceeded_timeout() {
         "graph: g\nresources:\n  exec:\n  - {name: slow, cmd: sleep 60, meta: {timeout: 300}}\n",
     );
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(20).code(), Some(5), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(5), "{}", agent.log());
     let log = agent.log();
     assert!(
         log.contains("exec[slow] failed: the run exceeded its `meta.timeout` of 300 ms"),
@@ -151,7 +95,7 @@ fn retry_sets_number_of_attempts_before_failure() {
     site.write("site.yaml", TRYING);
     let started = Instant::now();
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(20).code(), Some(5), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(5), "{}", agent.log());
     assert_eq!(lines(&site, "tries"), 4);
     assert!(started.elapsed() >= Duration::from_millis(1_200), "{:?}", started.elapsed());
 }
@@ -159,12 +103,12 @@ fn retry_sets_number_of_attempts_before_failure() {
 #[test]
 fn retry_succeeds_after_cause_is_fixed() {
     let site = Site::new();
-    site.write("site.yaml", &TRYING.replace("delay: 400", "delay: 1000"));
+    site.write("site.yaml", &TRYING.replace("retry: 3", "retry: 300"));
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    wait_for(10, "the first attempt", || Some(()).filter(|()| lines(&site, "tries") > 0));
+    agent.status_where("the first attempt", |status| status.is("exec[e]", State::Failed));
     std::fs::write(site.path("good"), "").expect("a file");
-    assert_eq!(agent.end(20).code(), Some(0), "{}", agent.log());
-    assert!((2..=4).contains(&lines(&site, "tries")), "{:?}", site.read("tries"));
+    assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
+    assert!(lines(&site, "tries") >= 2, "{:?}", site.read("tries"));
 }
 
 #[test]
@@ -173,13 +117,70 @@ fn interrupt_ends_agent_that_waits_for_a_retry() {
     site.write(
         "site.yaml",
         "graph: g\nresources:\n  exec:\n  - name: bad\n    cmd: \"false\"\n    meta: {retry: 10, \
-         delay: 60000}\n  - name: behind\n    cmd: \"true\"\n  - name: aside\n    cmd: \"true\"\n\
+         delay: 3000000}\n  - name: behind\n    cmd: \"true\"\n  - name: aside\n    cmd: \"true\"\n\
          edges:\n- {from: {kind: exec, name: bad}, to: {kind: exec, name: behind}}\n",
     );
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
-    agent.status_where(10, "both branches reach their final state", |one| {
-        state_of(one, "exec[aside]") == "ok" && one.to_string().contains("code 1")
+    agent.status_where("both branches reach their final state", |one| {
+        one.is("exec[aside]", State::Ok) && one.errors().contains("code 1")
     });
     agent.signal(Signal::SIGINT);
-    assert_eq!(agent.end(5).code(), Some(0), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
+}
+
+mod timing {
+    use super::*;
+
+    /// Changes a managed file and returns the time until it is restored.
+    fn healed_after(site: &Site, name: &str) -> Duration {
+        let started = Instant::now();
+        std::fs::write(site.path(name), "spoilt").expect("a file");
+        wait_for(&format!("{name} is healed"), || site.read(name).filter(|text| text == "x"));
+        started.elapsed()
+    }
+
+    #[test]
+    fn burst_heals_at_once_and_the_rest_one_by_one() {
+        let site = Site::new();
+        site.write(
+            "site.yaml",
+            "graph: g\nresources:\n  file:\n  - name: DIR/f\n    content: x\n    meta: {limit: 1, \
+            burst: \
+             5}\n",
+        );
+        let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
+        wait_for("it is made", || site.read("f").filter(|text| text == "x"));
+        let first = healed_after(&site, "f");
+        assert!(first < Duration::from_secs(1), "{first:?}");
+        // Damage the file eight more times. Each repair is one run of the resource. `burst: 5`
+        // allows five runs without delay, including the repair above. After those, `limit: 1`
+        // allows only one run per second.
+        let rest: Duration = (0..8).map(|_| healed_after(&site, "f")).sum();
+        assert!(rest >= Duration::from_secs(2), "{rest:?} for eight after a burst of five");
+    }
+
+    #[test]
+    fn polled_file_heals_at_next_poll() {
+        let site = Site::new();
+        site.write(
+            "site.yaml",
+            "graph: g\nresources:\n  file:\n  - {name: DIR/slow, content: x, meta: {poll: 2}}\n  - \
+            {name: \
+             DIR/watched, content: x}\n  - {name: DIR/fast, content: x, meta: {poll: 1}}\n",
+        );
+        let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
+        for name in ["slow", "watched", "fast"] {
+            wait_for("they are made", || site.read(name).filter(|text| text == "x"));
+        }
+        let watched = healed_after(&site, "watched");
+        assert!(watched < Duration::from_secs(1), "{watched:?}");
+        // Damage the file twice, and time only the second repair. The second damage happens right
+        // after a poll, so its repair has to wait a whole poll interval.
+        healed_after(&site, "slow");
+        let slow = healed_after(&site, "slow");
+        assert!((1..4).contains(&slow.as_secs()), "{slow:?} for a poll of 2 s");
+        healed_after(&site, "fast");
+        let fast = healed_after(&site, "fast");
+        assert!(fast < Duration::from_secs(2) + slow / 8, "{fast:?} for a poll of 1 s");
+    }
 }

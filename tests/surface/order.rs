@@ -5,16 +5,11 @@
 
 use std::time::{Duration, Instant};
 
-use super::support::Site;
+use support::Site;
 
 /// The usual sleep time of a command in the test graphs, in milliseconds. In mgmt's examples, these
 /// commands sleep for ten seconds.
 const SLEEP: u32 = 500;
-
-/// The maximum overhead, in seconds. The overhead is a graph's total run time minus the duration of
-/// its longest chain of commands. The limit leaves room for a busy machine.
-/// `cargo xtask bench timing` measures the real overhead.
-const EXCESS_MAX: u64 = 5;
 
 /// A test graph of shell commands that sleep. Each command writes its start time to the file
 /// `NAME.start` and its end time to `NAME.end`.
@@ -25,6 +20,8 @@ pub(crate) struct Steps<'a> {
     pub(crate) edges: &'a [(&'a str, &'a str)],
     /// Extra YAML lines for each step, indented by four spaces.
     pub(crate) more: &'a str,
+    /// Sets of commands that must run at once. None of a set ends before all of it have started.
+    pub(crate) together: &'a [&'a [&'a str]],
 }
 
 /// The times that were recorded during one run of a graph.
@@ -38,9 +35,12 @@ impl Steps<'_> {
         let mut text = String::from("graph: steps\nresources:\n  exec:\n");
         for (name, millis) in self.steps {
             let seconds = f64::from(*millis) / 1_000.0;
+            let others = self.together.iter().filter(|set| set.contains(name)).copied().flatten();
+            let wait = |other| format!("until test -s DIR/{other}.start; do sleep 0.02; done; ");
+            let waits: String = others.map(wait).collect();
             text.push_str(&format!(
                 "  - name: {name}\n    shell: /bin/sh\n    cmd: date +%s%N > DIR/{name}.start; \
-                 sleep {seconds}; date +%s%N > DIR/{name}.end\n{}",
+                 {waits}sleep {seconds}; date +%s%N > DIR/{name}.end\n{}",
                 self.more
             ));
         }
@@ -60,7 +60,7 @@ impl Steps<'_> {
         let started = Instant::now();
         let words = [&["--converged-timeout", "0"], flags, &["yaml", "DIR/site.yaml"]].concat();
         let mut agent = site.agent(&words);
-        assert_eq!(agent.end(60).code(), Some(0), "{}", agent.log());
+        assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
         let done = Done { site, took: started.elapsed() };
         for (from, to) in self.edges {
             assert!(done.end(from) <= done.start(to), "{from} before {to}");
@@ -99,13 +99,10 @@ impl Done {
         assert!(both, "{one} and {other} are not held up by each other");
     }
 
-    /// Checks that the graph took only a little longer than its critical path.
+    /// Checks that the graph took at least as long as its critical path.
     pub(crate) fn took(&self, row: &str, path_millis: u32) {
         let path = Duration::from_millis(path_millis.into());
         assert!(self.took >= path, "{row}: {:?} for {path:?}", self.took);
-        let excess = self.took.saturating_sub(path);
-        println!("{row}: {path:?} and {excess:?}");
-        assert!(excess < Duration::from_secs(EXCESS_MAX), "{row}: {path:?} and {excess:?}");
     }
 }
 
@@ -115,6 +112,7 @@ fn chain_of_three_commands_runs_in_order() {
         steps: &[("one", SLEEP), ("two", SLEEP), ("three", SLEEP), ("alone", SLEEP)],
         edges: &[("one", "two"), ("two", "three")],
         more: "",
+        together: &[&["one", "alone"]],
     };
     let done = steps.run(&[]);
     done.beside("one", "alone");
@@ -123,16 +121,24 @@ fn chain_of_three_commands_runs_in_order() {
 
 #[test]
 fn chain_of_two_commands_runs_in_order() {
-    let steps =
-        Steps { steps: &[("one", SLEEP), ("two", SLEEP)], edges: &[("one", "two")], more: "" };
+    let steps = Steps {
+        steps: &[("one", SLEEP), ("two", SLEEP)],
+        edges: &[("one", "two")],
+        more: "",
+        together: &[],
+    };
     steps.run(&[]).took("exec1a", 2 * SLEEP);
 }
 
 #[test]
 fn guard_runs_before_its_command() {
     let guard = "    ifshell: /bin/sh\n    ifcmd: date +%s%N > DIR/guard\n";
-    let steps =
-        Steps { steps: &[("one", SLEEP), ("two", SLEEP)], edges: &[("one", "two")], more: guard };
+    let steps = Steps {
+        steps: &[("one", SLEEP), ("two", SLEEP)],
+        edges: &[("one", "two")],
+        more: guard,
+        together: &[],
+    };
     let done = steps.run(&[]);
     assert!(done.moment("guard") <= done.start("two"), "the guard ran first");
     done.took("exec1b", 2 * SLEEP);
@@ -150,6 +156,7 @@ fn both_sides_of_a_diamond_run_at_once() {
         ],
         edges: &[("top", "left"), ("top", "right"), ("left", "end"), ("right", "end")],
         more: "",
+        together: &[&["left", "right"], &["top", "alone"]],
     };
     let done = steps.run(&[]);
     done.beside("left", "right");
@@ -163,6 +170,7 @@ const NAMED: Steps<'_> = Steps {
     steps: &[("pkg10", SLEEP), ("svc10", SLEEP), ("exec10", SLEEP), ("pkg15", SLEEP * 3 / 2)],
     edges: &[("pkg10", "svc10"), ("svc10", "exec10")],
     more: "",
+    together: &[&["pkg10", "pkg15"]],
 };
 
 #[test]
@@ -174,7 +182,7 @@ fn package_like_names_have_no_meaning() {
 
 #[test]
 fn semaphore_of_one_runs_one_command_at_a_time() {
-    let steps = Steps { more: "    meta: {sema: ['mylock:1']}\n", ..NAMED };
+    let steps = Steps { more: "    meta: {sema: ['mylock:1']}\n", together: &[], ..NAMED };
     let done = steps.run(&[]);
     assert_eq!(steps.at_once(&done), 1);
     done.took("exec3-sema", 3 * SLEEP + SLEEP * 3 / 2);
@@ -187,7 +195,7 @@ fn resource_without_edges_does_not_delay_others() {
                  shell: /bin/sh\n    cmd: sleep 0.5; echo done > DIR/done\n";
     site.write("site.yaml", graph);
     let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
-    assert_eq!(agent.end(20).code(), Some(0), "{}", agent.log());
+    assert_eq!(agent.end().code(), Some(0), "{}", agent.log());
     assert!(site.read("done").is_some(), "the end was waited for");
 }
 
@@ -197,6 +205,7 @@ fn command_waits_for_all_three_predecessors() {
         steps: &[("a", SLEEP), ("b", SLEEP), ("c", SLEEP), ("end", SLEEP), ("alone", SLEEP)],
         edges: &[("a", "end"), ("b", "end"), ("c", "end")],
         more: "",
+        together: &[&["a", "b", "c", "alone"]],
     };
     let done = steps.run(&[]);
     assert!(steps.at_once(&done) >= 4, "three commands and the separate one run at once");
@@ -225,6 +234,7 @@ const FANS: Steps<'_> = Steps {
         ("middle", "z"),
     ],
     more: "",
+    together: &[&["x", "y", "z"]],
 };
 
 #[test]
@@ -237,7 +247,23 @@ fn fan_in_and_fan_out_run_in_three_steps() {
 
 #[test]
 fn global_semaphore_limits_all_resources() {
-    let done = FANS.run(&["--sema", "2"]);
-    assert_eq!(FANS.at_once(&done), 2);
+    let steps = Steps { together: &[&["x", "y"]], ..FANS };
+    let done = steps.run(&["--sema", "2"]);
+    assert_eq!(steps.at_once(&done), 2);
     done.took("sema-1", 4 * SLEEP);
+}
+
+mod timing {
+    use support::assert_within;
+
+    use super::*;
+
+    /// `cargo xtask bench timing` measures the overhead precisely.
+    #[test]
+    fn graph_takes_little_longer_than_its_critical_path() {
+        let path = Duration::from_millis((3 * SLEEP).into());
+        for (name, steps) in [("chain", NAMED), ("fans", FANS)] {
+            assert_within(5, name, steps.run(&[]).took.saturating_sub(path));
+        }
+    }
 }

@@ -35,7 +35,7 @@ use crate::paths::Exit;
 use crate::ui::Ui;
 
 /// How long to wait for the agents of a new cluster to reach a quorum.
-const READY: Duration = Duration::from_secs(30);
+const READY: Duration = Duration::from_secs(120);
 
 /// A file to put into a node before its agent starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -476,22 +476,6 @@ async fn on_signal() {
 mod tests {
     use super::*;
 
-    /// Whether a container engine is available. With `CI` or `QUORATE_REQUIRE_ENGINE=1` in the
-    /// environment, a missing engine causes a panic.
-    fn engine_there() -> bool {
-        let engine = runtime().unwrap().block_on(Engine::connect());
-        let required = std::env::var_os("CI").is_some()
-            || std::env::var("QUORATE_REQUIRE_ENGINE").is_ok_and(|value| value == "1");
-        match engine {
-            Ok(_) => true,
-            Err(failure) if required => panic!("this test needs an engine: {failure}"),
-            Err(failure) => {
-                eprintln!("skipped: 1 test of labs needs a container engine ({failure})");
-                false
-            }
-        }
-    }
-
     fn left(name: &str) -> bool {
         let listed = runtime().unwrap().block_on(async {
             let engine = Engine::connect().await.unwrap();
@@ -502,9 +486,7 @@ mod tests {
 
     #[test]
     fn engine_lab_has_files_runs_commands_and_is_removed() {
-        if !engine_there() {
-            return;
-        }
+        runtime().unwrap().block_on(Engine::connect()).expect("a container engine");
         let name = format!("t-lab-{:04x}", std::process::id() & 0xffff);
         let file = |node: &str, path: &str, text: &str| NodeFile {
             node: node.to_owned(),

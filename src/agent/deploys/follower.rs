@@ -16,6 +16,7 @@ use super::reader::Reader;
 use super::{Activity, DeployEvent, InForce, Prepared, trial};
 use crate::agent::event_loop::until;
 use crate::cluster::shell::fault;
+use crate::cluster::{ClusterStatus, Role};
 use crate::deploy::{self, Deploys, Next, RunningDeploy};
 use crate::store::follow::{FollowEvent, follow};
 
@@ -38,6 +39,8 @@ pub(super) struct Follower {
     /// The deploy that is saved in the state directory. At its next start, the agent applies this
     /// deploy if the store is unreachable.
     pub(super) saved: watch::Sender<Option<RunningDeploy>>,
+    /// Why the last attempt to get the wanted deploy failed.
+    pub(super) trouble: watch::Sender<Option<String>>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
 }
@@ -69,13 +72,11 @@ struct FollowerState {
     /// earlier if the agent gets a graph.
     fallback: Option<Instant>,
     retry: Option<Instant>,
-    /// The last logged error.
-    trouble: String,
 }
 
 impl Follower {
     /// Runs until the agent ends.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(mut self, mut cluster: watch::Receiver<ClusterStatus>) {
         let mut events = follow(self.reader.store.clone(), &deploy::prefix());
         let mut state = FollowerState {
             running: self.saved.borrow().clone(),
@@ -98,6 +99,10 @@ impl Follower {
                     false => self.abandon(&mut state).await,
                 },
                 () = until(state.fallback) => self.fall_back(&mut state).await,
+                // A blocked host will not hear from the store soon, so it need not wait for it.
+                true = is_blocked(&mut cluster), if state.fallback.is_some() => {
+                    self.fall_back(&mut state).await;
+                }
                 () = until(state.retry) => state.retry = None,
                 event = events.recv() => match event {
                     None => return,
@@ -110,6 +115,9 @@ impl Follower {
                 },
             }
             self.load_next(&mut state);
+            if state.loading.is_none() && state.retry.is_none() {
+                self.trouble.send_if_modified(|trouble| trouble.take().is_some());
+            }
             self.report_rollback(&mut state).await;
         }
     }
@@ -153,11 +161,13 @@ impl Follower {
         match loaded {
             Ok(prepared) => self.send(state, prepared).await,
             Err(why) => {
-                if state.trouble != why {
+                if self.trouble.borrow().as_ref() != Some(&why) {
                     tracing::warn!(error = %why, "cannot get a deploy, retrying");
-                    state.trouble = why;
+                    self.trouble.send_replace(Some(why));
                 }
                 state.retry = Some(Instant::now() + RETRY);
+                // A starting agent applies its saved deploy meanwhile.
+                state.fallback = state.fallback.map(|_| Instant::now());
             }
         }
     }
@@ -251,6 +261,11 @@ impl Follower {
             self.send(state, prepared.into_substitute()).await;
         }
     }
+}
+
+/// Waits until this host is blocked. Returns false if the cluster's tasks end first.
+async fn is_blocked(cluster: &mut watch::Receiver<ClusterStatus>) -> bool {
+    cluster.wait_for(|status| status.role == Role::Blocked).await.is_ok()
 }
 
 /// Awaits the future in `work`, then clears `work`. If there is no future, waits for ever.

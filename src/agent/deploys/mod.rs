@@ -20,6 +20,7 @@ use self::reader::Reader;
 use self::storage::Storage;
 use super::graph_file::read::{FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
+use crate::cluster::ClusterStatus;
 use crate::cluster::shell::fault;
 use crate::deploy::RunningDeploy;
 use crate::exchange::convergence::RejectedDeploy;
@@ -76,8 +77,8 @@ enum Activity {
 pub(super) enum DeployEvent {
     /// The agent should apply this deploy.
     Prepared(Box<Prepared>),
-    /// The running deploy has been saved to the state directory. The agent does not report
-    /// convergence before this event.
+    /// The running deploy has been saved to the state directory, or [`DeployFollower::trouble`]
+    /// has changed. Both decide whether the agent has converged.
     Saved,
     /// The deploy with this ID was rolled back. A rollback can make this host switch to an older
     /// deploy. The `Prepared` event for that older deploy always arrives before `RolledBack`.
@@ -96,6 +97,7 @@ pub(super) struct DeployFollower {
     in_force: watch::Sender<InForce>,
     activity: watch::Sender<Activity>,
     saved: watch::Receiver<Option<RunningDeploy>>,
+    trouble: watch::Receiver<Option<String>>,
     /// True until the agent knows which deploy to run. During this time, it runs no graph and
     /// withdraws no exports.
     pub(super) is_undecided: bool,
@@ -116,6 +118,7 @@ impl DeployFollower {
         store: &Arc<dyn Store>,
         state_dir: &Path,
         (rules, accepted): (&[CollectRule], watch::Receiver<u64>),
+        cluster: Option<watch::Receiver<ClusterStatus>>,
     ) -> Option<Self> {
         if settings.input != Input::Empty || settings.cluster.is_none() {
             return None;
@@ -132,7 +135,9 @@ impl DeployFollower {
         };
         let (saves, saved) = watch::channel(reader.storage.running());
         let activity = watch::Sender::new(Activity::Busy);
+        let (troubles, trouble) = watch::channel(None);
         let follower = Follower {
+            trouble: troubles,
             reader,
             events: sender,
             in_force: running,
@@ -140,7 +145,7 @@ impl DeployFollower {
             saved: saves,
             accepted,
         };
-        tokio::spawn(follower.run());
+        tokio::spawn(follower.run(cluster?));
         let (rejected, tried) = (None, None);
         Some(DeployFollower {
             events,
@@ -148,6 +153,7 @@ impl DeployFollower {
             in_force,
             activity,
             saved,
+            trouble,
             is_undecided: true,
             rejected,
             tried,
@@ -165,8 +171,14 @@ impl DeployFollower {
                 event
             }
             Ok(()) = self.saved.changed() => DeployEvent::Saved,
+            Ok(()) = self.trouble.changed() => DeployEvent::Saved,
             else => std::future::pending().await,
         }
+    }
+
+    /// Why the host cannot get the deploy that it should run, such as a full disk.
+    pub(super) fn trouble(&self) -> Option<String> {
+        self.trouble.borrow().clone()
     }
 
     /// Whether this deploy is saved in the state directory. After a restart, the agent can apply a

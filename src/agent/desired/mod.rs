@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use self::collected_before::CollectedBefore;
 use self::completeness::Completeness;
 use super::exchange::StoreState;
+use crate::exchange::collector::Problems;
 use crate::graph::{Collected, Program};
 use crate::ident::ResourceId;
 use crate::planner::Planner;
@@ -23,9 +24,8 @@ pub(super) struct DesiredState {
     pub(super) planner: Planner,
     /// Messages that explain why the collect rules do not apply certain exports.
     pub(super) messages: Vec<String>,
-    /// Collected resources that are not applied, because a template in their collect rule failed to
-    /// render.
-    pub(super) template_failures: Vec<String>,
+    /// The problems that `messages` reports.
+    pub(super) problems: Problems,
     /// All resources that were collected with `gone: remove`, as saved in the state directory.
     /// Suppose an export is withdrawn while the agent is stopped. After the restart, the agent uses
     /// this list to find the resource that it must remove.
@@ -47,7 +47,7 @@ impl DesiredState {
         DesiredState {
             planner: Planner::new(pending_removals.clone()),
             messages: Vec::new(),
-            template_failures: Vec::new(),
+            problems: Problems::default(),
             pending_removals,
             store_state: StoreState::default(),
             exports_digest: String::new(),

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -42,7 +43,8 @@ pub(crate) mod site;
 pub(super) use self::here::{Exchange, ExchangeEvent};
 
 /// Whether this host has up-to-date exports from the store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum StoreState {
     /// The store has not been read completely yet. Collected resources are neither added nor
     /// removed.
@@ -125,6 +127,8 @@ pub struct PublishView {
     /// Messages for the user. Each describes a problem with publishing, or a write that `--noop`
     /// has prevented.
     pub messages: Vec<String>,
+    /// How many of the `messages` describe a problem. Each problem degrades the agent's health.
+    pub problems: usize,
     /// Whether the publisher is going to retry, because its last attempt failed with an error that
     /// may be temporary.
     pub retrying: bool,
@@ -299,7 +303,7 @@ impl ExchangeTasks {
 /// # Errors
 /// The store does not answer, or rejects the request.
 pub async fn read_all(store: &dyn Store) -> Result<Exports, StoreError> {
-    Ok(exports_of(store.ranges(&export_prefixes()).await?))
+    Ok(roster_of(store.ranges(&export_prefixes()).await?).exports())
 }
 
 /// The prefixes of all store keys needed to list the currently published exports.
@@ -314,7 +318,7 @@ pub(crate) fn export_prefixes() -> [String; 4] {
 
 /// Builds the list of currently published exports from the contents of the store. `snapshots` must
 /// hold one snapshot for each prefix that [`export_prefixes`] returns, in the same order.
-pub(crate) fn exports_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Exports {
+pub(crate) fn roster_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Roster {
     let mut roster = Roster::default();
     for (prefix, snapshot) in export_prefixes().iter().zip(snapshots) {
         roster.replace(prefix, snapshot);
@@ -324,7 +328,7 @@ pub(crate) fn exports_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Expor
     for host in open {
         roster.accept(&host);
     }
-    roster.exports()
+    roster
 }
 
 /// The current time in seconds since 1970.

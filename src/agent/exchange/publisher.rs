@@ -586,9 +586,11 @@ impl Publisher {
             plan;
         let there = own.own.records.len();
         if self.noop {
+            let problems = messages.len();
             messages.extend(noop_message("publish", put));
             messages.extend(noop_message("withdraw", deleted));
-            self.report((there, 0), messages);
+            let view = PublishView { exports: there, messages, problems, ..PublishView::default() };
+            self.update_view(view);
             return Ok(());
         }
         let claims = presence.is_some();
@@ -625,9 +627,10 @@ impl Publisher {
     }
 
     /// Sends the publishing status to the agent's loop. [`PublishView`] explains the counts
-    /// `exports` and `stays`.
+    /// `exports` and `stays`. Each of the `messages` must describe a problem.
     fn report(&self, (exports, stays): (usize, usize), messages: Vec<String>) {
-        self.update_view(PublishView { exports, stays, messages, retrying: false });
+        let problems = messages.len();
+        self.update_view(PublishView { exports, stays, messages, problems, retrying: false });
     }
 
     fn update_view(&self, view: PublishView) {
@@ -655,7 +658,7 @@ impl Publisher {
             let before = self.view.borrow().clone();
             let messages =
                 vec![format!("XE03 cannot publish the exports of {}: {why}; retrying", self.host)];
-            self.update_view(PublishView { messages, retrying: true, ..before });
+            self.update_view(PublishView { messages, problems: 1, retrying: true, ..before });
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::exchange::{Address, Content, Export, ExportTopic};
 use crate::matching::ThisHost;
 use crate::spec::{CollectRule, Fields, HostSelector, Value};
 use crate::store::memory::MemoryStore;
-use crate::store::{Committed, LeaseId, Op, Snapshot, StoreError, Txn, WatchReceiver};
+use crate::store::{Committed, LeaseId, Op, Rejection, Snapshot, StoreError, Txn, WatchReceiver};
 
 /// How long a test waits for an expected state. This is longer than the lease of a host's presence
 /// record.
@@ -99,7 +99,8 @@ impl Store for Switched {
                 Op::Put { key, .. } | Op::Delete { key } => key.starts_with(refused),
             };
             if txn.then.iter().any(is_below) {
-                return Err(StoreError::Refused("permission denied".to_owned()));
+                let why = Rejection::PermissionDenied("permission denied".to_owned());
+                return Err(StoreError::Refused(why));
             }
         }
         self.inner.txn(txn).await

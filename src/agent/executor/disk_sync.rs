@@ -46,7 +46,9 @@ impl Unsynced {
     /// The previous agent process may have left unsynced data. So until the first sync begins, the
     /// directory is marked even if the resource changed nothing.
     fn note(&mut self, result: &Result<Outcome, String>, hints: &Hints, state_dir: &Path) {
-        if matches!(result, Ok(Outcome::Unchanged | Outcome::WouldChange(_))) && self.begun {
+        if matches!(result, Ok(Outcome::Unchanged | Outcome::WouldChange(_) | Outcome::NotYet(_)))
+            && self.begun
+        {
             return;
         }
         // A resource without a path writes only to the state directory.

@@ -1,7 +1,7 @@
 //! Remembers the last logged result of each resource, so that the same error or pending change is
 //! logged only once.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use crate::engine::VertexId;
 use crate::ident::ResourceId;
@@ -11,7 +11,7 @@ use crate::kind::Outcome;
 /// change (as with `--noop`). The `u64` is the resource's generation, a number that changes when
 /// the resource is edited.
 #[derive(Debug, Default)]
-pub(crate) struct LoggedResults(HashMap<ResourceId, (u64, Result<Outcome, String>)>);
+pub(crate) struct LoggedResults(BTreeMap<ResourceId, (u64, Result<Outcome, String>)>);
 
 /// How the result of a run differs from the previous result of the same resource.
 #[derive(Debug, PartialEq, Eq)]

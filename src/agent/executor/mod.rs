@@ -5,7 +5,7 @@ pub(crate) mod disk_sync;
 pub(crate) mod flapping;
 pub(crate) mod log_once;
 pub(crate) mod outcome;
-pub(crate) mod pending_refreshes;
+mod pending_refreshes;
 pub(crate) mod received;
 mod run_queue;
 pub(crate) mod runs;
@@ -21,13 +21,14 @@ use tokio::time::Instant;
 
 use self::disk_sync::{DiskSync, Synced};
 use self::log_once::LoggedResults;
+use self::pending_refreshes::SavedRefreshes;
 use self::received::{ReceivedValues, ResourceForRun};
 use self::run_queue::QueuedRun;
 use self::runs::{RunEnd, Runs};
 use super::settings::Settings;
 use super::watch::vertices::{WatchNews, Watches};
 use super::watch::{CommandEvents, FileWatcherError, WatchEvent};
-use crate::engine::{Command, Engine, Event, Timestamp, VertexId};
+use crate::engine::{Command, Engine, Event, Options, Timestamp, VertexId};
 use crate::graph::{Graph, Vertex};
 use crate::ident::{HostName, ResourceId};
 use crate::kind::{Context, OpenDirectories, PathsInGraph, Resource, SentValues, Watch};
@@ -54,6 +55,8 @@ pub(super) struct Executor {
     sources: EventSources,
     received: ReceivedValues,
     logged: LoggedResults,
+    /// `None` with `--noop`.
+    refreshes: Option<SavedRefreshes>,
     /// With `--durable`, tracks the changes that are not on the disks yet.
     pub(super) disk_sync: Option<DiskSync>,
     engine_says: EngineState,
@@ -171,13 +174,17 @@ impl Executor {
     /// Creates an executor, which stays idle until it gets a graph.
     pub(super) fn new(
         settings: &Settings,
-        engine: Engine,
         watches: Watches,
         sources: EventSources,
         surroundings: RunSurroundings,
     ) -> Self {
+        let converged_after = settings.converged.map(|converged| converged.after);
+        let mut engine = Engine::new(Options { converged_after });
+        let refreshes = (!settings.noop).then(|| SavedRefreshes::read(&surroundings.state_dir));
+        engine.inherit_refreshes(refreshes.iter().flat_map(SavedRefreshes::pairs).collect());
         Executor {
             engine,
+            refreshes,
             running: RunningGraph::default(),
             watches,
             runs: Runs::new(),
@@ -294,9 +301,13 @@ impl Executor {
     /// Sends an event to the engine, and carries out all resulting commands.
     pub(super) async fn feed(&mut self, event: Event) {
         self.engine_says.is_ending |= matches!(event, Event::Stop | Event::Hurry);
-        let mut events = VecDeque::from([event]);
-        while let Some(event) = events.pop_front() {
+        let mut first = Some(event);
+        let mut events = VecDeque::new();
+        while let Some(event) = first.take().or_else(|| events.pop_front()) {
             let now = Timestamp(self.clock.start.elapsed());
+            if let Event::Finished { vertex, result: Err(_), .. } = &event {
+                self.keep_failed_refresh(&vertex.resource).await;
+            }
             let mut to_watch = Vec::new();
             for command in self.engine.step(now, event) {
                 match command {
@@ -304,7 +315,9 @@ impl Executor {
                     command => events.extend(self.execute(command).await),
                 }
             }
-            events.extend(self.arm_all(&to_watch).await);
+            if !to_watch.is_empty() {
+                events.extend(self.arm_all(&to_watch).await);
+            }
         }
     }
 
@@ -342,12 +355,11 @@ impl Executor {
     }
 
     async fn touch_all(&mut self, chosen: impl Fn(&dyn Resource) -> bool) {
-        let depends = |id: &ResourceId| {
-            let vertex = self.running.graph.vertices.get(id);
-            vertex.is_some_and(|one| chosen(&*one.resource))
-        };
+        let in_graph = self.running.graph.vertices.values().filter(|one| chosen(&*one.resource));
+        let wanted: BTreeSet<&ResourceId> = in_graph.map(|one| &one.id).collect();
         let vertices = self.engine.vertices().map(|one| one.id);
-        let all: Vec<VertexId> = vertices.filter(|id| depends(&id.resource)).cloned().collect();
+        let all: Vec<VertexId> =
+            vertices.filter(|id| wanted.contains(&id.resource)).cloned().collect();
         for vertex in all {
             self.feed(Event::Touched(vertex)).await;
         }
@@ -424,6 +436,7 @@ impl Executor {
     /// Sets the watches of these vertices in batches. None of the vertices starts to run until the
     /// last batch is done. With ten thousand files, delaying the runs saves 9 MiB of memory.
     async fn arm_all(&mut self, vertices: &[VertexId]) -> Vec<Event> {
+        self.watches.reserve(vertices.len());
         let mut events = Vec::with_capacity(vertices.len());
         for some in vertices.chunks(BATCH) {
             let wanted = some.iter().filter_map(|vertex| {
@@ -507,6 +520,9 @@ impl Executor {
                 return Some(Event::Finished { vertex, run, result, sent: Fields::new() });
             }
         };
+        if let (true, Some(saved)) = (refresh, &mut self.refreshes) {
+            saved.remove(&vertex.resource).await;
+        }
         let mut armed = None;
         if rearm && !polled {
             let lost = self.watches.error_of(&vertex).is_some();

@@ -26,15 +26,19 @@ const STEP_VERBS: [&str; 10] = [
     "written",
 ];
 
+/// Describes an outcome for the user. Returns `None` if nothing had to be changed.
+pub(crate) fn describe(outcome: &Outcome) -> Option<String> {
+    match outcome {
+        Outcome::WouldChange(what) => Some(planned(what)),
+        Outcome::Unchanged | Outcome::Changed(_) | Outcome::NotYet(_) => outcome.status_text(),
+    }
+}
+
 /// Builds the text for a run that skipped its change, for example because of `--noop`.
 ///
 /// If `what` is a list of steps, each step is reworded: `content written` becomes
-/// `content would be written`. A text that starts with `cannot be applied yet` stays as it is. Any
-/// other text gets the prefix `would be changed:`.
-pub(crate) fn planned(what: &str) -> String {
-    if what.starts_with(kind::NOT_YET) {
-        return what.to_owned();
-    }
+/// `content would be written`. Any other text gets the prefix `would be changed:`.
+fn planned(what: &str) -> String {
     // Commas separate the steps, but a file name can contain a comma too. For example,
     // `Smith, John.pdf created` splits into two parts. The part `Smith` has no verb such as
     // `created`, so it is not reworded.
@@ -73,9 +77,11 @@ impl Executor {
         let id = &vertex.resource;
         match result {
             _ if !new => {}
-            Ok(Outcome::Unchanged) => {}
-            Ok(Outcome::Changed(what)) => tracing::info!("{id}: {what}"),
-            Ok(Outcome::WouldChange(what)) => tracing::info!("{id}: {}", planned(what)),
+            Ok(outcome) => {
+                if let Some(text) = describe(outcome) {
+                    tracing::info!("{id}: {text}");
+                }
+            }
             Err(why) => tracing::error!("{id} failed: {why}"),
         }
         if works_again {
@@ -130,7 +136,7 @@ impl Executor {
         let result = match &ended.result {
             Ok(Outcome::Unchanged) => "unchanged",
             Ok(Outcome::Changed(_)) => "changed",
-            Ok(Outcome::WouldChange(_)) => "would-change",
+            Ok(Outcome::WouldChange(_) | Outcome::NotYet(_)) => "would-change",
             Err(_) => "failed",
         };
         self.counters.record_run(id.kind(), result, ended.took);
@@ -182,7 +188,9 @@ mod tests {
             ("`a; b` executed", "`a; b` would be executed"),
             ("cannot be applied yet: no input is set", "cannot be applied yet: no input is set"),
         ] {
-            assert_eq!(planned(what), wanted);
+            let outcome = Outcome::of_dry_run(what);
+            assert_eq!(outcome.status_text().unwrap(), what);
+            assert_eq!(describe(&outcome).unwrap(), wanted);
         }
     }
 }

@@ -1,11 +1,14 @@
-//! Saves the refreshes that are still pending when the agent stops, and delivers them after the
-//! next start. For example, the agent changes a config file, but stops before it can reload the
-//! service. The agent then reloads the service after the next start.
+//! Saves refreshes, and delivers them after the next start. For example, the agent changes a config
+//! file, but stops before it can reload the service, or the reload fails. The agent then reloads
+//! the service after the next start.
 //!
-//! A refresh is delivered only once. Otherwise, a refresh that reboots the machine would cause an
-//! endless reboot loop. If the agent is killed, its refreshes are lost.
+//! A refresh is saved as soon as it fails, and when the agent stops before its run has begun. It is
+//! removed before each run, and stays removed if the run fails while the agent is stopping.
+//! Otherwise, a refresh that reboots the machine would cause an endless reboot loop.
 
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
 use super::Executor;
 use crate::ident::ResourceId;
@@ -18,41 +21,97 @@ const FILE: &str = "refreshes.json";
 /// resource to refresh.
 type Line = [String; 4];
 
-/// Reads the list of pending refreshes that the agent saved when it last stopped. Then deletes the
-/// file.
-pub(crate) fn recall(state_dir: &Path) -> Vec<(ResourceId, ResourceId)> {
-    let path = state_dir.join(FILE);
-    let Ok(bytes) = std::fs::read(&path) else { return Vec::new() };
-    if let Err(error) = std::fs::remove_file(&path) {
-        tracing::warn!(
-            path = %path.display(),
-            %error,
-            "cannot update a state file; some pending refreshes will not run"
-        );
-        return Vec::new();
+/// The content of [`FILE`].
+pub(super) struct SavedRefreshes {
+    path: PathBuf,
+    /// For each resource to refresh, the resources that have notified it.
+    notifiers: BTreeMap<ResourceId, BTreeSet<ResourceId>>,
+}
+
+impl SavedRefreshes {
+    /// Reads the file. A missing or damaged file counts as empty.
+    pub(super) fn read(state_dir: &Path) -> Self {
+        let mut saved = SavedRefreshes { path: state_dir.join(FILE), notifiers: BTreeMap::new() };
+        let bytes = std::fs::read(&saved.path).unwrap_or_default();
+        let lines: Vec<Line> = serde_json::from_slice(&bytes).unwrap_or_default();
+        for [kind, name, to_kind, to_name] in lines {
+            saved.add(ResourceId::new(kind, name), ResourceId::new(to_kind, to_name));
+        }
+        saved
     }
-    let lines: Vec<Line> = serde_json::from_slice(&bytes).unwrap_or_default();
-    let pair = |[kind, name, to_kind, to_name]: Line| {
-        (ResourceId::new(kind, name), ResourceId::new(to_kind, to_name))
-    };
-    lines.into_iter().map(pair).collect()
+
+    /// The refreshes, as pairs of the notifying resource and the resource to refresh.
+    pub(super) fn pairs(&self) -> impl Iterator<Item = (ResourceId, ResourceId)> {
+        let all = self.notifiers.iter();
+        all.flat_map(|(to, notifiers)| notifiers.iter().map(|from| (from.clone(), to.clone())))
+    }
+
+    /// Returns whether the refresh is new. Does not write the file.
+    fn add(&mut self, from: ResourceId, to: ResourceId) -> bool {
+        self.notifiers.entry(to).or_default().insert(from)
+    }
+
+    /// Removes the refreshes of a resource that is about to run.
+    pub(super) async fn remove(&mut self, to: &ResourceId) {
+        if self.notifiers.remove(to).is_some() && !self.write().await {
+            // The old content would repeat this refresh. Deleting works even on a full disk.
+            drop(tokio::fs::remove_file(&self.path).await);
+        }
+    }
+
+    /// Writes the file, or deletes it if it would be empty. Logs an error and returns false if that
+    /// fails.
+    async fn write(&self) -> bool {
+        let part = |id: &ResourceId| [id.kind().to_owned(), id.name().to_owned()];
+        let lines: Vec<_> =
+            self.pairs().map(|(from, to)| [part(&from), part(&to)].concat()).collect();
+        let written = if lines.is_empty() {
+            tokio::fs::remove_file(&self.path).await
+        } else {
+            let bytes = serde_json::to_vec(&lines).unwrap_or_default();
+            write_from_task(&self.path, bytes, Survives::Restart).await
+        };
+        match written {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                let path = self.path.display();
+                tracing::warn!(%path, %error, "cannot save which resources still need a refresh");
+                false
+            }
+            _ => true,
+        }
+    }
 }
 
 impl Executor {
-    /// Saves the list of pending refreshes in the state directory.
-    pub(in crate::agent) async fn keep_refreshes(&self, noop: bool) {
-        let pending = self.engine.unhandled_refreshes();
-        if pending.is_empty() || noop {
+    /// Saves the refreshes of a resource whose run has failed.
+    pub(super) async fn keep_failed_refresh(&mut self, to: &ResourceId) {
+        let Some(saved) = self.refreshes.as_mut().filter(|_| !self.engine_says.is_ending) else {
+            return;
+        };
+        let mut is_new = false;
+        for from in self.engine.notifiers_of(to) {
+            is_new |= saved.add(from.clone(), to.clone());
+        }
+        if is_new {
+            saved.write().await;
+        }
+    }
+
+    /// Saves the failed refreshes that the graph still needs, and those that have not begun.
+    pub(in crate::agent) async fn keep_refreshes(&mut self) {
+        let Some(saved) = &mut self.refreshes else { return };
+        let is_needed = |(from, to): &(ResourceId, ResourceId)| {
+            self.engine.notifiers_of(to).any(|notifier| notifier == from)
+        };
+        let mut pending: Vec<_> = saved.pairs().filter(is_needed).collect();
+        pending.extend(self.engine.unhandled_refreshes());
+        if pending.is_empty() && saved.notifiers.is_empty() {
             return;
         }
-        let part = |id: &ResourceId| [id.kind().to_owned(), id.name().to_owned()];
-        let line = |(from, to): &(ResourceId, ResourceId)| [part(from), part(to)].concat();
-        let lines: Vec<Vec<String>> = pending.iter().map(line).collect();
-        let bytes = serde_json::to_vec(&lines).unwrap_or_default();
-        let path = self.surroundings.state_dir.join(FILE);
-        if let Err(error) = write_from_task(&path, bytes, Survives::Restart).await {
-            tracing::warn!(path = %path.display(), %error, "cannot save the list of resources that \
-             still need a refresh");
+        saved.notifiers.clear();
+        for (from, to) in pending {
+            saved.add(from, to);
         }
+        saved.write().await;
     }
 }

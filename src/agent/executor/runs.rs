@@ -1,7 +1,7 @@
 //! Executes resources. Resources that make blocking calls share a small thread pool. Each async
 //! resource runs in its own task.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Weak};
 
@@ -52,7 +52,7 @@ pub(crate) struct Runs {
     /// The runs that have not been submitted to the pool yet, because it is full.
     pub(super) queue: RunQueue,
     /// The runs that were cancelled for taking too long, each with the time limit that it exceeded.
-    pub(super) late: HashMap<RunId, Duration>,
+    pub(super) late: BTreeMap<RunId, Duration>,
     /// The number of runs that were submitted to the pool and whose results are still outstanding.
     ready: usize,
     tokens: BTreeMap<RunId, CancellationToken>,
@@ -68,7 +68,7 @@ impl Runs {
             tasks: JoinSet::new(),
             pool,
             queue: RunQueue::default(),
-            late: HashMap::new(),
+            late: BTreeMap::new(),
             ready: 0,
             tokens: BTreeMap::new(),
             flapping: Flapping::default(),
@@ -82,8 +82,7 @@ impl Runs {
         self.pool.set_loop(turn);
     }
 
-    /// Starts a run. The cancellation token in `context` is replaced by one that [`Runs::cancel`]
-    /// triggers.
+    /// Starts a run. [`Runs::cancel`] triggers the cancellation token in `context`.
     ///
     /// This run is delayed if the resource has had many runs in quick succession, each ending in a
     /// change or a failure. The delay counts towards `timeout`, and is at most a quarter of
@@ -96,9 +95,7 @@ impl Runs {
         mut context: Context,
         timeout: Option<Duration>,
     ) {
-        let token = CancellationToken::new();
-        self.tokens.insert(run, token.clone());
-        context.cancel = token;
+        self.tokens.insert(run, context.cancel.clone());
         let delay = self.flapping.delay(&vertex.resource, Instant::now());
         let delay = limit_delay(delay, timeout);
         let span = span(&vertex.resource, run);

@@ -278,20 +278,27 @@ fn beside(path: &Path, relative: &str) -> Result<String, String> {
 /// Parses the text of a graph file, and returns all errors and warnings. CLI commands use this to
 /// validate a file. If a resource names an input file by a relative path, that file must exist.
 pub(crate) fn check(path: &Path, text: &str) -> (Option<Program>, Vec<Diagnostic>) {
-    let (program, findings) = check_with(text, &|relative: &str| {
+    let (program, findings) = locate_beside(path, yaml::parse(text));
+    (program.filter(|_| !findings.iter().any(Diagnostic::is_error)), findings)
+}
+
+/// Resolves the relative paths of a parsed graph file against the file's directory.
+pub(crate) fn locate_beside(path: &Path, parsed: Parsed) -> Parsed {
+    locate(parsed, &|relative: &str| {
         let place = beside(path, relative)?;
         match Path::new(&place).exists() {
             true => Ok(place),
             false => Err(format!("{relative} does not exist in the graph file's directory")),
         }
-    });
-    (program.filter(|_| !findings.iter().any(Diagnostic::is_error)), findings)
+    })
 }
 
-/// Like [`check`], but relative paths in resources are resolved with `path_of`. Returns the
-/// `Program` even if some of its input files are missing, so that the caller can check it further.
-pub(crate) fn check_with(text: &str, path_of: PathOf<'_>) -> (Option<Program>, Vec<Diagnostic>) {
-    let (mut program, mut findings) = yaml::parse(text);
+/// A program, and all findings about its file.
+pub(crate) type Parsed = (Option<Program>, Vec<Diagnostic>);
+
+/// Resolves the relative paths of a parsed graph file with `path_of`. Returns the `Program` even if
+/// some of its input files are missing, so that the caller can check it further.
+pub(crate) fn locate((mut program, mut findings): Parsed, path_of: PathOf<'_>) -> Parsed {
     let resources = program.iter_mut().flat_map(|one| &mut one.resources);
     findings.extend(resources.flat_map(|one| one.locate(path_of)));
     diag::sort(&mut findings);

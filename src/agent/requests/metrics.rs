@@ -143,7 +143,8 @@ impl Agent {
                 cluster.voters_wanted = view.desired;
                 cluster.quorum = view.quorum;
                 for member in &view.members {
-                    *cluster.members.entry((member.role.as_str(), member.up)).or_default() += 1;
+                    let Some(role) = member.role.known() else { continue };
+                    *cluster.members.entry((role.as_str(), member.up)).or_default() += 1;
                 }
             }
             cluster

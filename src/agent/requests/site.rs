@@ -28,7 +28,7 @@ use crate::exchange::site::policy::Policy;
 use crate::exchange::site::{policy, rights};
 use crate::exchange::{Address, Site};
 use crate::ident::{HostName, counted, encode_segment};
-use crate::store::{Compare, Op, PREFIX, Snapshot, Store, StoreError, Txn};
+use crate::store::{Compare, Op, PREFIX, Rejection, Snapshot, Store, StoreError, Txn};
 
 /// The maximum number of attempts to update a record in the store. An attempt fails if another
 /// agent writes the record at the same time.
@@ -52,7 +52,7 @@ enum Refusal {
 impl From<StoreError> for Refusal {
     fn from(error: StoreError) -> Self {
         match error {
-            StoreError::Refused(why) if why.contains("permission denied") => Refusal::Refused(
+            StoreError::Refused(Rejection::PermissionDenied(_)) => Refusal::Refused(
                 "only a voter may do this; `quorate cluster status` lists the voters".to_owned(),
             ),
             error => Refusal::Failed(error),
@@ -206,7 +206,7 @@ impl SiteRequests {
         self.granted.borrow().decommissioned().iter().map(HostName::to_string).collect()
     }
 
-    /// Decommissions a host and revokes its certificates.
+    /// Decommissions a host, revokes its certificates and ends its tokens.
     async fn expel(&self, host: &str) -> Result<Answer, Refusal> {
         let Some(cluster) = &self.cluster else {
             let why = "this agent is standalone: there is no cluster to expel a host from";
@@ -228,7 +228,11 @@ impl SiteRequests {
         self.change(&name, change).await?;
         self.forget(&name).await;
         let revoked = cluster.revoke(host).await.map_err(Refusal::Refused)?;
-        Ok(Answer::Said(expelled(host, revoked)))
+        let said = expelled(host, revoked);
+        Ok(Answer::Said(match cluster.end_tokens(host).await.map_err(Refusal::Refused)? {
+            0 => said,
+            ended => format!("{said}; ended {} that {host} knew", counted(ended, "token")),
+        }))
     }
 
     /// Removes the convergence record of a decommissioned host.
@@ -401,6 +405,7 @@ impl SiteRequests {
         let grants = self.slots(cluster, &channels).await?;
         let row = |(channel, kind): (String, String)| format!("{channel}/{kind}");
         let deployers = cluster.deployers().await.map_err(failed)?;
+        let warning = if view.on { cluster.permission_warning().await } else { None };
         Ok(AuthRow {
             on: view.on,
             by: view.record.as_ref().map(|one| one.by.clone()),
@@ -414,6 +419,7 @@ impl SiteRequests {
             deployers,
             obstacle: view.obstacle,
             certificate,
+            warning,
         })
     }
 

@@ -30,6 +30,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 
 use super::site::SiteRequests as Site;
+use crate::cluster::is_disk_full;
 use crate::cluster::requests;
 use crate::cluster::shell::Operator;
 use crate::exchange::requests as site;
@@ -91,6 +92,16 @@ pub enum Accept {
     Rule(String),
 }
 
+/// The answer to an [`Accept`] request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Accepted {
+    /// Whether the agent had blocked such a change.
+    pub doubted: bool,
+    /// The version of the format.
+    pub v: u64,
+}
+
 /// A request that a client sends, as one line of JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -149,7 +160,13 @@ impl Socket {
         {
             return Err(failure);
         }
-        let listener = with_short_name(folder, |name| UnixListener::bind(name))?;
+        let listener = match bind(folder) {
+            Err(error) if is_disk_full(&error) => {
+                tracing::warn!(%error, "cannot create the agent's socket, retrying");
+                None
+            }
+            bound => Some(bound?),
+        };
         let (sender, requests) = mpsc::channel(REQUEST_QUEUE);
         let server = SocketServer {
             sender: sender.clone(),
@@ -158,8 +175,24 @@ impl Socket {
             operator,
             site,
         };
-        let task = tokio::spawn(accept(listener, server)).abort_handle();
-        Ok(Socket { path, requests, sender, task })
+        let folder = folder.to_owned();
+        let serve = async move { accept(bind_later(listener, &folder).await, server).await };
+        Ok(Socket { path, requests, sender, task: tokio::spawn(serve).abort_handle() })
+    }
+}
+
+fn bind(folder: &Path) -> std::io::Result<UnixListener> {
+    with_short_name(folder, |name| UnixListener::bind(name))
+}
+
+/// Returns `listener`. If there is none, creates the socket as soon as the disk has space.
+async fn bind_later(mut listener: Option<UnixListener>, folder: &Path) -> UnixListener {
+    loop {
+        if let Some(listener) = listener {
+            return listener;
+        }
+        tokio::time::sleep(crate::agent::FULL_DISK_RETRY).await;
+        listener = bind(folder).ok();
     }
 }
 
@@ -338,8 +371,9 @@ pub fn ask(folder: &Path, topic: Topic) -> std::io::Result<String> {
 }
 
 /// Sends an [`Accept`] request to the agent whose state directory is `folder`.
-pub fn ask_to_accept(folder: &Path, what: Accept) -> std::io::Result<String> {
-    exchange(folder, &line(&Question::Accept(what)), PATIENCE)
+pub fn ask_to_accept(folder: &Path, what: Accept) -> std::io::Result<Accepted> {
+    let reply = exchange(folder, &line(&Question::Accept(what)), PATIENCE)?;
+    Ok(serde_json::from_str(&reply).unwrap_or_default())
 }
 
 /// Sends a request about the cluster to the agent whose state directory is `folder`.

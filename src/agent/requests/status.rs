@@ -1,5 +1,4 @@
-//! The agent's status and running graph as JSON. Within format version 1, keys may be added but are
-//! never changed or removed.
+//! Answers requests for the agent's status, its running graph and the exports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,16 +8,17 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::socket::{Request, Topic};
+use super::socket::{Accepted, Request, Topic};
 use crate::agent::event_loop::Agent;
 use crate::agent::exchange;
-use crate::agent::exchange::StoreState;
+use crate::agent::exchange::{ExportsView, StoreState};
 use crate::agent::executor::disk_sync::DiskSync;
 use crate::agent::settings::Input;
+use crate::agent::status::{self, GraphStatus, Health, Mode, ResourceStatus, Status, StoreStatus};
+use crate::cluster::{ClusterStatus, Role};
 use crate::engine::{Timestamp, VertexView};
 use crate::exchange::convergence;
 use crate::exchange::requests::document;
-use crate::exchange::requests::health::degrades;
 use crate::graph::Origin;
 use crate::ident::ResourceId;
 use crate::kind::Outcome;
@@ -39,18 +39,18 @@ pub(in crate::agent) fn answer(agent: &mut Agent, request: Request) -> bool {
     match topic {
         Topic::AcceptRule => {
             let held = name.is_some_and(|rule| agent.desired.planner.accept(&rule));
-            reply(answer, json!({"v": 1, "doubted": held}).to_string());
+            reply(answer, json!(Accepted { doubted: held, v: 1 }).to_string());
             return held;
         }
         Topic::AcceptStore => {
             let doubted = agent.exchange.tasks.exports.borrow().doubt.is_some();
             agent.exchange.tasks.follower.accept.send_modify(|count| *count += 1);
-            reply(answer, json!({"v": 1, "doubted": doubted}).to_string());
+            reply(answer, json!(Accepted { doubted, v: 1 }).to_string());
         }
         Topic::Exports | Topic::Collect => answer_with_all_exports(agent, topic, answer),
         Topic::Graph => reply(answer, agent.picture().to_string()),
         Topic::Metrics => reply(answer, agent.metrics()),
-        Topic::Status => reply(answer, agent.status().to_string()),
+        Topic::Status => reply(answer, agent.status().to_json().to_string()),
     }
     false
 }
@@ -79,11 +79,13 @@ fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<
 
 impl Agent {
     /// Returns the agent's status.
-    fn status(&self) -> Value {
-        // Call `has_settled` and `waits_for` first. These methods borrow the same `watch` channels
-        // as the code below. Each borrow holds a read lock, and nested read locks can deadlock if a
-        // writer is waiting.
+    fn status(&self) -> Status {
+        // Call these methods first, because they borrow the same `watch` channels as the code
+        // below. Each borrow holds a read lock, and nested read locks can deadlock if a writer is
+        // waiting.
         let (converged, waits_for) = (self.has_settled(), self.waits_for());
+        let deploy = self.cluster.is_some().then(|| self.deploy_status());
+        let held = self.export_problems();
         let published = self.exchange.tasks.published.borrow();
         let exports = self.exchange.tasks.exports.borrow();
         let lost = self.executor.disk_sync.as_ref().and_then(DiskSync::failure);
@@ -93,111 +95,91 @@ impl Agent {
             .chain(lost)
             .chain(&exports.doubt)
             .collect();
-        let held = messages.iter().filter(|one| degrades(one)).count();
         let degraded = held > 0 || exports.doubt.is_some();
-        let mut status = json!({
-            "v": 1,
-            "host": self.settings.host.as_str(),
-            "instance": self.instance,
-            "pid": std::process::id(),
-            "version": env!("CARGO_PKG_VERSION"),
-            "state_dir": &*self.state_dir,
-            "mode": if self.settings.cluster.is_some() { "cluster" } else { "standalone" },
-            "role": "standalone",
-            "reason": null,
-            "cluster": null,
-            "graph": {
-                "name": self.executor.running.graph.name,
-                "file": match &self.settings.input {
-                    Input::Yaml(path) => json!(path),
-                    Input::Empty => Value::Null,
+        let mode = if self.settings.cluster.is_some() { Mode::Cluster } else { Mode::Standalone };
+        let status = Status {
+            v: status::VERSION,
+            host: self.settings.host.to_string(),
+            instance: self.instance.clone(),
+            pid: std::process::id(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            state_dir: self.state_dir.display().to_string(),
+            mode: mode.into(),
+            role: Role::Standalone.into(),
+            graph: GraphStatus {
+                name: Some(self.executor.running.graph.name.clone()),
+                file: match &self.settings.input {
+                    Input::Yaml(path) => Some(path.display().to_string()),
+                    Input::Empty => None,
                 },
-                "generation": self.executor.running.generation,
-                "error": self.graph_file.error,
+                generation: self.executor.running.generation,
+                error: self.graph_file.error.clone(),
             },
-            // The deploy that this host runs. Null on a standalone agent.
-            "deploy": self.cluster.is_some().then(|| self.deploy_status()),
-            "converged": converged,
-            "waits_for": waits_for,
-            "resources":
-                self.executor.engine.vertices().map(|one| self.resource(&one)).collect::<Vec<_>>(),
-            "exports": published.exports,
-            "collected": self.desired.planner.collected().len(),
-            // The number of exports that were checked against the collect rules in the last update.
-            // Unchanged exports are not checked again.
-            "judged": self.desired.planner.judged(),
-            "messages": messages,
-            // `health` covers only the exchange of exports with other hosts. A failed resource
-            // shows up in that resource's own state instead.
-            "health": if degraded { "degraded" } else { "ok" },
-            "held": held,
-            "store": {
-                "state": exports.state.as_str(),
-                "revision": exports.revision,
-                // When the agent's view of the store became stale. Null if the view is current, or
-                // if the agent has never read the store.
-                "stale_since": exports.since,
+            converged,
+            waits_for,
+            resources: self.executor.engine.vertices().map(|view| self.resource(&view)).collect(),
+            exports: published.exports,
+            collected: self.desired.planner.collected().len(),
+            judged: self.desired.planner.judged(),
+            messages: messages.into_iter().cloned().collect(),
+            health: if degraded { Health::Degraded } else { Health::Ok }.into(),
+            held,
+            store: StoreStatus {
+                state: exports.state.into(),
+                revision: exports.revision,
+                stale_since: exports.since,
             },
-        });
-        if let Some(cluster) = &self.cluster
-            && let Ok(Value::Object(own)) = serde_json::to_value(&*cluster.borrow())
-            && let Some(object) = status.as_object_mut()
-        {
-            object.extend(own);
-            // Each host reports in the store whether it has converged. This host's stored report
-            // may be from before a restart, so replace it with the current one.
-            let mut heard = self.exchange.heard.borrow().clone();
-            heard.extend(
-                self.exchange
-                    .tasks
-                    .convergence
-                    .borrow()
-                    .clone()
-                    .map(|said| (self.settings.host.clone(), said)),
-            );
-            let missing =
-                convergence::missing(&exports.hosts, &heard, &self.desired.exports_digest);
-            let live = exports.state == StoreState::Live && !exports.hosts.is_empty();
-            object.insert("cluster_converged".into(), json!(live && missing.is_empty()));
-            object.insert("cluster_missing".into(), json!(missing));
-            // Map each host to the ID of its current deploy. The ID is 0 if no deploy applies to
-            // the host. Hosts with a graph file of their own are left out.
-            let follows = heard.iter().filter_map(|(host, said)| {
-                let deploy = said.deploy.as_ref().filter(|deploy| deploy.follows)?;
-                Some((host.to_string(), deploy.id.unwrap_or_default()))
-            });
-            object.insert("deploys".into(), json!(follows.collect::<BTreeMap<_, _>>()));
+            deploy,
+            ..Status::default()
+        };
+        match &self.cluster {
+            Some(cluster) => self.with_cluster(status, cluster.borrow().clone(), &exports),
+            None => status,
         }
-        status
+    }
+
+    /// Adds the keys that only an agent with cluster options has.
+    fn with_cluster(&self, status: Status, own: ClusterStatus, exports: &ExportsView) -> Status {
+        let ClusterStatus { role, reason, instance, etcd, cluster } = own;
+        // Each host reports in the store whether it has converged. This host's stored report may be
+        // from before a restart, so replace it with the current one.
+        let mut reports = self.exchange.heard.borrow().clone();
+        let current = self.exchange.tasks.convergence.borrow().clone();
+        reports.extend(current.map(|report| (self.settings.host.clone(), report)));
+        let missing = convergence::missing(&exports.hosts, &reports, &self.desired.exports_digest);
+        let live = exports.state == StoreState::Live && !exports.hosts.is_empty();
+        let deploys = reports.iter().filter_map(|(host, report)| {
+            let deploy = report.deploy.as_ref().filter(|deploy| deploy.follows)?;
+            Some((host.to_string(), deploy.id.unwrap_or_default()))
+        });
+        Status {
+            role: role.into(),
+            reason,
+            instance,
+            cluster,
+            etcd: Some(etcd),
+            cluster_converged: Some(live && missing.is_empty()),
+            cluster_missing: Some(missing),
+            deploys: Some(deploys.collect()),
+            ..status
+        }
     }
 
     /// Returns the status of one resource.
-    fn resource(&self, one: &VertexView<'_>) -> Value {
-        let id = &one.id.resource;
-        let blocked_by: Vec<String> =
-            one.blocked_by.iter().map(|other| other.to_string()).collect();
-        let outcome = one.outcome.and_then(|outcome| match outcome {
-            Outcome::Unchanged => None,
-            Outcome::Changed(what) | Outcome::WouldChange(what) => Some(what),
-        });
-        json!({
-            "id": id.to_string(),
-            "state": one.state.as_str(),
-            "error": one.error,
-            "blocked_by": blocked_by,
-            // The hosts that export this resource. Empty if it comes from this host's graph file.
-            "from": self.exporters(id),
-            // The changes that the last run made or would have made.
-            "outcome": outcome,
-            "since_ms": self.unix_ms(one.since),
-            "next_retry_ms": one.retry.map(|next| self.unix_ms(next.at)),
-            // How many times in a row another program has undone this resource's changes. Null if
-            // the count is below 10, or if the agent has not repaired the resource in the last
-            // minute.
-            "changed_back": self.executor.runs.flapping.changed_back(id, Instant::now()),
-            // The number of retries left, including the next one. Null if retries are unlimited.
-            "retries_left": one.retry.and_then(|next| next.left),
-        })
+    fn resource(&self, view: &VertexView<'_>) -> ResourceStatus {
+        let id = &view.id.resource;
+        ResourceStatus {
+            id: id.to_string(),
+            state: view.state.into(),
+            error: view.error.map(str::to_owned),
+            blocked_by: view.blocked_by.iter().map(ToString::to_string).collect(),
+            from: self.exporters(id),
+            outcome: view.outcome.and_then(Outcome::status_text),
+            since_ms: Some(self.unix_ms(view.since)),
+            next_retry_ms: view.retry.map(|next| self.unix_ms(next.at)),
+            changed_back: self.executor.runs.flapping.changed_back(id, Instant::now()),
+            retries_left: view.retry.and_then(|next| next.left),
+        }
     }
 
     /// Converts a time to Unix milliseconds. The status uses absolute times, because a relative
@@ -221,9 +203,9 @@ impl Agent {
     }
 
     /// The hosts that export a collected resource. Empty for local resources.
-    fn exporters(&self, id: &ResourceId) -> Vec<&str> {
+    fn exporters(&self, id: &ResourceId) -> Vec<String> {
         match self.executor.running.graph.vertices.get(id).map(|vertex| &vertex.origin) {
-            Some(Origin::Collected { from, .. }) => from.iter().map(|host| host.as_str()).collect(),
+            Some(Origin::Collected { from, .. }) => from.iter().map(ToString::to_string).collect(),
             _ => Vec::new(),
         }
     }

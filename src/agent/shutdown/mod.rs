@@ -32,6 +32,8 @@ pub(super) struct Shutdown {
     restart: Option<AgentOrder>,
     /// The time at which `--max-runtime` expires.
     out_of_time: Option<Instant>,
+    /// The time at which a stopping service cancels its runs.
+    cancels: Option<Instant>,
     /// The deadline for cancelled runs. After this time, the agent no longer waits for them to end.
     gives_up: Option<Instant>,
     /// The time at which the agent logs which resources delay the shutdown.
@@ -54,6 +56,8 @@ struct LeavesOn {
 pub(super) enum TimeLimit {
     /// `--max-runtime`.
     MaxRuntime,
+    /// The limit on how long a stopping service waits for its runs.
+    Stop,
     /// The limit on how long the agent waits for cancelled runs to end.
     Runs,
 }
@@ -66,6 +70,7 @@ impl Shutdown {
             code: EXIT_DONE,
             restart: None,
             out_of_time: settings.max_runtime.and_then(|limit| start.checked_add(limit)),
+            cancels: None,
             gives_up: None,
             explains: None,
             leaves: LeavesOn {
@@ -99,11 +104,12 @@ impl Shutdown {
     ///
     /// - While the agent is running: the time at which `--max-runtime` expires.
     /// - After a signal: the time at which the agent logs what it is waiting for.
-    /// - After `--max-runtime` has expired: the time at which the agent stops waiting for the
-    ///   resource runs that it has cancelled.
+    /// - After a signal to a service: the time at which the agent cancels its runs.
+    /// - After a time limit has expired: the time at which the agent stops waiting for the resource
+    ///   runs that it has cancelled.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let out_of_time = self.out_of_time.filter(|_| self.is_running());
-        [out_of_time, self.explains, self.gives_up].into_iter().flatten().min()
+        [out_of_time, self.explains, self.cancels, self.gives_up].into_iter().flatten().min()
     }
 
     /// Logs the resources that are still `running` if the shutdown is slow. Logs at most once.
@@ -128,6 +134,7 @@ impl Shutdown {
         let reached = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         match () {
             () if reached(self.gives_up) => Some(TimeLimit::Runs),
+            () if reached(self.cancels) => Some(TimeLimit::Stop),
             () if self.is_running() && reached(self.out_of_time) => Some(TimeLimit::MaxRuntime),
             () => None,
         }
@@ -156,6 +163,18 @@ impl Shutdown {
             }
             ShutdownStage::Hurrying { .. } => Some(Event::Hurry),
         }
+    }
+
+    /// Limits how long the agent waits for its runs, unless there is a limit already.
+    pub(super) fn limit_wait(&mut self, until: Instant) {
+        self.cancels.get_or_insert(until);
+    }
+
+    /// Cancels the runs, because the limit from [`Shutdown::limit_wait`] has expired.
+    pub(super) fn waited_too_long(&mut self, now: Instant) -> Event {
+        tracing::warn!("cancelling the running resources, because the stop takes too long");
+        (self.cancels, self.gives_up) = (None, now.checked_add(PATIENCE));
+        Event::Hurry
     }
 
     /// Stops the agent at the request of another host or an operator. Does not speed up a shutdown
@@ -190,5 +209,34 @@ impl Shutdown {
         self.end(EXIT_TIME)?;
         self.gives_up = now.checked_add(PATIENCE);
         Some(Event::Hurry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn service_cancels_its_runs_when_the_stop_takes_too_long() {
+        let mut shutdown = Shutdown {
+            stage: ShutdownStage::Stopping { leave: false },
+            code: EXIT_DONE,
+            restart: None,
+            out_of_time: None,
+            cancels: None,
+            gives_up: None,
+            explains: None,
+            leaves: LeavesOn { interrupt: false, terminate: false, end: false },
+            is_member: false,
+        };
+        let now = Instant::now();
+        let limit = now + crate::agent::systemd::LONGEST_WAIT;
+        shutdown.limit_wait(limit);
+        assert_eq!((shutdown.deadline(), shutdown.limit_reached(now)), (Some(limit), None));
+        assert_eq!(shutdown.limit_reached(limit), Some(TimeLimit::Stop));
+        assert!(matches!(shutdown.waited_too_long(limit), Event::Hurry));
+        assert_eq!(shutdown.limit_reached(limit), None);
+        assert_eq!(shutdown.limit_reached(limit + PATIENCE), Some(TimeLimit::Runs));
+        assert_eq!(shutdown.exit_code(shutdown.stage), EXIT_DONE);
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -202,7 +202,7 @@ impl FileWatcher {
             pending: Pending::default(),
             moves: moves.clone(),
             moves_begun: HashMap::new(),
-            mounted: Mounted::default(),
+            mounted: Mounted::follow(),
             unclosed: Unclosed::default(),
             polled: Polled::default(),
             poll_at: None,
@@ -231,6 +231,7 @@ impl FileWatcher {
                     self.pending.extend_unclosed(at_rest);
                 }
                 () = until(self.poll_at) => self.poll(),
+                points = self.mounted.changed() => self.mounts_changed(&points),
                 command = requests.recv() => match command {
                     Some(Command::Add { wanted, done }) => self.add(wanted, done),
                     Some(Command::Remove { id }) => self.remove(id),
@@ -252,7 +253,7 @@ impl FileWatcher {
         let mut ids = Vec::with_capacity(wanted.len());
         for WatchRequest { id, path, scope } in wanted {
             ids.push(id);
-            let mounted = scope == Scope::Entry && self.mounted.is_one(&path, Instant::now());
+            let mounted = scope == Scope::Entry && self.mounted.is_one(&path);
             let file = mounted.then(|| path.clone());
             let retried = self.registry.add(id, path, scope);
             self.pending.extend(retried);
@@ -265,6 +266,29 @@ impl FileWatcher {
         // Sending fails if the caller has stopped waiting. The new watches can stay, because the
         // caller is responsible for removing them.
         done.send(errors).ok();
+    }
+
+    /// Moves the watches to the directories and files that the paths lead to now, and reports the
+    /// paths that are affected. All directories are checked, because a symbolic link can lead to a
+    /// mount point from anywhere.
+    fn mounts_changed(&mut self, points: &[PathBuf]) {
+        let before = self.registry.arm_again();
+        self.run_commands();
+        let moved = self.registry.moved_since(before);
+        let ids: BTreeSet<u64> =
+            points.iter().chain(&moved).flat_map(|path| self.registry.affected_by(path)).collect();
+        for id in &ids {
+            for wd in self.mounted.remove(*id) {
+                self.disarm(wd);
+            }
+            if let Some((path, Scope::Entry)) = self.registry.wanted(*id)
+                && self.mounted.is_one(path)
+            {
+                let file = path.to_owned();
+                self.watch_mount_point(*id, &file);
+            }
+        }
+        self.pending.extend(ids);
     }
 
     /// Adds a watch on a file that is a mount point. If that fails, the file's directory is still

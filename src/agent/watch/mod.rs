@@ -6,7 +6,8 @@
 //! away or back.
 //!
 //! A file that is a mount point is an exception. It gets its own inotify watch if a caller asks to
-//! watch that very path ([`Scope::Entry`]). The `mounted` module explains why.
+//! watch that very path ([`Scope::Entry`]). The `mounted` module explains why. That module also
+//! reports mounts and unmounts, after which the watches move to the directories that are visible.
 //!
 //! In a watched tree, every directory has a watch. When a new directory appears, the agent first
 //! adds the watch and then lists the directory. In the opposite order, it could miss a change
@@ -17,6 +18,7 @@
 
 mod commands;
 mod error;
+mod id_map;
 mod id_set;
 mod inotify;
 mod mounted;

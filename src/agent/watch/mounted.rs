@@ -1,42 +1,63 @@
-//! Tracks the watches on files that are mount points, such as `/etc/hosts` in a container. Each
-//! such file needs its own watch. When the file changes, the kernel notifies the source directory
-//! of the bind mount. It does not notify the parent directory of the mount point.
+//! Follows the mount points of this machine. inotify sends no event when a mount hides a watched
+//! directory, so the watcher has to move its watches after each change of the mounts.
+//!
+//! A file that is a mount point, such as `/etc/hosts` in a container, needs its own watch. When the
+//! file changes, the kernel notifies the source directory of the bind mount. It does not notify the
+//! parent directory of the mount point.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsString;
+use std::fs::File;
+use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 use super::paths::Wd;
-
-/// How long the list of mount points is cached. Without a cache, the agent would read the list
-/// again for each new watch. A short time is enough, because the agent adds its watches in bursts.
-const FRESH: Duration = Duration::from_secs(1);
 
 /// The file in which the kernel lists the mount points of this process.
 const LIST: &str = "/proc/self/mountinfo";
 
-/// Tracks which watched files are mount points. Each of these files needs its own inotify watch.
-/// Also caches the list of all mount points.
+/// For each mount point, a description of its mounts. The paths are stored as text, which is far
+/// cheaper to compare than their components.
+type Points = BTreeMap<OsString, Vec<u8>>;
+
+/// Knows all mount points, and tracks the watches on files that are mount points.
 #[derive(Debug, Default)]
 pub(super) struct Mounted {
-    points: BTreeSet<PathBuf>,
-    read: Option<Instant>,
+    /// The kernel signals each mount and unmount on this file. `None` without `/proc`.
+    list: Option<AsyncFd<File>>,
+    points: Points,
     ids: HashMap<Wd, BTreeSet<u64>>,
 }
 
 impl Mounted {
-    /// Whether `path` is a regular file that is also a mount point, as `/etc/hosts` is in a
-    /// container.
-    pub(super) fn is_one(&mut self, path: &Path, now: Instant) -> bool {
-        if self.read.is_none_or(|read| read + FRESH <= now) {
-            self.points = points(&std::fs::read(LIST).unwrap_or_default());
-            self.read = Some(now);
+    /// Starts to follow the mounts.
+    pub(super) fn follow() -> Self {
+        let list = File::open(LIST).and_then(pollable);
+        let list = list.inspect_err(|error| tracing::debug!(%error, "cannot follow mounts")).ok();
+        Mounted { list, points: read(), ids: HashMap::new() }
+    }
+
+    /// Waits for a change of the mounts, and returns the mount points that differ. Dropping the
+    /// future loses no change.
+    pub(super) async fn changed(&mut self) -> Vec<PathBuf> {
+        let Some(list) = &self.list else { return std::future::pending().await };
+        match list.ready(Interest::PRIORITY).await {
+            Ok(mut ready) => ready.clear_ready(),
+            // The runtime is shutting down.
+            Err(_) => std::future::pending().await,
         }
-        self.points.contains(path) && path.is_file()
+        let before = std::mem::replace(&mut self.points, read());
+        differences(&before, &self.points)
+    }
+
+    /// Whether the normalized `path` is a regular file that is also a mount point, as `/etc/hosts`
+    /// is in a container.
+    pub(super) fn is_one(&self, path: &Path) -> bool {
+        self.points.contains_key(path.as_os_str()) && path.is_file()
     }
 
     pub(super) fn add(&mut self, wd: Wd, id: u64) {
@@ -58,14 +79,40 @@ impl Mounted {
     }
 }
 
-/// Parses a list in the format of proc_pid_mountinfo(5): the mount point is the fifth field.
-fn points(list: &[u8]) -> BTreeSet<PathBuf> {
-    let field = |line: &[u8]| line.split(|byte| *byte == b' ').nth(4).map(plain);
-    list.split(|byte| *byte == b'\n').filter_map(field).collect()
+#[expect(
+    deprecated,
+    reason = "the new API is an unsafe function, since a type may lie about its descriptor; \
+              `File` owns one descriptor and keeps it until it is dropped"
+)]
+fn pollable(file: File) -> io::Result<AsyncFd<File>> {
+    AsyncFd::with_interest(file, Interest::PRIORITY)
+}
+
+fn read() -> Points {
+    points(&std::fs::read(LIST).unwrap_or_default())
+}
+
+/// Parses a list in the format of proc_pid_mountinfo(5). The fifth field is the mount point. The
+/// first six fields identify the mount, and say whether it is writable.
+fn points(list: &[u8]) -> Points {
+    let mut points = Points::new();
+    for line in list.split(|byte| *byte == b'\n') {
+        let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').take(6).collect();
+        if let Some(point) = fields.get(4) {
+            points.entry(plain(point)).or_default().extend(fields.join(&b' '));
+        }
+    }
+    points
+}
+
+fn differences(before: &Points, now: &Points) -> Vec<PathBuf> {
+    let gone = before.keys().filter(|point| !now.contains_key(*point));
+    let new = now.iter().filter(|(point, mounts)| before.get(*point) != Some(mounts));
+    gone.chain(new.map(|(point, _)| point)).map(PathBuf::from).collect()
 }
 
 /// Decodes the octal escapes for white space and `\`.
-fn plain(field: &[u8]) -> PathBuf {
+fn plain(field: &[u8]) -> OsString {
     let mut bytes = Vec::with_capacity(field.len());
     let mut rest = field;
     while let Some((first, after)) = rest.split_first() {
@@ -82,7 +129,7 @@ fn plain(field: &[u8]) -> PathBuf {
             }
         }
     }
-    PathBuf::from(OsString::from_vec(bytes))
+    OsString::from_vec(bytes)
 }
 
 #[cfg(test)]
@@ -94,10 +141,18 @@ mod tests {
         let list = b"25 1 0:22 / / rw - ext4 /dev/a rw\n\
             31 25 8:1 /x/hosts /etc/hosts rw,relatime - ext4 /dev/a rw\n\
             32 25 8:1 / /a\\040b\\134c rw - ext4 /dev/b rw\nnonsense\n";
-        let wanted = ["/", "/etc/hosts", "/a b\\c"].map(PathBuf::from);
-        assert_eq!(points(list), BTreeSet::from(wanted));
-        assert_eq!(plain(b"\\04"), PathBuf::from("\\04"));
-        assert!(!Mounted::default().is_one(Path::new("/proc"), Instant::now()), "a directory");
+        let wanted = ["/", "/etc/hosts", "/a b\\c"].map(OsString::from);
+        assert_eq!(points(list).into_keys().collect::<BTreeSet<_>>(), BTreeSet::from(wanted));
+        assert_eq!(plain(b"\\04"), OsString::from("\\04"));
+    }
+
+    #[test]
+    fn new_removed_stacked_and_remounted_points_differ() {
+        let before = b"1 0 0:1 / / rw\n2 1 0:2 / /gone rw\n3 1 0:3 / /twice rw\n4 1 0:4 / /usr ro";
+        let now = b"1 0 0:1 / / rw\n3 1 0:3 / /twice rw\n4 1 0:4 / /usr rw\n\
+            5 3 0:5 / /twice rw\n6 1 0:6 / /new rw";
+        let wanted = ["/gone", "/new", "/twice", "/usr"].map(PathBuf::from);
+        assert_eq!(differences(&points(before), &points(now)), wanted);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::error::{Refusal, WatchError};
+use super::id_map::IdMap;
 use super::id_set::IdSet;
 use crate::kind::TEMPORARY;
 
@@ -98,6 +99,13 @@ struct Dir {
 }
 
 impl Dir {
+    fn wd(&self) -> Option<Wd> {
+        match self.watch {
+            Watch::Armed { wd, .. } => Some(wd),
+            Watch::None | Watch::Refused(_) => None,
+        }
+    }
+
     fn content(&self) -> bool {
         !self.names.is_empty() || !self.all.is_empty()
     }
@@ -150,9 +158,10 @@ impl Want {
 /// watch to cover these paths.
 #[derive(Debug, Default)]
 pub(super) struct PathRegistry {
-    wants: HashMap<u64, Want>,
-    /// Sorted, so that a directory comes before its entries.
-    dirs: BTreeMap<PathBuf, Dir>,
+    wants: IdMap<Want>,
+    /// Sorted, so that a directory comes before its entries. The paths are normalized, so they can
+    /// be compared as text. A comparison of their components takes ten times as long.
+    dirs: BTreeMap<OsString, Dir>,
     /// For each directory name, the number of tracked directories with that name. For example,
     /// `/a/x` and `/b/x` give the name `x` a count of 2.
     ///
@@ -185,22 +194,29 @@ impl PathRegistry {
     pub(super) fn add(&mut self, id: u64, path: Arc<Path>, scope: Scope) -> BTreeSet<u64> {
         let retried = self.remove(id);
         let want = Want { path, scope, found: None };
-        if let Some(deepest) = want.deepest() {
+        let deepest = want.deepest();
+        if let Some(deepest) = deepest {
             self.request(deepest);
         }
-        if let (Some(parent), Some(name)) = (want.path.parent(), want.path.file_name()) {
-            self.request_entry(parent, |dir| match dir.names.get_mut(name) {
-                Some(ids) => ids.push(id),
-                None => drop(dir.names.insert(name.into(), IdSet::One(id))),
+        let parent = if scope == Scope::Entry { deepest } else { want.path.parent() };
+        if let (Some(parent), Some(name)) = (parent, want.path.file_name()) {
+            self.request_entry(parent, |dir| {
+                dir.names
+                    .entry(name.into())
+                    .and_modify(|ids| ids.push(id))
+                    .or_insert(IdSet::One(id));
             });
         }
-        if scope != Scope::Entry || want.path.parent().is_none() {
+        if scope != Scope::Entry || parent.is_none() {
             self.request_entry(&want.path, |dir| {
                 dir.all.insert(id);
             });
         }
         if scope == Scope::Tree
-            && matches!(self.dirs.get(&*want.path), Some(Dir { watch: Watch::Armed { .. }, .. }))
+            && matches!(
+                self.dirs.get(want.path.as_os_str()),
+                Some(Dir { watch: Watch::Armed { .. }, .. })
+            )
         {
             self.to_list.insert(want.path.to_path_buf());
         }
@@ -212,21 +228,20 @@ impl PathRegistry {
     /// is incremented too, and so on up the tree. If one of these directories is not watched yet,
     /// queues an inotify watch for it.
     fn request(&mut self, path: &Path) {
-        for path in path.ancestors() {
-            let dir = match self.dirs.get_mut(path) {
+        let mut next = Some(path);
+        while let Some(path) = next {
+            let dir = match self.dirs.get_mut(path.as_os_str()) {
                 Some(known) => known,
                 None => {
                     count_last_name(&mut self.last_names, path);
-                    self.dirs.entry(path.to_path_buf()).or_default()
+                    self.dirs.entry(path.into()).or_default()
                 }
             };
             dir.requests += 1;
             if matches!(dir.watch, Watch::None) {
                 self.to_arm.insert(path.to_path_buf());
             }
-            if dir.requests > 1 {
-                break;
-            }
+            next = if dir.requests > 1 { None } else { path.parent() };
         }
         if !self.starved.is_empty() {
             let starved = path.ancestors().filter(|path| self.starved.contains(*path));
@@ -239,7 +254,7 @@ impl PathRegistry {
     fn drop_request(&mut self, path: &Path) -> bool {
         let mut freed = false;
         for path in path.ancestors() {
-            let Some(dir) = self.dirs.get_mut(path) else { break };
+            let Some(dir) = self.dirs.get_mut(path.as_os_str()) else { break };
             dir.requests -= 1;
             if dir.requests > 0 {
                 break;
@@ -251,7 +266,7 @@ impl PathRegistry {
 
     /// Removes a directory from the recursive watch `id`. Returns true if a kernel watch was freed.
     fn remove_from_tree(&mut self, id: u64, path: &Path) -> bool {
-        let Some(dir) = self.dirs.get_mut(path) else { return false };
+        let Some(dir) = self.dirs.get_mut(path.as_os_str()) else { return false };
         dir.found -= 1;
         dir.all.remove(&id);
         self.forget_unused(path)
@@ -263,7 +278,7 @@ impl PathRegistry {
     /// Subscribers need to know about writes to files. If the directory's inotify watch does not
     /// report writes yet, this method queues an update of the watch.
     fn request_entry(&mut self, path: &Path, note: impl FnOnce(&mut Dir)) {
-        let Some(dir) = self.dirs.get_mut(path) else { return };
+        let Some(dir) = self.dirs.get_mut(path.as_os_str()) else { return };
         note(dir);
         if matches!(dir.watch, Watch::Armed { content: false, .. }) {
             self.to_arm.insert(path.to_path_buf());
@@ -276,13 +291,13 @@ impl PathRegistry {
         let Some(want) = self.wants.remove(&id) else { return BTreeSet::new() };
         let mut freed = false;
         if let (Some(parent), Some(name)) = (want.path.parent(), want.path.file_name())
-            && let Some(dir) = self.dirs.get_mut(parent)
+            && let Some(dir) = self.dirs.get_mut(parent.as_os_str())
             && let Some(ids) = dir.names.get_mut(name)
             && ids.remove(id)
         {
             dir.names.remove(name);
         }
-        if let Some(dir) = self.dirs.get_mut(&*want.path) {
+        if let Some(dir) = self.dirs.get_mut(want.path.as_os_str()) {
             dir.all.remove(&id);
         }
         if let Some(deepest) = want.deepest() {
@@ -297,13 +312,13 @@ impl PathRegistry {
     /// Removes a directory from the registry if it is no longer needed. Returns true if this frees
     /// a kernel watch.
     fn forget_unused(&mut self, path: &Path) -> bool {
-        let Some(dir) = self.dirs.get(path) else { return false };
+        let Some(dir) = self.dirs.get(path.as_os_str()) else { return false };
         if dir.requests > 0 || dir.found > 0 {
             return false;
         }
         let freed = matches!(dir.watch, Watch::Armed { .. });
         self.release(path);
-        self.dirs.remove(path);
+        self.dirs.remove(path.as_os_str());
         if let Some(name) = path.file_name()
             && let Some(count) = self.last_names.get_mut(name)
         {
@@ -320,7 +335,8 @@ impl PathRegistry {
 
     /// Adds a new directory to all watched trees that contain its parent.
     fn add_to_trees(&mut self, parent: &Path, child: PathBuf) {
-        let owners = self.dirs.get(parent).map(|dir| dir.all.clone()).unwrap_or_default();
+        let owners =
+            self.dirs.get(parent.as_os_str()).map(|dir| dir.all.clone()).unwrap_or_default();
         for id in owners {
             let Some(want) = self.wants.get_mut(&id) else { continue };
             if want.scope != Scope::Tree
@@ -328,7 +344,7 @@ impl PathRegistry {
             {
                 continue;
             }
-            let dir = self.dirs.entry(child.clone()).or_insert_with(|| {
+            let dir = self.dirs.entry(child.clone().into()).or_insert_with(|| {
                 count_last_name(&mut self.last_names, &child);
                 Dir::default()
             });
@@ -355,7 +371,7 @@ impl PathRegistry {
     /// Removes a missing directory from all watched trees. An explicitly requested path stays
     /// registered, so that it is watched again when it reappears.
     fn remove_missing(&mut self, path: &Path) {
-        let owners = self.dirs.get(path).map(|dir| dir.all.clone()).unwrap_or_default();
+        let owners = self.dirs.get(path.as_os_str()).map(|dir| dir.all.clone()).unwrap_or_default();
         for id in owners {
             let Some(want) = self.wants.get_mut(&id) else { continue };
             if want.found.as_mut().is_some_and(|found| found.remove(path)) {
@@ -365,7 +381,7 @@ impl PathRegistry {
     }
 
     fn in_tree(&self, path: &Path) -> bool {
-        let ids = self.dirs.get(path).into_iter().flat_map(|dir| &dir.all);
+        let ids = self.dirs.get(path.as_os_str()).into_iter().flat_map(|dir| &dir.all);
         let mut wants = ids.filter_map(|id| self.wants.get(id));
         wants.any(|want| want.scope == Scope::Tree)
     }
@@ -389,10 +405,10 @@ impl PathRegistry {
             return Some(WatchCommand::Disarm(wd));
         }
         while let Some(path) = self.to_arm.pop_first() {
-            let parent = path.parent().and_then(|parent| self.dirs.get(parent));
+            let parent = path.parent().and_then(|parent| self.dirs.get(parent.as_os_str()));
             let parent_is_missing =
                 parent.is_some_and(|dir| matches!(dir.watch, Watch::Refused(Refusal::Missing)));
-            let Some(dir) = self.dirs.get_mut(&path) else { continue };
+            let Some(dir) = self.dirs.get_mut(path.as_os_str()) else { continue };
             if parent_is_missing {
                 // The parent is missing, so this directory is missing as well.
                 dir.set_watch(Watch::Refused(Refusal::Missing), &mut self.refused);
@@ -413,12 +429,12 @@ impl PathRegistry {
     /// itself does not. Returns false for a directory that was only found by listing a watched
     /// tree.
     fn is_requested(&self, path: &Path) -> bool {
-        self.dirs.get(path).is_some_and(|dir| dir.requests > 0)
+        self.dirs.get(path.as_os_str()).is_some_and(|dir| dir.requests > 0)
     }
 
     /// Handles the result of [`WatchCommand::Arm`].
     pub(super) fn armed(&mut self, path: &Path, content: bool, result: Result<Wd, Refusal>) {
-        let Some(dir) = self.dirs.get_mut(path) else {
+        let Some(dir) = self.dirs.get_mut(path.as_os_str()) else {
             self.to_disarm.extend(result);
             return;
         };
@@ -427,14 +443,15 @@ impl PathRegistry {
         {
             self.release(path);
         }
-        let Some(dir) = self.dirs.get_mut(path) else { return };
+        let Some(dir) = self.dirs.get_mut(path.as_os_str()) else { return };
         match result {
             Ok(wd) => {
-                dir.set_watch(Watch::Armed { wd, content }, &mut self.refused);
+                let before = dir.set_watch(Watch::Armed { wd, content }, &mut self.refused);
+                let is_new = !matches!(before, Watch::Armed { content: had, .. } if had == content);
                 self.paths.entry(wd).or_default().insert(path.to_path_buf());
                 // First watch the directory, and then list its entries. In the opposite order, an
                 // entry created between the two steps would be missed.
-                if self.in_tree(path) {
+                if is_new && self.in_tree(path) {
                     self.to_list.insert(path.to_path_buf());
                 }
             }
@@ -478,7 +495,7 @@ impl PathRegistry {
     }
 
     fn refused(&self, path: &Path) -> Option<&Refusal> {
-        match self.dirs.get(path).map(|dir| &dir.watch) {
+        match self.dirs.get(path.as_os_str()).map(|dir| &dir.watch) {
             Some(Watch::Refused(refusal)) => Some(refusal),
             _ => None,
         }
@@ -514,7 +531,9 @@ impl PathRegistry {
                 }
                 (_, Some(name)) => ids.extend(self.entry_event(&path, happened, name)),
                 (_, None) => {
-                    ids.extend(self.dirs.get(&path).into_iter().flat_map(|dir| &dir.all));
+                    ids.extend(
+                        self.dirs.get(path.as_os_str()).into_iter().flat_map(|dir| &dir.all),
+                    );
                 }
             }
         }
@@ -533,19 +552,19 @@ impl PathRegistry {
             return None;
         }
         let paths = self.paths.get(&wd).into_iter().flatten();
-        let dirs = paths.filter_map(|path| self.dirs.get(path));
+        let dirs = paths.filter_map(|path| self.dirs.get(path.as_os_str()));
         Some(dirs.flat_map(|dir| dir.watchers_of(name)).collect())
     }
 
     fn entry_event(&mut self, path: &Path, happened: Happened, name: &OsStr) -> BTreeSet<u64> {
         let ours = is_ours(name);
-        let dir = self.dirs.get(path).into_iter();
+        let dir = self.dirs.get(path.as_os_str()).into_iter();
         let mut ids: BTreeSet<u64> = dir.flat_map(|dir| dir.watchers_of(name)).collect();
         let child = path.join(name);
         if !ours && happened == Happened::Directory && self.in_tree(path) {
             self.add_to_trees(path, child.clone());
         }
-        if !self.dirs.contains_key(&child) {
+        if !self.dirs.contains_key(child.as_os_str()) {
             return ids;
         }
         ids.extend(self.below(&child));
@@ -562,18 +581,47 @@ impl PathRegistry {
         self.under(path).flat_map(|(_, dir)| dir.ids()).collect()
     }
 
-    fn under<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = (&'a PathBuf, &'a Dir)> + 'a {
-        self.dirs.range(path.to_path_buf()..).take_while(move |(dir, _)| dir.starts_with(path))
+    fn under<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = (&'a Path, &'a Dir)> + 'a {
+        let prefix = path.as_os_str().as_encoded_bytes();
+        let from = self.dirs.range(path.as_os_str().to_owned()..);
+        // As text, `/a-b` lies between `/a` and `/a/b`.
+        from.take_while(move |(dir, _)| dir.as_encoded_bytes().starts_with(prefix))
+            .map(|(dir, state)| (Path::new(dir), state))
+            .filter(move |(dir, _)| dir.starts_with(path))
     }
 
     /// Replaces the watches of this directory and of all directories below it. Call this when the
     /// paths may lead to different directories than before, for example after a move.
     fn rearm(&mut self, path: &Path) {
-        let paths: Vec<PathBuf> = self.under(path).map(|(dir, _)| dir.clone()).collect();
+        let paths: Vec<PathBuf> = self.under(path).map(|(dir, _)| dir.to_path_buf()).collect();
         for path in paths {
             self.release(&path);
             self.to_arm.insert(path);
         }
+    }
+
+    /// Asks the kernel again for each watch, without removing it first. Returns the present watches
+    /// for [`PathRegistry::moved_since`].
+    pub(super) fn arm_again(&mut self) -> Vec<(PathBuf, Option<Wd>)> {
+        self.to_arm.extend(self.dirs.keys().map(PathBuf::from));
+        self.dirs.iter().map(|(path, dir)| (path.into(), dir.wd())).collect()
+    }
+
+    /// Returns the paths that lead to another directory than at [`PathRegistry::arm_again`].
+    pub(super) fn moved_since(&self, before: Vec<(PathBuf, Option<Wd>)>) -> Vec<PathBuf> {
+        let now = |path: &Path| self.dirs.get(path.as_os_str()).and_then(Dir::wd);
+        before.into_iter().filter(|(path, wd)| now(path) != *wd).map(|(path, _)| path).collect()
+    }
+
+    /// Returns the IDs of all watches that cover `path` or anything below it.
+    pub(super) fn affected_by(&self, path: &Path) -> BTreeSet<u64> {
+        let mut ids = self.below(path);
+        if let (Some(parent), Some(name)) = (path.parent(), path.file_name())
+            && let Some(dir) = self.dirs.get(parent.as_os_str())
+        {
+            ids.extend(dir.watchers_of(name));
+        }
+        ids
     }
 
     /// Retries the failed watches in and below this directory, since permissions may have changed.
@@ -582,7 +630,7 @@ impl PathRegistry {
         let paths: Vec<PathBuf> = self
             .under(path)
             .filter(|(_, dir)| refused(dir))
-            .map(|(path, _)| path.clone())
+            .map(|(path, _)| path.to_path_buf())
             .collect();
         self.to_arm.extend(paths);
     }
@@ -590,7 +638,7 @@ impl PathRegistry {
     /// Detaches this path from its kernel watch. Removes the kernel watch too, unless another path
     /// uses it.
     fn release(&mut self, path: &Path) {
-        let Some(dir) = self.dirs.get_mut(path) else { return };
+        let Some(dir) = self.dirs.get_mut(path.as_os_str()) else { return };
         let before = dir.set_watch(Watch::None, &mut self.refused);
         let Watch::Armed { wd, .. } = before else { return };
         if let Some(paths) = self.paths.get_mut(&wd) {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use tokio::time::{Duration, Instant};
 
+use super::id_map::IdMap;
 use super::{Commands, FileWatcherHandle, POLL, Scope, WatchError, WatchEvent, WatchRequest};
 use crate::engine::VertexId;
 use crate::kind::{MoveAnnouncer, Watch, led_to};
@@ -93,7 +94,7 @@ pub(crate) struct Watches {
     commands: Commands,
     next: u64,
     /// Maps the watch ID of each path or command to the vertex that requested the watch.
-    paths: HashMap<u64, VertexId>,
+    paths: IdMap<VertexId>,
     keys: BTreeMap<String, BTreeSet<VertexId>>,
     ticks: BinaryHeap<Reverse<Tick>>,
     /// How many entries in `ticks` belong to watches that were removed.
@@ -116,7 +117,7 @@ impl Watches {
             file_watcher,
             commands,
             next: SOURCE_IDS,
-            paths: HashMap::new(),
+            paths: IdMap::default(),
             keys: BTreeMap::new(),
             ticks: BinaryHeap::new(),
             stale: 0,
@@ -128,9 +129,17 @@ impl Watches {
         }
     }
 
+    /// Makes room for the watches of `count` more vertices. A map that grows step by step hashes
+    /// its keys again at each step.
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.vertex_watches.reserve(count);
+    }
+
     /// Watches the graph file or the `--collect` file. If the limit on inotify watches has been
     /// reached, the agent polls the file instead.
     pub(crate) async fn add_source(&mut self, path: Arc<Path>) -> Result<(), String> {
+        // The file watcher compares paths as text, so it needs them normalized.
+        let path: Arc<Path> = path.components().collect::<PathBuf>().into();
         let id = IDS_PER_SOURCE * self.sources.len() as u64;
         match self.file_watcher.add(id, path.clone(), Scope::Entry).await {
             Err(error) if !error.exhausted => return Err(error.message),
@@ -233,8 +242,9 @@ impl Watches {
                     wanted.push((answers.len(), WatchRequest { id, path, scope }));
                 }
             }
+            let is_known = !vertex_watches.is_starting();
             self.vertex_watches.insert(vertex.clone(), vertex_watches);
-            answers.push(vertex);
+            answers.push((vertex, is_known));
         }
         let (positions, wanted): (Vec<_>, Vec<_>) =
             wanted.into_iter().map(|(at, one)| ((at, one.id), one)).unzip();
@@ -242,17 +252,12 @@ impl Watches {
             for ((at, id), error) in
                 positions.into_iter().zip(self.file_watcher.add_all(wanted).await)
             {
-                self.record_state(id, &answers[at], error);
+                self.record_state(id, &answers[at].0, error);
             }
         }
         let result = |vertex: &VertexId| self.error_of(vertex).map_or(Ok(()), Err);
-        let known = |vertex: &VertexId| {
-            self.vertex_watches
-                .get(vertex)
-                .is_none_or(|vertex_watches| !vertex_watches.is_starting())
-        };
-        let answers = answers.into_iter().filter(known);
-        answers.map(|vertex| (vertex.clone(), result(&vertex))).collect()
+        let answers = answers.into_iter().filter(|(_, is_known)| *is_known);
+        answers.map(|(vertex, _)| (vertex.clone(), result(&vertex))).collect()
     }
 
     /// Returns why the vertex is not fully watched. If several watches have errors, only one error

@@ -9,7 +9,6 @@ use super::{CommandError, EXIT_CODES, print, print_json};
 use crate::cli::agents::Which;
 use crate::cli::site;
 use crate::cluster::time;
-use crate::exchange::records::record::shown;
 use crate::exchange::requests::{Answer, AuthRow, AuthVerb, Request};
 
 const EXAMPLES: &str = "\
@@ -92,11 +91,13 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
         Verb::Revoke { name, ask } => (AuthVerb::Revoke { name: name.clone() }, ask),
         Verb::Disable(ask) => (AuthVerb::Disable, ask),
     };
-    match site::ask(&asked.which, &Request::Auth(verb))? {
-        Answer::Auth(row) if asked.json => print_json(&row),
-        Answer::Auth(row) => print(&text(&row)),
-        _ => Err(super::unexpected()),
+    let Answer::Auth(row) = site::ask(&asked.which, &Request::Auth(verb))? else {
+        return Err(super::unexpected());
+    };
+    if let Some(warning) = &row.warning {
+        super::tell_line(&format!("warning: {warning}"));
     }
+    if asked.json { print_json(&row) } else { print(&text(&row)) }
 }
 
 fn text(row: &AuthRow) -> String {
@@ -110,7 +111,7 @@ fn text(row: &AuthRow) -> String {
                         as any host"
             .to_owned(),
     });
-    if let (true, Some(revision)) = (row.on, row.proved) {
+    if let (true, Some(revision), None) = (row.on, row.proved, &row.warning) {
         lines.push(format!("exports written since store revision {revision} are authenticated"));
     }
     if !row.certificate.is_empty() {
@@ -129,16 +130,7 @@ fn text(row: &AuthRow) -> String {
     if let Some(why) = &row.obstacle {
         lines.push(format!("cannot change authentication on this host: {why}"));
     }
-    lines.iter().map(|line| shown_line(line) + "\n").collect()
-}
-
-/// Replaces control characters, so that text from other hosts cannot control the terminal or add
-/// lines.
-fn shown_line(line: &str) -> String {
-    match line.chars().any(char::is_control) {
-        true => shown(line),
-        false => line.to_owned(),
-    }
+    lines.iter().map(|line| super::plain(line) + "\n").collect()
 }
 
 #[cfg(test)]

@@ -21,7 +21,8 @@ Examples:
 certificate, and all hosts stop trusting the old CA. Each agent restarts twice. Agents restart one \
 at a time, so writes are not interrupted. If the command is interrupted, run it again. If a host \
 is offline during the replacement, create a new join token for it. Then start its agent with \
-`quorate run --token-file`. Run `change` on a voter.";
+`quorate run --token-file`. All earlier tokens end, and each deployer needs a new token. Run \
+`change` on a voter.";
 
 /// How often to check whether all hosts have finished a stage of the CA replacement. The command
 /// has to poll, because no event reports the end of a stage.
@@ -65,7 +66,7 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
         Verb::Status { which, json } => {
             let folder = which.folder().map_err(CommandError::failed)?;
             let view = request_step(&folder, Step::Show)?;
-            if *json { print_json(&view) } else { print(&describe(&view)) }
+            if *json { print_json(&view) } else { print(&(super::plain(&view.describe()) + "\n")) }
         }
         Verb::Change { pace, which, json } => {
             let folder = which.folder().map_err(CommandError::failed)?;
@@ -80,19 +81,6 @@ fn request_step(folder: &std::path::Path, step: Step) -> Result<View, CommandErr
     match ask_in(folder, &Request::Authority { step })? {
         Answer::Authority(view) => Ok(view),
         _ => Err(unexpected()),
-    }
-}
-
-fn describe(view: &View) -> String {
-    let state = match view.stage {
-        None => "the cluster uses its original CA",
-        Some(Stage::Trust) => "replacing the CA: making all hosts trust the new CA",
-        Some(Stage::Issue) => "replacing the CA: each host gets a certificate from the new CA",
-        Some(Stage::Done) => "the CA was replaced",
-    };
-    match view.waiting.is_empty() {
-        true => format!("{state}\n"),
-        false => format!("{state}; waiting for {}\n", view.waiting.join(", ")),
     }
 }
 
@@ -122,7 +110,11 @@ impl Change<'_> {
         self.wait(&mut view)?;
         self.print_progress("restarting all members, so that they stop trusting the old CA");
         roll::restart_all(self.folder, self.pace, self.quiet)?;
-        Ok(view)
+        self.print_progress(
+            "earlier tokens and deployer certificates are no longer valid; create new tokens with \
+             `quorate cluster token`",
+        );
+        Ok(View { restarts: Vec::new(), ..view })
     }
 
     /// Waits until all hosts have finished the current stage.

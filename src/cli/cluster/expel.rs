@@ -13,7 +13,7 @@ Examples:
 After this command, all members reject the certificates of the expelled host. The host loses its \
 vote and its etcd user, and no \
 host collects its exports. If a collect rule has `gone: remove`, the resources from the expelled \
-host are removed. Run this command on a voter.";
+host are removed. Every token that the host has used or created ends. Run this command on a voter.";
 
 /// Arguments of `cluster expel`.
 #[derive(clap::Args)]

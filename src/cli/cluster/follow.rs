@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::{CommandError, ask_in};
+use crate::agent::EXIT_TIME;
 use crate::agent::requests::socket;
 use crate::agent::requests::socket::Topic;
-use crate::agent::{EXIT_TIME, tell};
 use crate::cluster::report::Report;
 use crate::cluster::requests::{Answer, Request};
 use crate::ident::counted;
@@ -56,7 +56,7 @@ pub(super) fn until(
         }
         let now = describe_progress(&report);
         if progress && now != printed {
-            tell(format_args!("{now}\n"));
+            super::tell_line(&now);
             printed = now;
         }
     }

@@ -54,5 +54,5 @@ fn line(one: &HistoryRecord) -> String {
     );
     // Replace control characters, so that text from other hosts cannot control the terminal or add
     // lines.
-    line.replace(char::is_control, "\u{fffd}") + "\n"
+    super::plain(&line) + "\n"
 }

@@ -127,7 +127,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
     match done {
         Ok(code) => ExitCode::from(code),
         Err(end) => {
-            super::print_error(&end.sentence);
+            super::print_error(plain(&end.sentence));
             ExitCode::from(end.code)
         }
     }
@@ -182,6 +182,17 @@ fn ask_in(folder: &std::path::Path, request: &Request) -> Result<Answer, Command
 /// version.
 fn unexpected() -> CommandError {
     CommandError::failed(super::UNEXPECTED_ANSWER)
+}
+
+/// Replaces control characters, so that text from other hosts cannot control the terminal or add
+/// lines.
+fn plain(line: &str) -> String {
+    line.replace(char::is_control, "\u{fffd}")
+}
+
+/// Writes one line to stderr.
+fn tell_line(line: &str) {
+    crate::agent::tell(format_args!("{}\n", plain(line)));
 }
 
 /// Writes `text` to stdout. Ignores a broken pipe.

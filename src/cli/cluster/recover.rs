@@ -8,6 +8,7 @@ use super::{CommandError, EXIT_CODES, ask_in, print, print_json};
 use crate::agent::EXIT_TIME;
 use crate::agent::requests::socket;
 use crate::agent::requests::socket::Topic;
+use crate::agent::status::Status;
 use crate::cli::agents::Which;
 use crate::cluster::recovery::{Failure, Outcome, Recovery};
 use crate::cluster::requests::Request;
@@ -123,7 +124,9 @@ pub(super) fn carry_out(recovery: Recovery, patience: &Patience) -> Result<u8, C
 fn recover_offline(folder: &Path, recovery: &Recovery) -> Result<String, CommandError> {
     let host = reset::owner(folder).map_err(CommandError::refused)?;
     match recovery::offline(folder, &host, recovery) {
-        Ok(report) => Ok(format!("{report}; now start the agent of {host}")),
+        Ok(report) => {
+            Ok(format!("{}; now start the agent of {host}", report.trim_end_matches('.')))
+        }
         Err(Failure::Refused(why)) => Err(CommandError::refused(why)),
         Err(Failure::Failed(why)) => Err(CommandError::failed(why)),
     }
@@ -146,7 +149,7 @@ fn recover_through_agent(
     // The agent restarts even if the recovery failed, so always wait for it. If the recovery
     // succeeded, also wait for a quorum.
     while !socket::ask(folder, Topic::Status)
-        .is_ok_and(|status| !outcome.done || has_quorum(&status))
+        .is_ok_and(|text| !outcome.done || Status::parse(&text).is_ok_and(|now| now.has_quorum()))
     {
         wait(deadline, patience.timeout)?;
     }
@@ -154,12 +157,6 @@ fn recover_through_agent(
         true => Ok(outcome.said),
         false => Err(CommandError::refused(outcome.said)),
     }
-}
-
-/// Whether the status shows a cluster with a quorum.
-fn has_quorum(status: &str) -> bool {
-    let status: serde_json::Value = serde_json::from_str(status).unwrap_or_default();
-    status["cluster"]["quorum"] == true
 }
 
 fn wait(deadline: Instant, seconds: u64) -> Result<(), CommandError> {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::{CommandError, EXIT_CODES, ask_in, print, print_json};
-use crate::agent::{EXIT_TIME, tell};
+use super::{CommandError, EXIT_CODES, ask_in, plain, print, print_json, tell_line};
+use crate::agent::EXIT_TIME;
 use crate::cli::agents::Which;
 use crate::cluster::report::Report;
 use crate::cluster::requests::roll::NextRestart;
@@ -120,7 +120,7 @@ fn restart_each(
             NextRestart::Done => return Ok(done),
             NextRestart::Restart(host) if done.last() != Some(&host) => {
                 if !quiet {
-                    tell(format_args!("restarting {host}\n"));
+                    tell_line(&format!("restarting {host}"));
                 }
                 ask_in(folder, &Request::Restart { host: host.clone() })?;
                 done.push(host);
@@ -137,7 +137,7 @@ fn restart_each(
             return Err(CommandError { code: EXIT_TIME, sentence: sentence + &done.join(", ") });
         }
         if !quiet && why != printed {
-            tell(format_args!("{why}\n"));
+            tell_line(&why);
             printed = why;
         }
         std::thread::sleep(CHECK_INTERVAL);
@@ -154,6 +154,6 @@ fn request_report(folder: &Path) -> Result<Report, CommandError> {
 fn print_hosts(args: &Args, hosts: &[String], what: &str) -> Result<u8, CommandError> {
     match args.json {
         true => print_json(&serde_json::json!({"v": 1, "hosts": hosts})),
-        false => print(&format!("{what}: {}\n", hosts.join(", "))),
+        false => print(&format!("{what}: {}\n", plain(&hosts.join(", ")))),
     }
 }

@@ -1,6 +1,7 @@
 //! Stores the client certificates that `quorate deploy` needs on a machine without an agent. The
 //! machine has one certificate for each cluster.
 
+use std::cmp::Reverse;
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ const FOLDER: &str = ".deployer";
 const AUTHORITY: &str = "authority.crt";
 const CERTIFICATE: &str = "deployer.crt";
 const KEY: &str = "deployer.key";
-/// The file that lists the client URLs of the cluster, one per line.
+/// The file that lists the seeds that the certificate was used with, one per line.
 const URLS: &str = "urls";
 /// The certificate for each cluster is saved in a separate directory. The directory's name is the
 /// hash of the cluster's CA certificate, cut to this many digits.
@@ -31,19 +32,33 @@ fn root() -> PathBuf {
     chosen.unwrap_or_else(|| around.state_root()).join(FOLDER)
 }
 
-/// Finds the saved certificate for a cluster that has one of the URLs in `seeds`. Returns the
-/// cluster's directory and the certificate.
-pub(super) fn find(seeds: &[String]) -> Option<(PathBuf, Deployer)> {
-    let folders = fs::read_dir(root()).ok()?.flatten().map(|entry| entry.path());
-    let of_seed = |folder: &PathBuf| {
-        let urls = fs::read_to_string(folder.join(URLS)).unwrap_or_default();
-        urls.lines().any(|url| seeds.iter().any(|seed| plain(seed) == url))
+/// A saved certificate.
+pub(super) struct Saved {
+    /// The directory of the certificate's cluster.
+    pub(super) folder: PathBuf,
+    pub(super) deployer: Deployer,
+    /// Whether the certificate was already used with one of the seeds.
+    pub(super) knows_seed: bool,
+}
+
+/// Returns all saved certificates. Those that were used with one of the `seeds` come first, and
+/// among them the one that was saved last.
+pub(super) fn all(seeds: &[String]) -> Vec<Saved> {
+    let saved = |folder: PathBuf| {
+        let read = |name: &str| fs::read_to_string(folder.join(name)).ok();
+        let (authority, certificate) = (read(AUTHORITY)?, read(CERTIFICATE)?);
+        let deployer = Deployer { authority, certificate, key: Secret::new(read(KEY)?) };
+        let urls = read(URLS).unwrap_or_default();
+        let knows_seed = urls.lines().any(|url| seeds.iter().any(|seed| plain(seed) == url));
+        Some(Saved { folder, deployer, knows_seed })
     };
-    let folder = folders.into_iter().find(of_seed)?;
-    let read = |name: &str| fs::read_to_string(folder.join(name)).ok();
-    let (authority, certificate) = (read(AUTHORITY)?, read(CERTIFICATE)?);
-    let key = Secret::new(read(KEY)?);
-    Some((folder, Deployer { authority, certificate, key }))
+    let folders = fs::read_dir(root()).into_iter().flatten().flatten();
+    let mut all: Vec<Saved> = folders.filter_map(|entry| saved(entry.path())).collect();
+    all.sort_by_cached_key(|saved| {
+        let at = fs::metadata(saved.folder.join(URLS)).and_then(|file| file.modified()).ok();
+        Reverse((saved.knows_seed, at))
+    });
+    all
 }
 
 fn plain(url: &str) -> &str {
@@ -55,7 +70,8 @@ fn plain(url: &str) -> &str {
 pub(super) fn save(seeds: &[String], deployer: &Deployer) -> Result<(), CommandError> {
     let digits = digest(deployer.authority.as_bytes());
     let folder = root().join(digits.get(..DIGITS).unwrap_or_default());
-    while let Some((former, _)) = find(seeds).filter(|(former, _)| *former != folder) {
+    let of_seeds = all(seeds).into_iter().filter(|saved| saved.knows_seed);
+    for former in of_seeds.map(|saved| saved.folder).filter(|former| *former != folder) {
         fs::remove_dir_all(&former).map_err(|why| {
             CommandError::failed(format!("cannot remove {}: {why}", former.display()))
         })?;

@@ -3,17 +3,25 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::certificate;
+use super::certificate::{self, Saved};
 use crate::agent::requests::socket;
 use crate::agent::tell;
 use crate::cli::agents::Which;
 use crate::cli::site::CommandError;
+use crate::cluster::records::keys;
 use crate::cluster::requests::{Answer, Request, StoreAccess};
-use crate::cluster::shell::Deployer;
 use crate::cluster::shell::store_access::connect;
+use crate::cluster::shell::{Deployer, Standing};
+use crate::cluster::time::date_to_minute;
 use crate::cluster::tls::Secret;
 use crate::store::Store;
+
+/// How long a command waits for an agent that does not know the address of its store yet.
+const STARTING: Duration = Duration::from_secs(10);
+/// If the store does not answer a deployer within this time, the command looks for the reason.
+const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// The flags that choose a cluster.
 #[derive(clap::Args)]
@@ -68,7 +76,7 @@ impl Connection {
         let (access, state_dir) = match self.seeds.is_empty() {
             true => {
                 let folder = self.which.folder().map_err(CommandError::failed)?;
-                (ask(&folder)?, Some(folder))
+                (ask_until_known(&folder).await?, Some(folder))
             }
             false => (self.outside().await?, None),
         };
@@ -87,13 +95,8 @@ impl Connection {
         if self.seeds.iter().all(|url| url.starts_with("http://")) {
             return Ok(access);
         }
-        let Deployer { authority, certificate, key } = self.certificate(&access.host).await?;
-        Ok(StoreAccess {
-            authority: Some(authority),
-            certificate: Some((certificate, key)),
-            ours: true,
-            ..access
-        })
+        let deployer = self.certificate(&access).await?;
+        Ok(with_certificate(access, deployer))
     }
 
     fn with_files(&self, access: StoreAccess) -> Result<StoreAccess, CommandError> {
@@ -105,22 +108,16 @@ impl Connection {
 
     /// Returns this machine's client certificate. With `--token-file`, requests a new certificate
     /// from the cluster. Otherwise uses the saved certificate, and renews it when due.
-    async fn certificate(&self, host: &str) -> Result<Deployer, CommandError> {
+    async fn certificate(&self, access: &StoreAccess) -> Result<Deployer, CommandError> {
         let (seeds, port) = (&self.seeds, self.join_port);
-        let name = name(host);
+        let name = name(&access.host);
         if let Some(file) = &self.token_file {
             let made = Deployer::admit(seeds, port, &name, file).await;
             let made = made.map_err(CommandError::failed)?;
             certificate::save(seeds, &made)?;
             return Ok(made);
         }
-        let Some((folder, known)) = certificate::find(seeds) else {
-            return Err(CommandError::failed(format!(
-                "this machine has no certificate for {}; run `quorate cluster token --deployer` on \
-                 a host in the cluster, and pass the token with --token-file",
-                seeds.join(", ")
-            )));
-        };
+        let Saved { folder, deployer: known, .. } = self.saved(access, &name).await?;
         if !known.is_due() {
             return Ok(known);
         }
@@ -135,6 +132,65 @@ impl Connection {
             }
         }
     }
+
+    /// Chooses the saved certificate that belongs to the CA of the seeds. If the cluster would not
+    /// accept it, the error says why.
+    async fn saved(&self, access: &StoreAccess, name: &str) -> Result<Saved, CommandError> {
+        let seeds = self.seeds.join(", ");
+        let locked_out = |why: String| {
+            CommandError::failed(format!(
+                "{why}; run `quorate cluster token --deployer` on a host in the cluster, and pass \
+                 the token with --token-file"
+            ))
+        };
+        let mut missing = format!("this machine has no certificate for {seeds}");
+        for saved in certificate::all(&self.seeds) {
+            if saved.knows_seed && is_accepted(access, &saved.deployer).await {
+                return Ok(saved);
+            }
+            match saved.deployer.standing(&self.seeds, self.join_port, name).await {
+                Standing::Fits => {
+                    // The list of seeds only saves time, so a read-only home is no obstacle.
+                    drop(certificate::save_in(&saved.folder, &self.seeds, &saved.deployer));
+                    return Ok(saved);
+                }
+                Standing::Unknown if saved.knows_seed => return Ok(saved),
+                Standing::Unknown => {
+                    return Err(CommandError::failed(format!(
+                        "cannot connect to {seeds}; check --seeds, or name another voter"
+                    )));
+                }
+                Standing::Failed(why) => return Err(CommandError::failed(why.to_string())),
+                Standing::Revoked => {
+                    return Err(locked_out("the certificate of this machine was revoked".into()));
+                }
+                Standing::Expired(at) => {
+                    let at = date_to_minute(at);
+                    let why = format!("the certificate of this machine expired on {at}");
+                    return Err(locked_out(why));
+                }
+                Standing::OtherAuthority => {
+                    missing = format!(
+                        "this machine has no certificate from the CA of {seeds}: the CA was \
+                         replaced, or this is another cluster"
+                    );
+                }
+            }
+        }
+        Err(locked_out(missing))
+    }
+}
+
+fn with_certificate(access: StoreAccess, deployer: Deployer) -> StoreAccess {
+    let Deployer { authority, certificate, key } = deployer;
+    let (authority, certificate) = (Some(authority), Some((certificate, key)));
+    StoreAccess { authority, certificate, ours: true, ..access }
+}
+
+/// Whether the store answers a read with this certificate at once.
+async fn is_accepted(access: &StoreAccess, deployer: &Deployer) -> bool {
+    let store = connect(with_certificate(access.clone(), deployer.clone()));
+    matches!(tokio::time::timeout(AT_ONCE, store.range(&keys::cluster())).await, Ok(Ok(_)))
 }
 
 fn read(file: &Path) -> Result<String, CommandError> {
@@ -147,6 +203,19 @@ fn name(host: &str) -> String {
     let allowed = |c: char| if c.is_ascii_alphanumeric() || "-_.".contains(c) { c } else { '-' };
     let name: String = format!("{}-{host}", user()).chars().map(allowed).take(200).collect();
     name.trim_start_matches(|c: char| !c.is_ascii_alphanumeric()).to_owned()
+}
+
+/// Like [`ask`], but gives an agent that has just started time to find its store. The agent's
+/// socket has no request that waits for this.
+async fn ask_until_known(folder: &Path) -> Result<StoreAccess, CommandError> {
+    let start = std::time::Instant::now();
+    loop {
+        let access = ask(folder)?;
+        if !access.urls.is_empty() || start.elapsed() >= STARTING {
+            return Ok(access);
+        }
+        tokio::time::sleep(STARTING / 100).await;
+    }
 }
 
 /// Asks a local agent how to reach the store. `folder` is the agent's state directory.

@@ -5,6 +5,7 @@
 mod certificate;
 mod check;
 mod connection;
+mod get;
 mod rollback;
 mod show;
 mod site;
@@ -20,14 +21,14 @@ use std::time::Duration;
 
 use clap::Subcommand;
 
-use self::check::{Change, Checked, check};
+use self::check::{Change, Checked, Depth, check, host_named};
 use self::connection::{Connected, Connection};
-use self::site::{Known, read_deploys, read_directory};
+use self::site::{Known, read_deploys};
+use self::source::Source;
 use super::agents::Which;
 use super::site::CommandError;
 use crate::agent::tell;
-use crate::deploy::preview::Difference;
-use crate::deploy::progress::{HostState, KnownHost, grouped};
+use crate::deploy::progress::{HostState, KnownHost};
 use crate::deploy::{DeployRecord, Deploys, Directory, Step};
 use crate::ident::{HostName, counted, shown};
 use crate::matching::Globs;
@@ -46,6 +47,7 @@ Examples:
   quorate deploy plan site/               show what would change on each host
   quorate deploy site/                    deploy to all hosts
   quorate deploy --on h1 site/            deploy to h1 only
+  quorate deploy --on role=web site/      deploy to the hosts with this label
   quorate deploy --steps 1,10%,all site/  deploy in steps; roll back on failure
   quorate deploy status                   show which host runs which deploy
   quorate deploy rollback                 undo the newest deploy
@@ -54,8 +56,9 @@ Examples:
 A host receives deploys only if its agent was started with `quorate run empty`. Such a host looks \
 for a graph file in the deployed directory. It uses HOST.yaml, where HOST is its own name. If that \
 file is missing, it uses site.yaml. A resource can use other files of the directory. To use such a \
-file, write its relative path in one of these fields: `source`, `template`, `fragments`, `input` \
-or `inputs`. Anyone who can deploy has root access to every host that receives deploys.";
+file, write its relative path in one of these fields: `source`, `template`, `fragments`, `input`, \
+`inputs` or `script`. To leave files out, list them in `.quorateignore`, which has the syntax of \
+`.gitignore`. Anyone who can deploy has root access to every host that receives deploys.";
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -82,7 +85,8 @@ Examples:
 JSON output:
   v:      version of the format (currently 1)
   newest: the number (`id`) and details (`record`) of the newest deploy
-  hosts:  one entry for each host, with the keys `host`, `state` and `text`
+  hosts:  one entry for each host, with the keys `host`, `state` and `text`,
+          and `problem` if the host has a problem that `state` does not show
 
 Values of `state`:
   converged: the host has applied its deploy without failures
@@ -126,15 +130,16 @@ pub(super) struct Args {
 /// The options of a new deploy.
 #[derive(clap::Args)]
 struct Submit {
-    /// Only deploy to these hosts, given as names or as patterns such as web*
+    /// Only deploy to these hosts, given as names, as patterns such as web*, or as LABEL=VALUE
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     on: Vec<String>,
     /// Deploy in steps instead of to all hosts at once, and roll back if a host fails. Example:
     /// `--steps 1,10%,all`
     ///
-    /// Each value is a number of hosts, or a percentage of the online hosts. The values are
-    /// cumulative: `1,3` deploys to one host, and then to two more. The command selects hosts in
-    /// the order of their names. Ctrl-C pauses the deploy. To continue, run the same command again.
+    /// Each value is a number of hosts, or a percentage. Only online hosts on which something
+    /// changes count. The values are cumulative: `1,3` deploys to one host, and then to two more.
+    /// The command adds a step if the last one would bring a change that no host has tried.
+    /// Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
     /// Each host must reach the store within SECONDS after it has applied the deploy. Otherwise,
@@ -151,6 +156,9 @@ struct Submit {
     /// the newest deploy. Use 0 if there are no deploys yet
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
+    /// Deploy even if a resource uses an empty submodule, a pointer file or the like
+    #[arg(long)]
+    allow_incomplete: bool,
 }
 
 #[derive(clap::Args)]
@@ -186,9 +194,13 @@ enum Verb {
     Plan {
         /// The directory to compare with the newest deploy
         directory: PathBuf,
-        /// Limit the plan to these hosts, given as names or as patterns such as web*
+        /// Limit the plan to these hosts, given as names, as patterns such as web*, or as
+        /// LABEL=VALUE
         #[arg(long, value_name = "HOST", value_delimiter = ',')]
         on: Vec<String>,
+        /// Make the plan even if a resource uses an empty submodule, a pointer file or the like
+        #[arg(long)]
+        allow_incomplete: bool,
         /// Print one JSON document
         #[arg(long)]
         json: bool,
@@ -198,7 +210,8 @@ enum Verb {
     /// Show which deploy each host runs
     #[command(after_help = STATUS_HELP)]
     Status {
-        /// Exit with code 6 if a host is offline, has failures, or has not applied its deploy yet
+        /// Exit with code 6 if a host is offline, has not applied its deploy yet, or has a problem
+        /// that makes its `quorate status` fail
         #[arg(long)]
         check: bool,
         /// Print one JSON document
@@ -302,29 +315,20 @@ async fn answer(args: Args) -> Answer {
             let directory = directory.unwrap_or_default();
             submit::run(&directory, submit, &output, &connection.open().await?).await
         }
-        Some(Verb::Plan { directory, on, json, connection }) => {
-            plan(&directory, &on, json, &connection.open().await?).await
+        Some(Verb::Plan { directory, on, allow_incomplete, json, connection }) => {
+            plan(&directory, &on, (allow_incomplete, json), &connection.open().await?).await
         }
         Some(Verb::Status { check, json, connection }) => {
             let known = Known::read(&*connection.open().await?.store).await?;
-            let is_well =
-                |one: &HostState| matches!(one, HostState::Converged(_) | HostState::OwnFile);
-            let fails = check && !known.states().values().all(is_well);
+            let fails = check && !known.states().values().all(HostState::is_healthy);
             Ok((show::status(&known, json), if fails { EXIT_HOSTS } else { 0 }))
         }
         Some(Verb::List { json, connection }) => {
-            let deploys = read_deploys(&*connection.open().await?.store).await?;
-            Ok((show::list(&deploys, json), 0))
+            let known = Known::read(&*connection.open().await?.store).await?;
+            Ok((show::list(&known, json), 0))
         }
         Some(Verb::Get { id, directory, json, connection }) => {
-            let store = connection.open().await?.store;
-            let files = read_directory(&*store, &read_deploys(&*store).await?, id).await?;
-            source::write(&files, &directory)?;
-            let text = match json {
-                true => show::document(&serde_json::json!({"v": 1, "deploy": id})),
-                false => format!("deploy {id}  {files} written to {}\n", directory.display()),
-            };
-            Ok((text, 0))
+            get::run(id, &directory, json, &connection.open().await?).await
         }
         Some(Verb::Rollback { to, output, connection }) => {
             rollback::run(to, &output, &connection.open().await?).await
@@ -336,25 +340,60 @@ fn failed(why: impl std::fmt::Display) -> CommandError {
     CommandError::failed(why.to_string())
 }
 
-/// Checks the host patterns given with `--on`, and returns them. Without `--on`, the function
-/// returns `None`, which means all hosts.
+/// Checks the values of `--on`, and returns the patterns for the deploy's record. Without `--on`,
+/// the function returns `None`, which means all hosts.
+///
+/// `LABEL=VALUE` becomes the names of the hosts that have this label now. So a later change of a
+/// label does not move a host to another deploy.
 fn chosen(on: &[String], known: &Known) -> Result<Option<Vec<String>>, CommandError> {
-    if on.is_empty() {
-        return Ok(None);
-    }
+    let follows = known.hosts.iter().filter(|(_, host)| host.follows());
+    let hosts: Vec<HostName> = follows.map(|(name, _)| name.clone()).collect();
+    let mut patterns: Vec<String> = Vec::new();
     for one in on {
-        let pattern = Globs::new(std::slice::from_ref(one)).map_err(failed)?;
-        let follows = known.hosts.iter().filter(|(_, host)| host.follows());
-        let names: Vec<&str> = follows.map(|(name, _)| name.as_str()).collect();
-        if !names.iter().any(|name| pattern.matches(name)) {
-            return Err(failed(format!(
-                "--on {}: matches no host that follows deploys; choose from {}",
-                shown(one),
-                names.join(", ")
-            )));
+        let (found, next): (Vec<String>, _) = match one.split_once('=') {
+            Some((label, value)) => {
+                let has = |host: &&HostName| {
+                    known.site.labels(host).get(label.trim()).is_some_and(|it| it == value.trim())
+                };
+                let names = hosts.iter().filter(has).map(HostName::to_string);
+                (names.collect(), "see `quorate host list`".to_owned())
+            }
+            None => {
+                let pattern = Globs::new(std::slice::from_ref(one)).map_err(failed)?;
+                let matches = hosts.iter().any(|host| pattern.matches(host.as_str()));
+                let found = matches.then(|| one.clone()).into_iter().collect();
+                (found, format!("choose from {}", show::names(&hosts)))
+            }
+        };
+        if found.is_empty() {
+            let why = "matches no host that follows deploys";
+            return Err(failed(format!("--on {}: {why}; {next}", shown(one))));
         }
+        let new: Vec<String> = found.into_iter().filter(|it| !patterns.contains(it)).collect();
+        patterns.extend(new);
     }
-    Ok(Some(on.to_vec()))
+    Ok(Some(patterns).filter(|_| !on.is_empty()))
+}
+
+/// Reads the files to deploy, and tells the user which ones are left out.
+fn read_source(
+    path: &Path,
+    on: &[String],
+    allow_incomplete: bool,
+    known: &Known,
+) -> Result<Source, CommandError> {
+    let name = path.file_name().and_then(|name| name.to_str()).filter(|_| path.is_file());
+    if let Some(host) = name.and_then(|name| host_named(name, known)).filter(|_| on.is_empty()) {
+        return Err(failed(format!(
+            "{} is named after the host {host}, but all hosts would run it; add `--on {host}`, or \
+             `--on '*'` for all hosts",
+            source::shown_path(&path.display().to_string())
+        )));
+    }
+    let mut notes = String::new();
+    let source = source::read(path, known.hosts.keys(), allow_incomplete, &mut notes);
+    tell(notes);
+    source
 }
 
 /// Prepares a new deploy. Returns its number, its record, and the list of all deploys with the new
@@ -365,10 +404,12 @@ fn with_new(
     on: Option<Vec<String>>,
     by: &str,
 ) -> (u64, DeployRecord, Deploys) {
-    let id = known.deploys.next_id(known.running());
+    let id = known.next_id();
     let (size, files) = (directory.data().len() as u64, directory.paths().count() as u64);
     let record = DeployRecord::new(directory.sha256(), size, files, by, now_seconds());
-    let record = DeployRecord { on, ..record };
+    let follows = known.hosts.iter().filter(|(_, host)| host.follows());
+    let has = follows.map(|(name, host)| (name.clone(), host.has(name, &known.deploys)));
+    let record = DeployRecord { on, before: Some(known.deploys.before(has)), ..record };
     let after = known.deploys.with([(id, record.clone())]);
     (id, record, after)
 }
@@ -407,6 +448,7 @@ fn accept(checked: &Checked, directory: &Directory, json: bool) -> Result<(), Co
         return Err(failed(format!("{count} in the directory{NOTHING_DEPLOYED}")));
     }
     if !checked.hosts.iter().any(|host| directory.graph_file(host).is_some()) {
+        tell(&checked.warnings);
         return Err(failed(
             "the directory has no graph file for any target host; add site.yaml, or HOST.yaml for \
              one host",
@@ -415,17 +457,25 @@ fn accept(checked: &Checked, directory: &Directory, json: bool) -> Result<(), Co
     Ok(())
 }
 
-async fn plan(path: &Path, on: &[String], json: bool, connected: &Connected) -> Answer {
-    let directory = source::read(path)?;
+async fn plan(
+    path: &Path,
+    on: &[String],
+    (allow_incomplete, json): (bool, bool),
+    connected: &Connected,
+) -> Answer {
     let known = Known::read(&*connected.store).await?;
+    let source = read_source(path, on, allow_incomplete, &known)?;
     some_host_follows(&known, connected)?;
     let on = chosen(on, &known)?;
-    let (id, _, after) = with_new(&known, &directory, on.clone(), &connected.by);
-    let change = Change { after: &after, new: Some((id, &directory)), lists_changes: true };
+    let (id, _, after) = with_new(&known, &source.directory, on.clone(), &connected.by);
+    let change = Change { after: &after, new: Some((id, &source)), depth: Depth::Changes };
     let checked = check(&*connected.store, &known, change).await?;
-    accept(&checked, &directory, json)?;
+    accept(&checked, &source.directory, json)?;
     tell(&checked.warnings);
-    Ok((show::plan(&known, &checked, path, on.as_deref(), json), 0))
+    let mut flags: String =
+        on.iter().map(|on| format!(" --on {}", show::word(&on.join(",")))).collect();
+    flags += if allow_incomplete { " --allow-incomplete" } else { "" };
+    Ok((show::plan(&known, &checked, path, &flags, json), 0))
 }
 
 /// Returns the command's exit code: [`EXIT_HOSTS`] if any host had a problem, and 0 otherwise.

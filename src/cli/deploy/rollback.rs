@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use super::check::{Change, Checked, check};
+use super::check::{Change, Checked, Depth, check};
 use super::connection::Connected;
 use super::site::{Known, read_deploys};
 use super::wait::wait;
-use super::writer::Writer;
+use super::writer::{Writer, note_failures};
 use super::{Answer, Output, exit_code, failed, now_seconds, show};
 use crate::agent::tell;
 use crate::cli::site::CommandError;
@@ -23,7 +23,8 @@ pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected)
     // deploy 6 by mistake.
     let before = read_deploys(&*connected.store).await?;
     let ids = before.roll_back(to).map_err(failed)?;
-    let (newest, states) = roll_back((&before, &ids), output, connected).await?;
+    let reason = Reason::Asked { to };
+    let (newest, states) = roll_back((&before, &ids), reason, output, connected).await?;
     let text = match output.json {
         true => show::document(&serde_json::json!({
             "v": 1, "rolled_back": ids, "deploy": newest, "hosts": show::states_json(&states),
@@ -33,17 +34,31 @@ pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected)
     Ok((text, exit_code(&states)))
 }
 
+/// Why deploys are rolled back.
+#[derive(Clone, Copy)]
+pub(super) enum Reason {
+    /// The user wants to return to the deploy `to`, or to undo the newest one.
+    Asked { to: Option<u64> },
+    /// A step has failed. The rollback is never refused, because the deploy is known to be bad.
+    FailedStep,
+}
+
 /// Rolls back the deploys `ids`. Fails if the stored deploys have changed since `before` was read.
 /// Returns the newest remaining deploy and the states of the hosts.
 pub(super) async fn roll_back(
     (before, ids): (&Deploys, &[u64]),
+    reason: Reason,
     output: &Output,
     connected: &Connected,
 ) -> Result<(Option<u64>, BTreeMap<HostName, HostState>), CommandError> {
     let writer = Writer::lock(&connected.store, &connected.by).await?;
-    let marked = mark(&writer, (before, ids), connected).await;
+    let marked = mark(&writer, (before, ids), reason, connected).await;
     writer.unlock().await;
     let (known, after, checked) = marked?;
+    tell(&checked.warnings);
+    if !checked.mistakes.is_empty() {
+        tell(format_args!("warning: the earlier deploy has errors now:\n{}", checked.report));
+    }
     let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
     output.progress(format_args!("deploy {}  rolled back\n", ids.join(", ")));
     output.progress(show::dropped(&checked));
@@ -51,7 +66,9 @@ pub(super) async fn roll_back(
         tell("warning: no deploy is left, so the hosts manage nothing until the next deploy\n");
     }
     let (newest, hosts) = (after.newest().map(|(id, _)| id), checked.hosts.into_iter().collect());
-    Ok((newest, wait(&connected.store, (&known, after), &hosts, output.limit()).await))
+    let states = wait(&connected.store, (&known, after), &hosts, output.limit()).await;
+    note_failures(&*connected.store, &known.deploys, &known.states()).await;
+    Ok((newest, states))
 }
 
 /// Marks deploys as rolled back. Returns the cluster's state before the rollback, the deploys after
@@ -59,13 +76,24 @@ pub(super) async fn roll_back(
 async fn mark(
     writer: &Writer,
     (before, ids): (&Deploys, &[u64]),
+    reason: Reason,
     connected: &Connected,
 ) -> Result<(Known, Deploys, Checked), CommandError> {
     let known = Known::read(&*connected.store).await?;
-    if let Some((id, newest)) = known.deploys.newest().filter(|_| known.deploys != *before) {
-        let by = shown(&newest.by);
+    let targets = |all: &Deploys| -> Vec<_> {
+        all.active().map(|(id, record)| (id, record.on.clone())).collect()
+    };
+    if targets(&known.deploys) != targets(before) {
+        let newest = known.deploys.newest().map_or_else(
+            || "no deploy is left".to_owned(),
+            |(id, newest)| format!("the newest deploy is now {id}, by {}", shown(&newest.by)),
+        );
         let why = "somebody else has deployed or rolled back at the same time";
-        return Err(failed(format!("{why}; the newest deploy is now {id}, by {by}")));
+        return Err(failed(format!("{why}; {newest}")));
+    }
+    if let Reason::Asked { to } = reason {
+        let follows = known.hosts.iter().filter(|(_, host)| host.follows());
+        known.deploys.check_return(ids, to, follows.map(|(host, _)| host)).map_err(failed)?;
     }
     let rolled_back = Some(RolledBack { by: connected.by.clone(), at: now_seconds() });
     let mark = |id: &u64| {
@@ -74,8 +102,20 @@ async fn mark(
     };
     let records: Vec<(u64, DeployRecord)> = ids.iter().filter_map(mark).collect();
     let after = known.deploys.with(records.clone());
-    let change = Change { after: &after, new: None, lists_changes: true };
+    let change = Change { after: &after, new: None, depth: Depth::Changes };
     let checked = check(&*connected.store, &known, change).await?;
+    let gets_damaged =
+        known.hosts.iter().filter(|(_, it)| it.follows()).find_map(|(name, host)| {
+            let (id, _) = after.of_host(name).filter(|(id, _)| checked.damaged.contains(id))?;
+            let changes = known.deploys.of_host(name).is_some_and(|(now, _)| now != id);
+            (changes && host.runs() != Some(id)).then_some((name, id))
+        });
+    if let (Reason::Asked { .. }, Some((host, id))) = (reason, gets_damaged) {
+        return Err(failed(format!(
+            "cannot roll back: {host} would get deploy {id}, whose files are damaged; deploy the \
+             files that you want, or name another deploy from `quorate deploy list`"
+        )));
+    }
     writer.records(&records).await?;
     Ok((known, after, checked))
 }

@@ -7,19 +7,23 @@ use std::path::Path;
 use serde_json::{Value as Json, json};
 
 use super::check::Checked;
+use super::now_seconds;
 use super::site::Known;
-use super::{Difference, grouped, now_seconds};
-use crate::agent::tell;
+use crate::agent::{status, tell};
 use crate::cli::site::table;
 use crate::cluster::time;
-use crate::deploy::Deploys;
-use crate::deploy::progress::HostState;
-use crate::ident::{HostName, shown};
+use crate::deploy::preview::Difference;
+use crate::deploy::progress::{self, HostState, grouped};
+use crate::ident::{HostName, shown, shown_up_to};
 
 /// The width of the first column.
 const COLUMN: usize = 8;
 /// Upload progress is shown only for deploys that are larger than this many bytes.
 const LARGE: usize = 2 << 20;
+/// How many failed hosts the list of deploys names.
+const NAMED: usize = 3;
+/// The maximum length of the last column in the list of deploys, in characters.
+const MESSAGE_MAX: usize = 200;
 
 pub(super) fn document(document: &Json) -> String {
     format!("{document}\n")
@@ -33,6 +37,12 @@ pub(super) fn names(hosts: &[HostName]) -> String {
     hosts.iter().map(HostName::as_str).collect::<Vec<_>>().join(", ")
 }
 
+/// Quotes a text for a shell, if it needs that.
+pub(super) fn word(text: &str) -> String {
+    let is_plain = text.chars().all(|c| c.is_alphanumeric() || "/._-,=+@:".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
 /// Shows how much of a large directory has been uploaded.
 pub(super) fn progress(bytes: usize, all: usize) {
     if all > LARGE && std::io::stderr().is_terminal() {
@@ -44,7 +54,10 @@ pub(super) fn progress(bytes: usize, all: usize) {
 /// Formats the states of hosts. Hosts in the same state share a line.
 pub(super) fn states(states: &BTreeMap<HostName, HostState>, newest: Option<u64>) -> String {
     let text = |state: &HostState| match state {
-        HostState::Converged(None) if newest.is_none() => "waiting for a deploy".to_owned(),
+        HostState::Converged(None, problem) if newest.is_none() => {
+            let but = problem.as_ref().map(|it| format!(", but {}", progress::describe(it)));
+            format!("waiting for a deploy{}", but.unwrap_or_default())
+        }
         state => state.text(newest),
     };
     let rows = states.iter().map(|(host, state)| (host.to_string(), text(state)));
@@ -54,7 +67,11 @@ pub(super) fn states(states: &BTreeMap<HostName, HostState>, newest: Option<u64>
 pub(super) fn states_json(states: &BTreeMap<HostName, HostState>) -> Json {
     let one = |(host, state): (&HostName, &HostState)| {
         let text = state.text(None);
-        json!({"host": host.as_str(), "state": state.word(), "text": text})
+        let mut entry = json!({"host": host.as_str(), "state": state.word(), "text": text});
+        if let HostState::Converged(_, Some(problem)) | HostState::OwnFile(Some(problem)) = state {
+            entry["problem"] = json!(problem);
+        }
+        entry
     };
     states.iter().map(one).collect()
 }
@@ -81,7 +98,13 @@ pub(super) fn status(known: &Known, json: bool) -> String {
     row(&format!("deploy {id}"), &about) + &self::states(&states, Some(id))
 }
 
-pub(super) fn list(deploys: &Deploys, json: bool) -> String {
+pub(super) fn list(known: &Known, json: bool) -> String {
+    let failing = progress::failures(&known.states(), &known.deploys).into_iter();
+    let deploys = known.deploys.with(failing.filter_map(|(id, hosts)| {
+        let mut record = known.deploys.get(id)?.clone();
+        record.failed.extend(hosts);
+        Some((id, record))
+    }));
     if json {
         let one = |(id, record)| json!({"id": id, "record": record});
         let all: Vec<Json> = deploys.iter().rev().map(one).collect();
@@ -97,12 +120,16 @@ pub(super) fn list(deploys: &Deploys, json: bool) -> String {
             format!("({}{commit}{changed})", branch.unwrap_or_default())
         });
         let back = record.rolled_back.as_ref().map(|back| format!("rolled back by {};", back.by));
-        let words = [back, record.message.clone(), git].into_iter().flatten();
+        let failed = (!record.failed.is_empty()).then(|| {
+            let first: Vec<&str> = record.failed.iter().take(NAMED).map(String::as_str).collect();
+            let more = if record.failed.len() > NAMED { " and more" } else { "" };
+            format!("failed on {}{more};", first.join(","))
+        });
+        let words = [failed, back, record.message.clone(), git].into_iter().flatten();
         let message = words.collect::<Vec<_>>().join(" ").trim_end_matches(';').to_owned();
         let (at, files) = (time::date_to_minute(record.at), record.files.to_string());
-        rows.push(
-            [id.to_string(), at, record.by.clone(), files, on, message].map(|text| shown(&text)),
-        );
+        let message = shown_up_to(&message, MESSAGE_MAX);
+        rows.push([id.to_string(), at, shown(&record.by), files, shown(&on), message]);
     }
     match rows.len() {
         1 => "nothing was deployed yet\n".to_owned(),
@@ -149,7 +176,8 @@ fn change_lines(groups: &[(String, Vec<[String; 3]>)]) -> String {
 
 /// Lists the resources that a rollback removes or stops managing.
 pub(super) fn dropped(checked: &Checked) -> String {
-    let gone = |what: &Difference| matches!(what, Difference::Dropped | Difference::Removed);
+    use Difference::{Deleted, Dropped, Removed};
+    let gone = |what: &Difference| matches!(what, Dropped | Removed | Deleted { .. });
     change_lines(&changes(checked, gone))
 }
 
@@ -157,7 +185,7 @@ pub(super) fn plan(
     known: &Known,
     checked: &Checked,
     path: &Path,
-    on: Option<&[String]>,
+    flags: &str,
     json: bool,
 ) -> String {
     let newest = known.deploys.newest().map(|(id, _)| id);
@@ -189,8 +217,8 @@ pub(super) fn plan(
     }
     if !groups.is_empty() {
         let newest = newest.unwrap_or_default();
-        let on = on.map(|on| format!(" --on {}", on.join(","))).unwrap_or_default();
-        let next = format!("quorate deploy --after {newest}{on} {}", path.display());
+        let next =
+            format!("quorate deploy --after {newest}{flags} {}", word(&path.display().to_string()));
         text.push_str(&format!(
             "to apply this plan (fails if someone else deploys first): {next}\n"
         ));
@@ -202,9 +230,8 @@ pub(super) fn plan(
 /// function reads the current command line of the agent in `state_dir`. It then replaces
 /// `yaml FILE` with the subcommand `empty`. Join tokens are left out.
 pub(super) fn start_line(state_dir: &Path) -> Option<String> {
-    use crate::agent::requests::socket::{Topic, ask};
-    let status: Json = serde_json::from_str(&ask(state_dir, Topic::Status).ok()?).ok()?;
-    let line = std::fs::read(format!("/proc/{}/cmdline", status["pid"].as_u64()?)).ok()?;
+    let pid = status::ask(state_dir).ok()?.pid;
+    let line = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     let words =
         line.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned());
     let words: Vec<String> = words.filter(|word| !word.is_empty()).collect();

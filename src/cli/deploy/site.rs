@@ -16,7 +16,7 @@ use crate::exchange::site::hosts::{SiteRecords, hosts_prefix};
 use crate::exchange::site::policy;
 use crate::exchange::{Exports, Site};
 use crate::ident::HostName;
-use crate::store::{Compare, Entry, Snapshot, Store, StoreError};
+use crate::store::{Compare, Entry, Rejection, Snapshot, Store, StoreError};
 
 /// The deploys and the hosts of a cluster at one moment.
 pub(super) struct Known {
@@ -27,6 +27,8 @@ pub(super) struct Known {
     /// The cluster's settings: host labels, decommissioned hosts and the export policy.
     pub(super) site: Arc<Site>,
     pub(super) exports: Exports,
+    /// Hosts that have received all of `exports` report this digest.
+    pub(super) digest: String,
 }
 
 impl Known {
@@ -41,19 +43,20 @@ impl Known {
         let mut next = || snapshots.next().unwrap_or_default();
         let site = site_of(site.map(|_| next()));
         let mut hosts = hosts_of(hosts.map(|_| next()));
-        let exports = exchange::exports_of(exchange::export_prefixes().map(|_| next()));
+        let roster = exchange::roster_of(exchange::export_prefixes().map(|_| next()));
+        let (exports, digest) = (roster.exports(), roster.digest());
         let records = next().entries;
         for host in site.hosts.keys() {
             hosts.entry(host.clone()).or_default();
         }
         hosts.retain(|host, _| !site.is_decommissioned(host));
-        Ok(Known { deploys: Deploys::new(&records), records, hosts, site, exports })
+        Ok(Known { deploys: Deploys::new(&records), records, hosts, site, exports, digest })
     }
 
     /// Returns conditions for a transaction. They fail if a deploy was added or modified after
     /// `self` was read.
     pub(super) fn unchanged(&self) -> Vec<Compare> {
-        let next = BTreeSet::from([self.deploys.next_id([]), self.deploys.next_id(self.running())]);
+        let next = BTreeSet::from([self.deploys.next_id([]), self.next_id()]);
         let missing = next.into_iter().map(|id| Compare::Missing(deploy::key(id)));
         let same = self.records.iter().map(|one| Compare::Revision(one.key.clone(), one.revision));
         missing.chain(same).collect()
@@ -64,9 +67,15 @@ impl Known {
         self.hosts.values().filter_map(KnownHost::runs).collect()
     }
 
+    /// The number for a new deploy. A host does not try a number again that it has rejected.
+    pub(super) fn next_id(&self) -> u64 {
+        let rejected = self.hosts.values().filter_map(KnownHost::rejects);
+        self.deploys.next_id(self.running().into_iter().chain(rejected))
+    }
+
     /// The states of all hosts.
     pub(super) fn states(&self) -> BTreeMap<HostName, HostState> {
-        progress::states(&self.hosts, &self.deploys)
+        progress::states(&self.hosts, &self.deploys, Some(&self.digest))
     }
 }
 
@@ -118,25 +127,23 @@ pub(super) fn update_host(
     }
 }
 
-/// Reads the files of a deploy.
+/// Reads the files of a deploy. The inner error says why they are missing or damaged.
 pub(super) async fn read_directory(
     store: &dyn Store,
     deploys: &Deploys,
     id: u64,
-) -> Result<Directory, CommandError> {
-    let failed = |why: &dyn std::fmt::Display| CommandError::failed(format!("deploy {id}: {why}"));
-    let record = deploys
-        .get(id)
-        .ok_or_else(|| failed(&"it does not exist; `quorate deploy list` shows all deploys"))?;
+) -> Result<Result<Directory, String>, CommandError> {
+    let Some(record) = deploys.get(id) else {
+        return Ok(Err("it does not exist; `quorate deploy list` shows all deploys".to_owned()));
+    };
     let deploy = RunningDeploy { id, sha256: record.sha256.clone() };
-    let directory = fetch(store, &deploy, record).await.map_err(silent)?;
-    directory.map_err(|why| failed(&why))
+    fetch(store, &deploy, record).await.map_err(silent)
 }
 
 /// Converts a store error to a command error, and adds the next step for the user.
 pub(super) fn silent(error: StoreError) -> CommandError {
     let next = match &error {
-        StoreError::Refused(why) if why.contains("permission denied") => {
+        StoreError::Refused(Rejection::PermissionDenied(_)) => {
             "; run this on a voter, or with a token from `quorate cluster token --deployer`"
         }
         StoreError::Unavailable(_) => "; see `quorate cluster status`",

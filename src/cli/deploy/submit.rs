@@ -6,19 +6,20 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 
-use super::check::{Change, Checked, check};
+use super::check::{Change, Checked, Depth, check};
 use super::connection::Connected;
 use super::site::{Known, read_deploys};
+use super::source::Source;
 use super::wait::wait;
 use super::writer::{self, Upload, Writer};
 use super::{
-    Answer, EXIT_HOSTS, Output, Submit, accept, chosen, exit_code, failed, rollback, show,
-    some_host_follows, source, with_new,
+    Answer, EXIT_HOSTS, Output, Submit, accept, chosen, exit_code, failed, read_source, rollback,
+    show, some_host_follows, source, with_new,
 };
 use crate::agent::tell;
 use crate::cli::site::CommandError;
-use crate::deploy::progress::HostState;
-use crate::deploy::{self, Checkout, DeployRecord, Deploys, Directory, Submission};
+use crate::deploy::progress::{HostState, KnownHost};
+use crate::deploy::{self, Changes, Checkout, DeployRecord, Deploys, Submission};
 use crate::ident::{HostName, shown};
 
 pub(super) async fn run(
@@ -33,37 +34,57 @@ pub(super) async fn run(
                 .to_owned();
         return Err(CommandError { code: crate::cli::EXIT_USAGE, sentence });
     }
-    let directory = source::read(path)?;
     let folder = path.to_owned();
     let git = tokio::task::spawn_blocking(move || source::checkout(&folder));
     let known = Known::read(&*connected.store).await?;
+    let source = read_source(path, &submit.on, submit.allow_incomplete, &known)?;
     some_host_follows(&known, connected)?;
     let (on, steps) = (chosen(&submit.on, &known)?, std::mem::take(&mut submit.steps));
     let git = git.await.ok().flatten();
-    let new = NewDeploy { directory, on, submit, git, output, connected };
+    let new = NewDeploy { source, on, submit, git, output, connected };
     if let Submission::Nothing(_) = new.submission(&known)? {
         return Ok(new.apply(known).await?.answer(output));
     }
-    let checked = new.check(&known).await?;
+    let is_same = |(_, it): &(u64, &DeployRecord)| it.sha256 == new.source.directory.sha256();
+    let begun = known.deploys.newest().filter(is_same);
+    let depth = match steps.is_empty() {
+        true => Depth::Mistakes,
+        false => Depth::Steps { begun: begun.map(|(id, _)| id) },
+    };
+    let checked = new.check(&known, depth).await?;
     tell(&checked.warnings);
     if new.git.is_some() {
         warn_about_lost_work(path, &known);
     }
     let hosts = show::names(&checked.hosts);
-    output.progress(format_args!("checked   {}, no errors for {hosts}\n", new.directory));
+    output.progress(format_args!("checked   {}, no errors for {hosts}\n", new.source.directory));
     if steps.is_empty() {
         return Ok(new.apply(known).await?.answer(output));
     }
-    let is_reporting = |host: &HostName| known.hosts.get(host).is_some_and(|it| it.is_reporting());
-    // With `--steps`, a few hosts get the deploy first, as a test. If the deploy has no graph file
-    // for a host, that host cannot test the deploy. Leave such hosts out.
-    let hosts = checked.hosts.into_iter().filter(|host| new.directory.graph_file(host).is_some());
-    let online: Vec<HostName> = hosts.filter(is_reporting).collect();
-    let begun = known.deploys.newest().map(|(_, record)| record);
-    let begun = begun.filter(|record| record.sha256 == new.directory.sha256());
+    let begun = begun.map(|(_, record)| record);
     begun.map_or(Ok(()), |begun| may_continue(begun, &known))?;
-    let stages = deploy::stages(&steps, online, begun).map_err(failed)?;
+    let mut tries = checked.tries;
+    let targets = checked.hosts.into_iter().filter_map(|host| tries.remove_entry(&host));
+    let (online, offline) = targets.partition(|(host, _)| known.hosts[host].is_reporting());
+    let stages = deploy::stages(&steps, &online, begun).map_err(failed)?;
+    if stages.last() == Some(&None) {
+        warn_about_untried(&online, &offline);
+    }
     new.apply_in_stages(stages).await
+}
+
+/// Warns if the last step gives an offline host a change that no online host can try.
+fn warn_about_untried(online: &BTreeMap<HostName, Changes>, offline: &BTreeMap<HostName, Changes>) {
+    let tried: Changes = online.values().flatten().cloned().collect();
+    let untried = offline.iter().filter(|(_, changes)| !changes.is_subset(&tried));
+    let hosts: Vec<HostName> = untried.map(|(host, _)| host.clone()).collect();
+    if !hosts.is_empty() {
+        tell(format_args!(
+            "warning: no step can try the changes for {}: an offline host applies them when it \
+             returns\n",
+            show::names(&hosts)
+        ));
+    }
 }
 
 /// Checks whether an unfinished deploy with `--steps` may continue. Fails if a host got the deploy
@@ -82,7 +103,7 @@ fn may_continue(begun: &DeployRecord, known: &Known) -> Result<(), CommandError>
 
 /// A directory to deploy, with the options of the command.
 struct NewDeploy<'a> {
-    directory: Directory,
+    source: Source,
     on: Option<Vec<String>>,
     submit: Submit,
     git: Option<Checkout>,
@@ -103,7 +124,7 @@ impl Applied {
     /// if a host has converged but runs an older deploy. In that case, somebody has rolled back the
     /// new deploy.
     fn exit_code(&self) -> u8 {
-        let is_undone = |state| matches!(state, &HostState::Converged(id) if id < Some(self.id));
+        let is_undone = |state| matches!(state, &HostState::Converged(id, _) if id < Some(self.id));
         if self.states.values().any(is_undone) { EXIT_HOSTS } else { exit_code(&self.states) }
     }
 
@@ -132,9 +153,22 @@ impl Applied {
 impl NewDeploy<'_> {
     fn submission(&self, known: &Known) -> Result<Submission, CommandError> {
         let terms = (self.submit.again, self.submit.after);
-        let submission = known.deploys.submit(self.directory.sha256(), self.on.as_deref(), terms);
+        let submission =
+            known.deploys.submit(self.source.directory.sha256(), self.on.as_deref(), terms);
         let is_rejected = |id| known.hosts.values().any(|host| host.rejects() == Some(id));
+        // After a restore, a host keeps its lost deploy until one with a higher number targets it.
+        let is_outrun = |id: u64| {
+            let on = DeployRecord { on: self.on.clone(), ..DeployRecord::new("", 0, 0, "", 0) };
+            let targets = known.hosts.iter().filter(|(name, _)| on.is_for(name)).map(|(_, it)| it);
+            let lost = |host: &KnownHost| host.lost_deploy(&known.deploys);
+            let mut lost = targets.filter(|host| host.follows()).filter_map(lost).peekable();
+            let numbers = id..lost.peek().map_or(id, |_| known.next_id());
+            lost.any(|lost| numbers.contains(&lost))
+        };
         Ok(match submission.map_err(failed)? {
+            Submission::Nothing(id) | Submission::Extend(id, _) if is_outrun(id) => {
+                Submission::Store
+            }
             // A host has rejected this deploy, and the user passed `--again`. Submitting the same
             // deploy number would not make the host try again. So store the files under a new
             // number.
@@ -148,12 +182,12 @@ impl NewDeploy<'_> {
     }
 
     /// Compiles the graph that each host would get from this deploy. Fails if there is a mistake.
-    async fn check(&self, known: &Known) -> Result<Checked, CommandError> {
-        let (id, _, after) = with_new(known, &self.directory, self.on.clone(), &self.connected.by);
-        let change =
-            Change { after: &after, new: Some((id, &self.directory)), lists_changes: false };
+    async fn check(&self, known: &Known, depth: Depth) -> Result<Checked, CommandError> {
+        let (id, _, after) =
+            with_new(known, &self.source.directory, self.on.clone(), &self.connected.by);
+        let change = Change { after: &after, new: Some((id, &self.source)), depth };
         let checked = check(&*self.connected.store, known, change).await?;
-        accept(&checked, &self.directory, self.output.json)?;
+        accept(&checked, &self.source.directory, self.output.json)?;
         Ok(checked)
     }
 
@@ -168,7 +202,11 @@ impl NewDeploy<'_> {
         });
         let is_meant = |host: &&HostName| deploys.get(id).is_some_and(|one| one.is_for(host));
         let hosts = known.hosts.keys().filter(is_meant).cloned().collect();
-        let states = wait(store, (&known, deploys), &hosts, self.output.limit()).await;
+        let states = wait(store, (&known, deploys.clone()), &hosts, self.output.limit()).await;
+        if is_new {
+            writer::note_failures(&**store, &known.deploys, &known.states()).await;
+            writer::note_failures(&**store, &deploys, &states).await;
+        }
         if is_new && let Err(error) = writer::clean(store, by, &known).await {
             tell(format_args!("warning: old deploys were not removed: {}\n", error.sentence));
         }
@@ -200,7 +238,7 @@ impl NewDeploy<'_> {
         // has deployed in the meantime, check the files again.
         if read_deploys(&*self.connected.store).await? != known.deploys {
             *known = Known::read(&*self.connected.store).await?;
-            self.check(known).await?;
+            self.check(known, Depth::Mistakes).await?;
         }
         let (id, upload) = self.upload(known)?;
         if let Some(upload) = &upload {
@@ -217,9 +255,9 @@ impl NewDeploy<'_> {
             Submission::Extend(id, record) => (id, *record, &[][..]),
             Submission::Store => {
                 let (id, record, _) =
-                    with_new(known, &self.directory, self.on.clone(), &self.connected.by);
+                    with_new(known, &self.source.directory, self.on.clone(), &self.connected.by);
                 let (message, git) = (self.submit.message.clone(), self.git.clone());
-                (id, DeployRecord { message, git, ..record }, self.directory.data())
+                (id, DeployRecord { message, git, ..record }, self.source.directory.data())
             }
         };
         record.return_after = self.submit.return_after.or(record.return_after);
@@ -244,7 +282,7 @@ impl NewDeploy<'_> {
             // Every selected host must have converged, or the stage fails. Even an offline host
             // makes the stage fail, because that host has not tested the deploy.
             let is_untested = applied.states.iter().any(|(host, state)| {
-                !matches!(state, HostState::Converged(_)) && selected.contains(&host.to_string())
+                !matches!(state, HostState::Converged(..)) && selected.contains(&host.to_string())
             });
             if is_untested || applied.exit_code() != 0 {
                 return self.undo(&applied).await.map_err(|error| unfinished(applied.id, &error));
@@ -264,7 +302,7 @@ impl NewDeploy<'_> {
     /// exports. Collecting these old exports can cause errors.
     async fn apply_stage(&self) -> Result<Applied, CommandError> {
         let known = Known::read(&*self.connected.store).await?;
-        self.check(&known).await?;
+        self.check(&known, Depth::Mistakes).await?;
         self.apply(known).await
     }
 
@@ -277,7 +315,9 @@ impl NewDeploy<'_> {
             return Err(failed("somebody else has deployed or rolled back at the same time"));
         }
         let ids = [stage.id];
-        let (_, states) = rollback::roll_back((&before, &ids), self.output, self.connected).await?;
+        let reason = rollback::Reason::FailedStep;
+        let (_, states) =
+            rollback::roll_back((&before, &ids), reason, self.output, self.connected).await?;
         if !self.output.json {
             return Ok((show::states(&states, None), EXIT_HOSTS));
         }

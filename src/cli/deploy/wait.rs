@@ -21,6 +21,8 @@ use crate::store::{Change, Store};
 const PROGRESS: Duration = Duration::from_secs(1);
 /// How long to wait for the first report of an agent. An agent with `--noop` never reports.
 const SILENCE: Duration = Duration::from_secs(5);
+/// How long the store may take for the last request, after the time limit has passed.
+const LAST_LOOK: Duration = Duration::from_secs(2);
 
 type Hosts = BTreeMap<HostName, KnownHost>;
 
@@ -44,13 +46,23 @@ pub(super) async fn wait(
     let (mut hosts, mut tick) = (before.hosts.clone(), PROGRESS);
     loop {
         hosts.retain(|host, _| awaited.contains(host));
-        let states = progress::states_since(&before.hosts, &hosts, &deploys);
+        let states = progress::states_since(&before.hosts, &hosts, &deploys, None);
         let pending = states.iter().filter(|(_, state)| match state {
             HostState::Silent => start.elapsed() < SILENCE,
-            state => **state == HostState::Busy,
+            state => matches!(state, HostState::Busy(_)),
         });
         let pending: Vec<&str> = pending.map(|(host, _)| host.as_str()).collect();
-        let Some(left) = limit.checked_sub(start.elapsed()) else { return states };
+        let Some(left) = limit.checked_sub(start.elapsed()) else {
+            // Find out which hosts lag behind with the exports, so that the others are not blamed.
+            let is_vague = states.values().any(|state| *state == HostState::Busy(None));
+            if is_vague
+                && !limit.is_zero()
+                && let Ok(Ok(now)) = timeout(LAST_LOOK, Known::read(&**store)).await
+            {
+                return progress::states_since(&before.hosts, &hosts, &deploys, Some(&now.digest));
+            }
+            return states;
+        };
         if pending.is_empty() {
             // `Kept` means that a host's current deploy is missing from `deploys`. But that deploy
             // may be so new that the etcd watch has not reported it yet. So read the deploys again.

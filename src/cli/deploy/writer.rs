@@ -4,6 +4,7 @@
 //! takes the deploy lock, which is a key with a lease. Each transaction checks that the command
 //! still holds the lock.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -13,8 +14,9 @@ use tokio::task::AbortHandle;
 use super::site::{Known, read_deploys, silent};
 use crate::agent::tell;
 use crate::cli::site::CommandError;
-use crate::deploy::{self, DeployRecord, PIECE_BYTES};
-use crate::ident::shown;
+use crate::deploy::progress::{self, HostState};
+use crate::deploy::{self, DeployRecord, Deploys, PIECE_BYTES};
+use crate::ident::{HostName, shown};
 use crate::store::{Change, Compare, LeaseId, Op, Snapshot, Store, StoreError, Txn};
 
 /// If a command is killed, its lock expires after this time.
@@ -28,6 +30,8 @@ const RENEWAL: Duration = Duration::from_secs(10);
 const PIECES: usize = 2;
 /// The maximum number of conditions or deletions in one transaction. etcd allows 128.
 const OPERATIONS: usize = 100;
+/// The maximum number of failed hosts that a record names. Every host reads every record.
+const FAILED_MAX: usize = 20;
 
 /// Identifies the command that holds the lock. Stored as the value of the lock key.
 #[derive(Serialize, Deserialize)]
@@ -215,6 +219,28 @@ impl Upload<'_> {
 
 fn put_record(id: u64, record: &DeployRecord) -> Op {
     Op::Put { key: deploy::key(id), value: record.encode(), lease: None }
+}
+
+/// Notes in the record of each deploy on which hosts it has failed, for `quorate deploy list`. The
+/// note is only for display, so an error or a concurrent change of the record ends the attempt.
+pub(super) async fn note_failures(
+    store: &dyn Store,
+    deploys: &Deploys,
+    states: &BTreeMap<HostName, HostState>,
+) {
+    for (id, hosts) in progress::failures(states, deploys) {
+        let key = deploy::key(id);
+        let note = async {
+            let entry = store.range(&key).await.ok()?.entries.pop()?;
+            let mut record = DeployRecord::decode(&entry.value)?;
+            let room = FAILED_MAX.saturating_sub(record.failed.len());
+            record.failed.extend(hosts.into_iter().take(room));
+            let when = vec![Compare::Revision(key.clone(), entry.revision)];
+            let txn = Txn { when, then: vec![put_record(id, &record)] };
+            (room > 0).then(|| store.txn(txn))?.await.ok()
+        };
+        drop(tokio::time::timeout(RELEASE, note).await);
+    }
 }
 
 /// Removes old deploys and the data of interrupted uploads. If another command holds the deploy

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::Serialize;
-use serde_json::Value as Json;
 
 use super::{Listing, counted, request_listing};
 use crate::agent::requests::socket::Topic;
+use crate::agent::status::Status;
 use crate::cli::agents::Which;
 use crate::cli::check::{self, Checked};
 use crate::cli::site::{CommandError, ask, document};
@@ -39,9 +39,11 @@ pub(super) fn run(which: &Which, file: &Path, json: bool) -> Result<String, Comm
     }
     let program = program.ok_or_else(CommandError::already_printed)?;
     let status = which.answer(Topic::Status).map_err(CommandError::failed)?;
-    let status: Json = serde_json::from_str(&status).map_err(|_| CommandError::unexpected())?;
-    let host = status["host"].as_str().ok_or_else(CommandError::unexpected)?;
-    let host = HostName::parse(host).map_err(|why| CommandError::failed(why.to_string()))?;
+    let host = Status::parse(&status).unwrap_or_default().host;
+    if host.is_empty() {
+        return Err(CommandError::unexpected());
+    }
+    let host = HostName::parse(&host).map_err(|why| CommandError::failed(why.to_string()))?;
     let Answer::Policy(view) = ask(which, &Request::Policy)? else {
         return Err(CommandError::unexpected());
     };

@@ -13,6 +13,10 @@ use crate::cluster::tls::{Files, names};
 /// How many characters of the instance ID are in a member's name.
 const INSTANCE: usize = 8;
 
+/// etcd trims the log in its memory after this many writes, and then keeps this many entries. An
+/// entry can be 500 KiB of a deploy. A member that misses more entries gets the whole database.
+const LOG_ENTRIES: &str = "250";
+
 /// A version of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
@@ -72,7 +76,19 @@ impl Version {
         if let Some(step) = step.filter(|step| last < *step) {
             return Some(format!("{}.{} (at least {step})", was.0, was.1));
         }
-        (has != (was.0, was.1 + 1)).then(|| format!("{}.{}", was.0, was.1 + 1))
+        let next = was.1.saturating_add(1);
+        (has != (was.0, next)).then(|| format!("{}.{next}", was.0))
+    }
+
+    /// Whether this etcd checks permissions inside nested transactions. CVE-2026-33343 and a
+    /// related fault were fixed completely in 3.4.44, 3.5.30 and 3.6.11.
+    pub fn enforces_permissions(self) -> bool {
+        match (self.major, self.minor) {
+            (3, 4) => self.patch >= 44,
+            (3, 5) => self.patch >= 30,
+            (3, 6) => self.patch >= 11,
+            release => release > (3, 6),
+        }
     }
 
     /// Reads the first line that `etcd --version` prints.
@@ -103,6 +119,8 @@ pub enum Mode {
 pub struct Child<'a> {
     /// The identity of the host.
     pub identity: &'a StateIdentity,
+    /// The version of the etcd program.
+    pub version: Option<Version>,
     /// Whether etcd creates a new cluster or becomes part of an existing one.
     pub mode: Mode,
     /// Whether etcd itself checks membership changes (`--strict-reconfig-check`). With this check,
@@ -164,6 +182,20 @@ pub fn is_member_name(name: &str) -> bool {
     })
 }
 
+/// Returns the environment variable that limits the log entries in etcd's memory, and its value.
+/// Older versions have no such setting, and always keep at least 5,000 entries.
+///
+/// The setting is passed as a variable because etcd 3.5 does not document it. etcd ignores an
+/// unknown variable, but does not start with an unknown flag.
+pub fn catch_up_variable(version: Option<Version>) -> Option<(&'static str, &'static str)> {
+    let Version { major, minor, patch } = version?;
+    match (major, minor, patch) {
+        found if found < (3, 5, 16) => None,
+        (3, 5, _) => Some(("ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES", LOG_ENTRIES)),
+        _ => Some(("ETCD_SNAPSHOT_CATCHUP_ENTRIES", LOG_ENTRIES)),
+    }
+}
+
 /// Returns the arguments for etcd.
 pub fn arguments(child: &Child<'_>) -> Vec<String> {
     let name = member_name(child.identity);
@@ -201,7 +233,7 @@ pub fn arguments(child: &Child<'_>) -> Vec<String> {
         ("auto-compaction-retention", "1h"),
         ("max-txn-ops", "512"),
         ("grpc-keepalive-min-time", "1s"),
-        ("snapshot-count", "10000"),
+        ("snapshot-count", catch_up_variable(child.version).map_or("10000", |_| LOG_ENTRIES)),
     ]
     .iter()
     .map(|(flag, value)| format!("--{flag}={value}"))
@@ -267,6 +299,7 @@ mod tests {
         let clients = ["http://10.0.0.1:2379".to_owned()];
         arguments(&Child {
             identity,
+            version: None,
             mode,
             strict: false,
             quota: 2_147_483_648,
@@ -318,6 +351,7 @@ mod tests {
         let urls = ["https://h1:1".to_owned()];
         let said = arguments(&Child {
             identity: &identity,
+            version: None,
             mode: Mode::New,
             strict: false,
             data_dir: "/s/etcd",
@@ -387,6 +421,7 @@ mod tests {
             ("3.7.1", "3.6.10", false),
             ("3.7.1", "3.6.11", true),
             ("3.7.1", "3.5.30", false),
+            ("4.0.0", "3.65535.0", false),
         ] {
             assert_eq!(v(joiner).may_join(v(oldest)), may, "{joiner} joins {oldest}");
         }
@@ -405,5 +440,21 @@ mod tests {
         assert!(keeps_variable("PATH"));
         assert!(!keeps_variable("ETCD_NAME"));
         assert!(!keeps_variable("ETCD_SNAPSHOT_COUNT"));
+    }
+
+    #[test]
+    fn only_versions_with_all_fixes_enforce_permissions() {
+        let is_fixed = |text| Version::parse(text).unwrap().enforces_permissions();
+        assert!(["3.4.44", "3.5.30", "3.6.11", "3.7.0", "4.0.0"].into_iter().all(is_fixed));
+        let unfixed = ["3.3.50", "3.4.23", "3.4.43", "3.5.0", "3.5.29", "3.6.0", "3.6.10"];
+        assert!(!unfixed.into_iter().any(is_fixed));
+    }
+
+    #[test]
+    fn log_in_memory_is_limited_where_etcd_allows_it() {
+        let name = |text| catch_up_variable(Version::parse(text)).map(|(name, _)| name);
+        assert_eq!((name("3.4.44"), name("3.5.13")), (None, None));
+        assert_eq!(name("3.5.16"), Some("ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES"));
+        assert_eq!(name("3.6.0"), Some("ETCD_SNAPSHOT_CATCHUP_ENTRIES"));
     }
 }

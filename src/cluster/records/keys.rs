@@ -144,9 +144,11 @@ impl PerHost {
         format!("{PREFIX}{}/{}", self.word(), encode_segment(host))
     }
 
-    /// The host that a key belongs to.
+    /// The host that a key belongs to. Returns `None` for a name with control characters, which no
+    /// host can have.
     pub fn host(self, key: &str) -> Option<String> {
-        crate::ident::decode_segment(key.strip_prefix(&self.all())?)
+        let host = crate::ident::decode_segment(key.strip_prefix(&self.all())?)?;
+        (!host.contains(char::is_control)).then_some(host)
     }
 }
 
@@ -523,6 +525,7 @@ mod tests {
             assert_eq!(PerHost::Host.host(&key), None);
         }
         assert_eq!(PerHost::Host.of("h1"), "/quorate/1/host/h1");
+        assert_eq!(PerHost::Host.host(&PerHost::Host.of("h1\u{1b}[2J\n")), None);
     }
 
     #[test]

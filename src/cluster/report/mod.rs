@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::etcd::flags::Version;
 use super::leader::explanation::{Explanation, WaitingHost};
 use super::member_id::{parse_id, show_id};
 use super::records::keys;
@@ -74,6 +75,26 @@ pub struct Cluster {
     /// A summary of what the hosts may write to the store. `None` while authentication is disabled.
     #[serde(default)]
     pub protected: Option<String>,
+    /// The members whose etcd is not known to enforce permissions. Empty while authentication is
+    /// disabled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unfixed: Vec<String>,
+}
+
+/// Returns a warning if the etcd of a member lets hosts bypass their permissions.
+pub fn permission_warning(hosts: &[HostReport]) -> Option<String> {
+    let name = |host: &HostReport| match host.etcd_version() {
+        Some(version) => format!("{} (etcd {version})", host.host),
+        None => format!("{} (unknown etcd)", host.host),
+    };
+    let names: Vec<String> = hosts.iter().filter(|host| host.is_unfixed()).map(name).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "because of CVE-2026-33343, any host may be able to bypass its permissions through {}; \
+             install etcd 3.4.44, 3.5.30, 3.6.11 or a later patch release on every member",
+            names.join(", ")
+        )
+    })
 }
 
 /// The part of the status report that describes one host.
@@ -89,6 +110,20 @@ pub struct HostReport {
     pub member: Option<MemberReport>,
     /// Remarks that explain the host's role, for example why it is not a voter yet.
     pub why: Vec<String>,
+}
+
+impl HostReport {
+    /// The version of the running etcd. If it does not say, the version that its agent has found.
+    fn etcd_version(&self) -> Option<Version> {
+        let running = self.member.as_ref().and_then(|member| member.health.as_ref());
+        let running = running.and_then(|health| Version::parse(&health.version));
+        running.or_else(|| Version::parse(self.agent.as_ref()?.etcd.as_deref()?))
+    }
+
+    /// Whether the host is a member whose etcd is not known to enforce permissions.
+    fn is_unfixed(&self) -> bool {
+        self.member.is_some() && !self.etcd_version().is_some_and(Version::enforces_permissions)
+    }
 }
 
 /// The part of the status report that describes the agent on one host.
@@ -192,6 +227,10 @@ fn cluster(facts: &Facts<'_>, view: &ClusterView) -> Cluster {
     let votes = view.votes();
     let readable = facts.records.is_some();
     let unread = "the store does not answer, so only etcd members are shown".to_owned();
+    let hosts = hosts(facts, view, &records);
+    let protected = protected(view, &records, &hosts);
+    let unfixed = hosts.iter().filter(|host| protected.is_some() && host.is_unfixed());
+    let unfixed = unfixed.map(|host| host.host.clone()).collect();
     Cluster {
         uuid: view.uuid.clone(),
         created: records.cluster.as_ref().map(|one| one.created),
@@ -204,18 +243,22 @@ fn cluster(facts: &Facts<'_>, view: &ClusterView) -> Cluster {
         leader: view.leader.clone(),
         decides: records.controller.as_ref().map(|one| one.record.host.clone()),
         pending: records.change.as_ref().map(|one| one.record.clone()),
-        hosts: hosts(facts, view, &records),
+        hosts,
         note: view.note.clone().or_else(|| (!readable).then_some(unread)),
         readable,
-        protected: protected(view, &records),
+        protected,
+        unfixed,
     }
 }
 
 /// Describes what the hosts may write to the store. Returns `None` if authentication is disabled.
 /// Members may write everything: they have etcd's data and the CA's key, so they could bypass any
 /// limit.
-fn protected(view: &ClusterView, records: &Records) -> Option<String> {
+fn protected(view: &ClusterView, records: &Records, hosts: &[HostReport]) -> Option<String> {
     records.auth.as_ref().filter(|auth| auth.on)?;
+    if let Some(warning) = permission_warning(hosts) {
+        return Some(format!("not protected: {warning}"));
+    }
     let members: Vec<&str> = view.members.iter().map(|one| one.host.as_str()).collect();
     let others = records.hosts.keys().filter(|host| !members.contains(&host.as_str())).count();
     Some(match others {
@@ -234,7 +277,7 @@ fn hosts(facts: &Facts<'_>, view: &ClusterView, records: &Records) -> Vec<HostRe
     for member in &view.members {
         let name = named(member, records);
         let mut host = blank(&name, records);
-        host.role = Some(member.role);
+        host.role = member.role.known();
         host.member = Some(MemberReport {
             id: member.id.clone(),
             up: member.up,

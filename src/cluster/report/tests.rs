@@ -53,7 +53,7 @@ fn three() -> Scene {
     let member = |n: u64| MemberView {
         host: format!("h{n}"),
         id: id(n),
-        role: Role::Voter,
+        role: Role::Voter.into(),
         up: true,
         answers: true,
         since: NOW - 3600,
@@ -233,7 +233,7 @@ fn report_shows_a_starting_host_and_its_change() {
 fn learner_is_reported_with_its_reason() {
     let mut scene = three();
     let third = &mut scene.view().members[2];
-    (third.role, third.host) = (Role::Learner, "h3".into());
+    (third.role, third.host) = (Role::Learner.into(), "h3".into());
     scene.says(&[("h3", "stays a learner, because the cluster avoids an even number of voters")]);
     (scene.host, scene.status.role) = ("h3", Role::Learner);
     scene.is_like("learner");
@@ -319,4 +319,29 @@ fn text_from_other_hosts_cannot_control_the_terminal() {
     scene.says(&[("h2", "\u{1b}[2Jgone\nfake     line")]);
     let text = text::render(&scene.report());
     assert!(!text.contains('\u{1b}') && !text.contains("\nfake"), "{text:?}");
+}
+
+#[test]
+fn protection_is_claimed_only_if_every_etcd_is_fixed() {
+    let mut scene = three();
+    scene.volunteer(4);
+    let auth = crate::cluster::etcd::users::AuthRecord::new(true, "h1", NOW, [].into());
+    assert!(scene.report().cluster.unwrap().unfixed.is_empty(), "authentication is disabled");
+    scene.records().auth = Some(auth);
+    scene.members.get_mut(&id(1)).unwrap().version = Version::parse("3.5.30");
+    scene.members.get_mut(&id(2)).unwrap().version = Version::parse("3.5.29");
+    scene.members.remove(&id(3));
+    scene.records().hosts.remove("h3");
+    let found = scene.report().cluster.unwrap();
+    assert_eq!(found.unfixed, ["h2", "h3"]);
+    assert_eq!(
+        found.protected.unwrap(),
+        "not protected: because of CVE-2026-33343, any host may be able to bypass its permissions \
+         through h2 (etcd 3.5.29), h3 (unknown etcd); install etcd 3.4.44, 3.5.30, 3.6.11 or a \
+         later patch release on every member"
+    );
+    let fixed = scene.members[&id(1)].clone();
+    scene.members.extend([2, 3].map(|n| (id(n), fixed.clone())));
+    let found = scene.report().cluster.unwrap();
+    assert!(found.protected.unwrap().starts_with("3 members may write everything; every other"));
 }

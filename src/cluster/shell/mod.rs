@@ -39,7 +39,7 @@ mod tasks;
 mod tls;
 mod topology;
 
-pub use tls::deployer::Deployer;
+pub use tls::deployer::{Deployer, Standing};
 pub use tls::mint;
 
 pub use self::requests::Operator;
@@ -55,6 +55,8 @@ pub struct Config {
     pub named: bool,
     /// The path of the state directory.
     pub state_dir: PathBuf,
+    /// Where the agent gets its graph.
+    pub graph: GraphSource,
     /// The cluster flags.
     pub flags: ClusterSettings,
     /// The etcd program. If `None`, the agent uses `QUORATE_ETCD` or searches `PATH`.
@@ -62,6 +64,17 @@ pub struct Config {
     /// The path of the quorate program. The agent starts etcd through this program's hidden
     /// subcommand `etcd-child`. The default is the running program.
     pub child_program: Option<PathBuf>,
+}
+
+/// Where an agent gets its graph.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GraphSource {
+    /// From a file.
+    File,
+    /// From standard input or a pipe, which can be read only once.
+    Stream,
+    /// From the cluster's deploys.
+    Deploys,
 }
 
 /// The cluster flags as given on the command line.

@@ -73,6 +73,9 @@ pub struct KeyGrant {
 pub struct JoinRefused {
     /// The reason for the rejection.
     pub why: String,
+    /// Whether the reason is a revoked certificate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revoked: bool,
 }
 
 impl Request {

@@ -90,6 +90,8 @@ pub enum TlsError {
         url: String,
         /// The reason for the rejection.
         why: String,
+        /// Whether the reason is a revoked certificate.
+        revoked: bool,
     },
     /// This host's certificate is not valid yet.
     #[error(

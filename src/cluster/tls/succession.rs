@@ -56,6 +56,10 @@ pub struct Trust {
     pub trusted: Vec<String>,
     /// The SHA-256 of the CA that issued the host's certificate.
     pub issuer: String,
+    /// Whether the host's etcd was started with other CAs than those in `trusted`. etcd reads the
+    /// CAs only at its start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_restart: bool,
 }
 
 /// Returns the hosts that have not yet completed the given `stage`. `new` is the SHA-256 of the new
@@ -78,6 +82,32 @@ pub struct View {
     pub stage: Option<Stage>,
     /// The hosts that have not yet completed the current stage of the CA replacement.
     pub waiting: Vec<String>,
+    /// The members that have to restart, because their etcd still uses an earlier list of CAs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restarts: Vec<String>,
+}
+
+impl View {
+    /// Describes the progress in one line.
+    pub fn describe(&self) -> String {
+        let is_finished = self.waiting.is_empty() && self.restarts.is_empty();
+        let mut line = String::from(match self.stage {
+            None => "the cluster uses its original CA",
+            Some(Stage::Trust) => "replacing the CA: making all hosts trust the new CA",
+            Some(Stage::Issue) => "replacing the CA: each host gets a certificate from the new CA",
+            Some(Stage::Done) if is_finished => "the CA was replaced",
+            Some(Stage::Done) => "replacing the CA: the old CA is still trusted",
+        });
+        if !self.waiting.is_empty() {
+            line += &format!("; waiting for {}", self.waiting.join(", "));
+        }
+        if !self.restarts.is_empty() {
+            let command = if self.stage == Some(Stage::Done) { "roll" } else { "authority change" };
+            let hosts = self.restarts.join(", ");
+            line += &format!("; {hosts} must restart: run `quorate cluster {command}`");
+        }
+        line
+    }
 }
 
 /// A request about a CA replacement.
@@ -100,7 +130,7 @@ mod tests {
     fn each_stage_waits_for_every_host() {
         let trust = |trusted: &[&str], issuer: &str| {
             let trusted = trusted.iter().map(|one| (*one).to_owned()).collect();
-            Some(Trust { trusted, issuer: issuer.into() })
+            Some(Trust { trusted, issuer: issuer.into(), needs_restart: false })
         };
         let hosts = BTreeMap::from([
             ("h1".to_owned(), trust(&["new"], "new")),
@@ -112,5 +142,16 @@ mod tests {
         assert_eq!(open(Stage::Trust), "h4");
         assert_eq!(open(Stage::Issue), "h3 h4");
         assert_eq!(open(Stage::Done), "h2 h3 h4");
+    }
+
+    #[test]
+    fn replacement_is_finished_only_after_the_restarts() {
+        let done = View { stage: Some(Stage::Done), ..View::default() };
+        assert_eq!(done.describe(), "the CA was replaced");
+        assert_eq!(
+            View { restarts: vec!["h1".into(), "h3".into()], ..done }.describe(),
+            "replacing the CA: the old CA is still trusted; h1, h3 must restart: run `quorate \
+             cluster roll`"
+        );
     }
 }

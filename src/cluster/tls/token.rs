@@ -113,7 +113,7 @@ pub struct TokenRecord {
     pub until: u64,
     /// How many hosts may use the token.
     pub limit: u16,
-    /// The host that created the token, for display only.
+    /// The host that created the token.
     pub by: String,
     /// The hosts that have used the token.
     pub uses: Vec<Use>,
@@ -125,6 +125,18 @@ pub struct TokenRecord {
     /// hosts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deployer: bool,
+}
+
+impl TokenRecord {
+    /// Whether `host` has seen the token's secret, because it has created or used the token.
+    pub fn is_known_to(&self, host: &str) -> bool {
+        self.by == host || self.uses.iter().any(|one| one.host == host)
+    }
+
+    /// Whether the token can admit another host at the time `now`.
+    pub fn is_usable(&self, now: u64) -> bool {
+        self.uses.len() < self.limit.into() && now <= self.until
+    }
 }
 
 /// One use of a token.
@@ -374,5 +386,13 @@ mod tests {
     fn hex_digits_are_read_again() {
         assert_eq!(unhex(&hex(&[0, 255, 16])), Some(vec![0, 255, 16]));
         assert_eq!((unhex("0"), unhex("zz"), unhex("é")), (None, None, None));
+    }
+
+    #[test]
+    fn token_is_known_to_its_creator_and_its_users() {
+        let mut record = token().record("h1", 10, 2);
+        record.uses.push(Use { host: "h2".into(), key: "k".into(), at: 5 });
+        assert_eq!(["h1", "h2", "h3"].map(|host| record.is_known_to(host)), [true, true, false]);
+        assert!(record.is_usable(10) && !record.is_usable(11));
     }
 }

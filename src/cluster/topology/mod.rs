@@ -119,7 +119,7 @@ impl Topology {
                 && p.member == member.id
                 && p.leader == self.own.leader
                 && p.term == self.own.term
-                && p.applied + BEHIND >= self.own.applied
+                && p.applied.saturating_add(BEHIND) >= self.own.applied
         })
     }
 
@@ -137,7 +137,7 @@ impl Topology {
         let epoch = self.records.cluster.as_ref().map_or(0, |cluster| cluster.epoch);
         let kept = self.records.endpoints.as_ref().map(|one| &one.record);
         let same = kept.is_some_and(|kept| kept.list == list && kept.epoch == epoch);
-        let seq = kept.map_or(0, |kept| kept.seq) + 1;
+        let seq = kept.map_or(0, |kept| kept.seq).saturating_add(1);
         let new = EndpointsRecord { v: keys::VERSION, epoch, seq, list };
         (!same && !new.list.is_empty()).then_some(new)
     }
@@ -230,6 +230,8 @@ mod tests {
         assert_eq!((second.seq, hosts(&second).len()), (2, 2));
         seen.records.cluster.as_mut().unwrap().epoch = 1;
         assert_eq!(seen.new_endpoints().map(|list| list.epoch), Some(1));
+        seen.records.endpoints.as_mut().unwrap().record.seq = u64::MAX;
+        assert_eq!(seen.new_endpoints().map(|list| list.seq), Some(u64::MAX));
         seen.members.clear();
         assert_eq!(seen.new_endpoints(), None);
     }

@@ -2,6 +2,7 @@
 //! `reason` and `cluster`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,7 @@ use crate::cluster::etcd::flags::host_of;
 use crate::cluster::member_id::show_id;
 use crate::cluster::quorum::{Votes, quorum};
 use crate::cluster::time;
-use crate::ident::counted;
+use crate::ident::{Lenient, counted};
 
 /// The present role of this host in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,25 +58,30 @@ impl Role {
     }
 }
 
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
 /// One etcd member as the status shows it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct MemberView {
     /// The member's host name; empty if unknown.
     pub host: String,
     /// The member id, 16 lower-case hex digits.
     pub id: String,
     /// `voter` or `learner`.
-    pub role: Role,
+    pub role: Lenient<Role>,
     /// The member answers with the right cluster ID and member ID, and reports that it has a
     /// leader.
     pub up: bool,
     /// The member answers with the right cluster ID and member ID. Unlike `up`, this field does not
     /// require the member to have a leader.
-    #[serde(default)]
     pub answers: bool,
     /// The time at which this host last saw the member start or stop answering. The time is in
     /// seconds since 1970, and is used only for display.
-    #[serde(default)]
     pub since: u64,
     /// The member is the leader.
     pub leader: bool,
@@ -91,7 +97,7 @@ impl MemberView {
         MemberView {
             host: host_of(&member.name).into(),
             id: show_id(member.id),
-            role: if member.learner { Role::Learner } else { Role::Voter },
+            role: if member.learner { Role::Learner } else { Role::Voter }.into(),
             up: false,
             answers: false,
             since: 0,
@@ -104,6 +110,7 @@ impl MemberView {
 
 /// The cluster as this host sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ClusterView {
     /// The UUID that the cluster got when it was created.
     pub uuid: String,
@@ -268,7 +275,7 @@ mod tests {
         let member = |(n, answers): (usize, &bool)| MemberView {
             host: format!("h{}", n + 1),
             id: n.to_string(),
-            role: Role::Voter,
+            role: Role::Voter.into(),
             up: *answers && quorum,
             answers: *answers,
             since: 37_860 + n as u64 * 60,
@@ -307,7 +314,7 @@ mod tests {
         assert!(!view(&[true, true, false], true).is_well());
         assert!(!view(&[true, true, true], false).is_well());
         let learning = |mut view: ClusterView| {
-            view.members[0].role = Role::Learner;
+            view.members[0].role = Role::Learner.into();
             view
         };
         assert!(!learning(view(&[true, true], true)).is_well());

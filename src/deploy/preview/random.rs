@@ -237,6 +237,17 @@ async fn site(store: &MemoryStore, dice: &mut Dice) -> Arc<Site> {
     Arc::new(Site { complete: true, ..records.grants() })
 }
 
+/// The graph that the preview expects each host to run after the deploy.
+fn graphs(scene: &Scene) -> BTreeMap<HostName, Result<Arc<Graph>, Vec<Diagnostic>>> {
+    let after = exports(scene, |one| &one.after);
+    let one = |(host, programs): (&HostName, &Programs)| {
+        let planner = &mut Planner::default();
+        let settled = settled(planner, scene, host, &programs.after, &after, Duration::ZERO);
+        (host.clone(), settled.map(|(graph, _)| graph))
+    };
+    scene.hosts.iter().map(one).collect()
+}
+
 /// Runs one case. Returns the number of collected resources, and whether all hosts accepted the
 /// directory.
 async fn play(seed: u64) -> (usize, bool) {

@@ -145,7 +145,9 @@ impl Model {
                 _ if wants && self.predecessors(id).any(bad) => State::Blocked,
                 _ if wants => State::Pending,
                 (_, _, Some(Err(_))) => State::Failed,
-                (_, _, Some(Ok(Outcome::WouldChange(_)))) => State::WouldChange,
+                (_, _, Some(Ok(Outcome::WouldChange(_) | Outcome::NotYet(_)))) => {
+                    State::WouldChange
+                }
                 _ => State::Ok,
             };
             states.insert(id, state);

@@ -517,8 +517,11 @@ impl Model {
         let Some(ended) = life.running.take_if(|running| running.run == run) else { return };
         life.checked = ended.started;
         let same = result.is_err() && life.last.as_ref() == Some(&result);
-        let as_expected =
-            same || matches!(result, Ok(Outcome::Unchanged | Outcome::WouldChange(_)));
+        let as_expected = same
+            || matches!(
+                result,
+                Ok(Outcome::Unchanged | Outcome::WouldChange(_) | Outcome::NotYet(_))
+            );
         let disturbs = std::mem::take(&mut life.routine_check) && (late || !as_expected);
         self.check_found_work |= disturbs;
         let Some(life) = self.vertex_mut(vertex) else { return };
@@ -529,7 +532,7 @@ impl Model {
         let changed = match &result {
             Ok(Outcome::Changed(_)) => true,
             Ok(Outcome::Unchanged) => ended.pending_change,
-            Ok(Outcome::WouldChange(_)) | Err(_) => false,
+            Ok(Outcome::WouldChange(_) | Outcome::NotYet(_)) | Err(_) => false,
         };
         let changed = changed && !life.meta().noop;
         if late || result.is_err() {

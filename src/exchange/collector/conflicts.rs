@@ -63,7 +63,7 @@ fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<H
         "{code} {} from {hosts} is ignored, because a local resource has the same name{rules}",
         subject(&id)
     );
-    Some(HeldExport { id, from: others, code, message })
+    Some(HeldExport { id, from: others, code, message, template_failure: None })
 }
 
 /// Makes one resource from candidates with the same kind and name. If their fields differ, the
@@ -90,7 +90,7 @@ fn among_exporters(
         "{code} {id} is left unchanged, because the exports from {hosts} differ in {fields}{}",
         rules_note(group)
     );
-    held.push(HeldExport { id: first.id.clone(), from, code, message });
+    held.push(HeldExport { id: first.id.clone(), from, code, message, template_failure: None });
     let kept = group
         .iter()
         .find(|candidate| stays.is_some_and(|collected| collected.fields == candidate.fields))?;
@@ -232,7 +232,8 @@ fn one_per_target(
                 stay.push(collected);
             } else {
                 let Collected { id, from, .. } = collected;
-                held.push(HeldExport { id, from, code, message: message.clone() });
+                let message = message.clone();
+                held.push(HeldExport { id, from, code, message, template_failure: None });
             }
         }
     }

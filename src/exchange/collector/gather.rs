@@ -9,7 +9,7 @@ use super::checks::{
 };
 use super::export::{NO_FIELDS, TemplateValues, opened};
 use super::outcome::subject;
-use super::rule::{CompiledRule, FieldTemplate};
+use super::rule::{CompiledRule, FieldTemplate, RenderError};
 use super::{Candidate, Context, Rule, hold};
 use crate::exchange::{Export, HeldExport, ReasonCode};
 use crate::graph::Built;
@@ -81,8 +81,8 @@ fn one(
             revision: exports.iter().map(|one| one.revision).max().unwrap_or_default(),
         })
         .map_err(|(code, text)| {
-            let message = code.message(&subject(&id), Some(&rule.declared), &text);
-            HeldExport { id, from, code, message }
+            let subject = subject(&id);
+            HeldExport::new(id, from, subject, Some(&rule.declared), (code, &text))
         })
 }
 
@@ -130,12 +130,14 @@ fn make(
     let seen = seen(context, exports, &secret);
     let (mut fields, mut given) = (Fields::new(), Fields::new());
     for (field, setting) in settings {
-        let value = setting.value_of(kind, field, &seen).map_err(|(code, text)| {
+        let value = setting.value_of(kind, field, &seen).map_err(|error| {
             let render = |exports: &[&Export]| {
                 let values = self::seen(context, exports, &secret[..exports.len()]);
-                setting.value_of(kind, field, &values).err().map(|(_, text)| text)
+                setting.value_of(kind, field, &values).err()
             };
-            match cause(exports, &text, render) {
+            let faulty = cause(exports, &error, render);
+            let (code, text) = error.into();
+            match faulty {
                 Some(Export { address, .. }) => {
                     let (host, export) = (&address.from, subject(&address.id()));
                     (code, format!("{text} for {export}, which {host} exports"))
@@ -161,18 +163,16 @@ fn make(
 /// `render` receives can be empty.
 fn cause<'a>(
     exports: &[&'a Export],
-    error: &str,
-    render: impl Fn(&[&Export]) -> Option<String>,
+    error: &RenderError,
+    render: impl Fn(&[&Export]) -> Option<RenderError>,
 ) -> Option<&'a Export> {
-    // Look for a faulty export only if the template failed on an undefined variable. Variables that
-    // start with `me.` describe this host, so no export is at fault if one of them is undefined.
-    let is_about_export = error.contains(" is undefined") && !error.starts_with("me.");
+    let is_about_export = matches!(error, RenderError::Open(open) if open.is_undefined_in_export());
     if !is_about_export || render(&[]).is_some() {
         return None;
     }
     let counts: Vec<usize> = (1..=exports.len()).collect();
     let good = counts.partition_point(|count| render(&exports[..*count]).is_none());
-    let is_same = render(exports.get(..=good)?).is_some_and(|found| found == error);
+    let is_same = render(exports.get(..=good)?).is_some_and(|found| found == *error);
     exports.get(good).copied().filter(|_| is_same)
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::checks::build;
 use super::judgements::{Judged, Verdict};
-use super::{Candidate, CompiledRule, Context, Rule};
+use super::{Candidate, CompiledRule, Context, Message, Rule};
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Address, HeldExport, ReasonCode};
 use crate::graph::Collected;
@@ -166,7 +166,7 @@ impl Holds {
         context: &Context<'_>,
         counts: &[usize],
         candidates: &mut Vec<Candidate>,
-        messages: &mut Vec<String>,
+        messages: &mut Vec<Message>,
     ) -> bool {
         let mut short = false;
         for (rule, count) in context.rules.all.iter().zip(counts) {
@@ -185,7 +185,7 @@ impl Holds {
                 1 => "it keeps applying the export that it collected earlier".to_owned(),
                 _ => format!("it keeps applying the {holding} exports that it collected earlier"),
             };
-            messages.push(format!("{} {label} {problem}; {kept}", ReasonCode::Xc08));
+            messages.push(Message::new(ReasonCode::Xc08, &format!("{label} {problem}; {kept}")));
         }
         short
     }

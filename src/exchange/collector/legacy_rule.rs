@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::checks::{build, check_fields, fence, leaves, needed_consents, rights, risk_of};
 use super::export::{Candidate, OfferedExport};
+use super::messages::Message;
 use super::outcome::held;
 use crate::exchange::records::record::shown;
 use crate::exchange::{HeldExport, ReasonCode};
@@ -37,7 +38,7 @@ impl MergedRule {
 /// Reports mistakes in the rules through `messages`.
 pub(super) fn one_per_kind<'a>(
     rules: &'a [CollectRule],
-    messages: &mut Vec<String>,
+    messages: &mut Vec<Message>,
 ) -> BTreeMap<&'a str, MergedRule> {
     let mut merged: BTreeMap<&str, MergedRule> = BTreeMap::new();
     let mut overruled: BTreeSet<&str> = BTreeSet::new();
@@ -46,7 +47,8 @@ pub(super) fn one_per_kind<'a>(
         let pattern = pattern.clone().filter(|pattern| !pattern.is_empty());
         let wrong = pattern.as_deref().and_then(bad_pattern);
         if let Some(why) = wrong {
-            messages.push(format!("{} collect[{at}] is not used: {why}", ReasonCode::Xc10));
+            let text = format!("collect[{at}] is not used: {why}");
+            messages.push(Message::new(ReasonCode::Xc10, &text));
         }
         let Some(rule) = merged.get_mut(kind.as_str()) else {
             let refused = wrong.is_some();
@@ -61,11 +63,11 @@ pub(super) fn one_per_kind<'a>(
     }
     for kind in overruled {
         if let Some(MergedRule { pattern: Some(pattern), .. }) = merged.get(kind) {
-            let code = ReasonCode::Xc11;
-            messages.push(format!(
-                "{code} the mgmt-style rules for `{kind}` have different `pattern` values; only \
-                 the last value is used: {pattern}"
-            ));
+            let text = format!(
+                "the mgmt-style rules for `{kind}` have different `pattern` values; only the last \
+                 value is used: {pattern}"
+            );
+            messages.push(Message::new(ReasonCode::Xc11, &text));
         }
     }
     merged

@@ -35,6 +35,7 @@ mod gather;
 mod hold;
 mod judgements;
 mod legacy_rule;
+mod messages;
 mod occupied;
 mod order;
 pub mod outcome;
@@ -46,8 +47,10 @@ use self::export::Candidate;
 use self::hold::Holds;
 use self::judgements::{Judgements, Sorted};
 use self::legacy_rule::MergedRule;
+use self::messages::Message;
+pub use self::messages::Problems;
 use self::occupied::Occupied;
-use self::outcome::{Collection, HeldExport, ReasonCode, UNREADABLE_POLICY};
+use self::outcome::{Collection, HeldExport, ReasonCode};
 pub use self::removal::{read_removals, write_removals};
 use self::rule::CompiledRule;
 use self::trace::Trace;
@@ -250,7 +253,7 @@ struct Rules {
     /// The rules, in the order of the graph file.
     all: Vec<Rule>,
     /// Mistakes in the rules.
-    messages: Vec<String>,
+    messages: Vec<Message>,
     /// The policy, or the reason why it cannot be read.
     policy: Arc<Result<Judge, String>>,
 }
@@ -284,8 +287,8 @@ impl Rules {
                 CollectRule::Full(rule) => match compiled(rule) {
                     Ok(rule) => all.push(Rule::Full(rule)),
                     Err(why) => {
-                        let (code, label) = (ReasonCode::Xc10, rule.mention());
-                        messages.push(format!("{code} {label} is not used: {why}"));
+                        let text = format!("{} is not used: {why}", rule.mention());
+                        messages.push(Message::new(ReasonCode::Xc10, &text));
                     }
                 },
             }
@@ -370,11 +373,19 @@ impl Context<'_> {
     ) -> Collection {
         let mut messages = self.rules.messages.clone();
         if let Err(why) = &*self.rules.policy {
-            messages.push(format!("{UNREADABLE_POLICY}: {why}"));
+            messages.push(Message::unreadable_policy(why));
+            let (messages, problems) = messages::split(messages);
             let resources = self.applied.to_vec();
             let edges = order::of(self.rules, &resources);
             let is_withheld = true;
-            return Collection { resources, edges, messages, is_withheld, ..Collection::default() };
+            return Collection {
+                resources,
+                edges,
+                messages,
+                problems,
+                is_withheld,
+                ..Collection::default()
+            };
         }
         let waiting = holds.waiting(self, judged);
         let sorted = Sorted::of(self.rules.all.len(), self.me, judged, &waiting);
@@ -393,11 +404,20 @@ impl Context<'_> {
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();
-        messages.extend(held.iter().map(|reason| reason.message.clone()));
+        messages.extend(held.iter().map(Message::of));
         messages.sort();
         messages.dedup();
+        let (messages, problems) = messages::split(messages);
         let is_withheld = short || open || held.iter().any(HeldExport::may_be_applied);
-        Collection { resources, edges, held, messages, is_withheld, ..Collection::default() }
+        Collection {
+            resources,
+            edges,
+            held,
+            messages,
+            problems,
+            is_withheld,
+            ..Collection::default()
+        }
     }
 
     fn occupied(&self) -> &Occupied {

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Rules;
+use super::{Message, Rules};
 use crate::diag::Span;
 use crate::exchange::ReasonCode;
 use crate::graph::{Collected, EdgeSpec, Program, stated_edges};
@@ -21,7 +21,7 @@ pub(super) fn apply(
     rules: &Rules,
     mut resources: Vec<Collected>,
     local: &Program,
-    messages: &mut Vec<String>,
+    messages: &mut Vec<Message>,
 ) -> (Vec<Collected>, Vec<EdgeSpec>) {
     if full(rules).all(|rule| references(rule).next().is_none()) {
         return (resources, Vec::new());
@@ -56,8 +56,8 @@ pub(super) fn apply(
             }
         }
         let Some((rule, why)) = refused else { return (resources, edges) };
-        let (code, label) = (ReasonCode::Xc09, rule.mention());
-        messages.push(format!("{code} {label} is not applied: {why}"));
+        let text = format!("{} is not applied: {why}", rule.mention());
+        messages.push(Message::new(ReasonCode::Xc09, &text));
         resources.retain(|one| one.rule.as_ref() != Some(&rule.id));
     }
 }

@@ -4,15 +4,12 @@ use std::fmt;
 use std::time::Duration;
 
 use super::checks::UNKNOWN_KIND;
+use super::messages::Problems;
 use crate::exchange::records::record::shown;
 use crate::graph::{Collected, EdgeSpec};
 use crate::ident::{HostName, ResourceId};
 use crate::kind;
 use crate::spec::FullRule;
-
-/// The start of the message that a host reports while it cannot read the export policy.
-pub(crate) const UNREADABLE_POLICY: &str =
-    "XC14 this host collects nothing new, because it cannot read the export policy";
 
 /// Why an export was not applied, or why a rule caused a warning. The codes are a stable interface
 /// and must not be renumbered.
@@ -74,7 +71,7 @@ impl ReasonCode {
 
     /// Formats the message for a resource that this host does not apply. The message states the
     /// result first and the cause last.
-    pub(super) fn message(self, subject: &str, rule: Option<&FullRule>, cause: &str) -> String {
+    fn message(self, subject: &str, rule: Option<&FullRule>, cause: &str) -> String {
         // A collect rule could select this export, but this host cannot read the export yet. Either
         // its content has not been downloaded, or its format needs an upgrade of quorate.
         if self == ReasonCode::Xc12 && cause != UNKNOWN_KIND {
@@ -122,9 +119,25 @@ pub struct HeldExport {
     pub code: ReasonCode,
     /// The complete message for the user. It starts with the code.
     pub message: String,
+    /// If a template failed: the resource as the message names it, such as `file[a] from web1`.
+    pub template_failure: Option<String>,
 }
 
 impl HeldExport {
+    /// Formats the message for the resource `id`, which the message calls `subject`. If a collect
+    /// rule rejected the resource, pass that rule in the parameter `rule`.
+    pub(super) fn new(
+        id: ResourceId,
+        from: Vec<HostName>,
+        subject: String,
+        rule: Option<&FullRule>,
+        (code, cause): (ReasonCode, &str),
+    ) -> Self {
+        let message = code.message(&subject, rule, cause);
+        let template_failure = (code == ReasonCode::Xc05).then_some(subject);
+        HeldExport { id, from, code, message, template_failure }
+    }
+
     /// Whether this host may have applied an earlier version of the export. That version may have
     /// created a file, which `purge` must not remove.
     pub(super) fn may_be_applied(&self) -> bool {
@@ -151,8 +164,8 @@ pub(super) fn held(
     text: &str,
     rule: Option<&FullRule>,
 ) -> HeldExport {
-    let message = code.message(&format!("{} from {from}", subject(&id)), rule, text);
-    HeldExport { id, from: vec![from.clone()], code, message }
+    let subject = format!("{} from {from}", subject(&id));
+    HeldExport::new(id, vec![from.clone()], subject, rule, (code, text))
 }
 
 /// The resource's kind and name, formatted for a message. The name comes from another host, so it
@@ -173,6 +186,8 @@ pub struct Collection {
     /// All messages for the user, sorted and deduplicated. The list includes warnings about rules.
     /// The list also has the message from each entry of `held`.
     pub messages: Vec<String>,
+    /// The problems that `messages` reports.
+    pub problems: Problems,
     /// Whether some exports are not applied because of a problem, such as a conflict or a failed
     /// template. If so, `purge` must not run, because it could remove the files of these exports.
     pub is_withheld: bool,

@@ -153,6 +153,36 @@ fn path_of(kind: &Kind, id: &ResourceId, fields: &Fields) -> Option<String> {
     }
 }
 
+/// Why the template of a field has no result.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum RenderError {
+    /// The error can be shown.
+    Open(TemplateError),
+    /// The details are left out, because they could reveal a sealed value.
+    Hidden { code: ReasonCode, field: String },
+}
+
+impl From<RenderError> for (ReasonCode, String) {
+    fn from(error: RenderError) -> Self {
+        match error {
+            RenderError::Open(error) => (code_of(&error), error.to_string()),
+            RenderError::Hidden { code, field } => {
+                let text = format!(
+                    "the template for `{field}` failed; the details are hidden to protect a secret"
+                );
+                (code, text)
+            }
+        }
+    }
+}
+
+fn code_of(error: &TemplateError) -> ReasonCode {
+    match error {
+        TemplateError::Segment(_) => ReasonCode::Xc04,
+        _ => ReasonCode::Xc05,
+    }
+}
+
 impl FieldTemplate {
     fn new(value: &Value, scope: Scope) -> Result<Self, String> {
         Ok(match value {
@@ -184,14 +214,9 @@ impl FieldTemplate {
     }
 
     /// Renders the template as the value of `field`. The resource kind determines the field's type.
-    pub(super) fn value(
-        &self,
-        kind: &Kind,
-        field: &str,
-        vars: &Vars<'_>,
-    ) -> Result<Value, (ReasonCode, String)> {
+    fn value(&self, kind: &Kind, field: &str, vars: &Vars<'_>) -> Result<Value, TemplateError> {
         let ty = kind.fields().iter().find(|one| one.name == field).map(|one| one.ty);
-        let made = match (self, ty) {
+        match (self, ty) {
             (FieldTemplate::Text(template), _) if kind.places().contains(&field) => {
                 template.path(vars).map(Value::Str)
             }
@@ -199,11 +224,7 @@ impl FieldTemplate {
                 template.text(vars).map(Value::Str)
             }
             _ => self.any(vars),
-        };
-        made.map_err(|error| match error {
-            TemplateError::Segment(_) => (ReasonCode::Xc04, error.to_string()),
-            _ => (ReasonCode::Xc05, error.to_string()),
-        })
+        }
     }
 
     /// Like [`FieldTemplate::value`], for templates that may use sealed (encrypted) values from an
@@ -213,17 +234,12 @@ impl FieldTemplate {
         kind: &Kind,
         field: &str,
         seen: &TemplateValues<'_>,
-    ) -> Result<Value, (ReasonCode, String)> {
-        self.value(kind, field, seen.of(kind, field)).map_err(|(code, text)| {
-            match seen.hides(kind, field) && !self.is_literal() {
-                true => {
-                    let text = format!(
-                        "the template for `{field}` failed; the details are hidden \
-                        to protect a secret"
-                    );
-                    (code, text)
-                }
-                false => (code, text),
+    ) -> Result<Value, RenderError> {
+        self.value(kind, field, seen.of(kind, field)).map_err(|error| {
+            if seen.hides(kind, field) && !self.is_literal() {
+                RenderError::Hidden { code: code_of(&error), field: field.to_owned() }
+            } else {
+                RenderError::Open(error)
             }
         })
     }

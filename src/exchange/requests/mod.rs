@@ -3,7 +3,6 @@
 //! change is to add fields.
 
 pub mod document;
-pub mod health;
 pub mod listing;
 pub mod purge;
 
@@ -170,6 +169,9 @@ pub struct AuthRow {
     pub obstacle: Option<String>,
     /// The paths of the operator's certificate and private key.
     pub certificate: Vec<String>,
+    /// Why authentication does not protect the store, although it is enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A list of export records.

@@ -33,8 +33,15 @@ pub(super) const FIELDS: &[FieldDef] = &[
         "the command to run; it is split at white space unless `args` or `shell` is set; default: \
          the resource name",
     ),
+    text(
+        "script",
+        "a file to run instead of `cmd`; a relative path starts in the directory of the graph file",
+    ),
     list("args", "arguments, passed unchanged; `cmd` is then only the program"),
-    text("shell", "a shell such as `/bin/sh`; the command then runs as `SHELL -c CMD`"),
+    text(
+        "shell",
+        "a shell such as `/bin/sh`; the command then runs as `SHELL -c CMD` or `SHELL SCRIPT`",
+    ),
     text("cwd", "the working directory, as an absolute path"),
     FieldDef {
         name: "env",
@@ -152,7 +159,7 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
     let refresh_only = reader.flag("refreshonly");
     reader.done(Settings {
         id: id.clone(),
-        command: Line { program: main.program, args: main.args, cwd: main.cwd, ..settings },
+        command: Line { env: settings.env, user: settings.user, group: settings.group, ..main },
         limits,
         refresh_only,
         guard,
@@ -171,6 +178,9 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
 fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
     let cmd = reader.text("cmd").unwrap_or(id.name());
     let cwd = reader.absolute("cwd");
+    if let Some(script) = reader.text("script") {
+        return Line { cwd, ..script_line(script, reader) };
+    }
     let line = match (reader.text("shell"), reader.list("args")) {
         (Some(shell), args) => {
             if args.is_some() {
@@ -186,6 +196,19 @@ fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
         reader.refuse("cmd", "`cmd` contains no program".to_owned(), "write the command to run");
     }
     Line { cwd, ..line }
+}
+
+/// Reads a main command that is given as `script`.
+fn script_line(script: &str, reader: &mut Reader) -> Line {
+    reader.absolute("script");
+    if reader.text("cmd").is_some() {
+        let message = "`cmd` and `script` cannot be used together".to_owned();
+        reader.refuse("cmd", message, "remove `cmd`, and list the script's arguments in `args`");
+    }
+    if script.ends_with('/') {
+        reader.refuse("script", "`script` names a directory".to_owned(), "name a file");
+    }
+    Line::script(script, reader.text("shell"), reader.list("args").unwrap_or_default())
 }
 
 /// Reads a secondary command, such as `ifcmd`. The command inherits the settings of the main

@@ -6,7 +6,7 @@
 //!
 //! If the field `shell` is set, that shell interprets the command. If the field `args` is set, the
 //! arguments are passed unchanged. With neither field, the command is split at white space, and
-//! quotes have no meaning.
+//! quotes have no meaning. The field `script` names an input file to run instead of a command.
 
 mod fields;
 mod guard;
@@ -30,6 +30,7 @@ use crate::spec::{Fields, Value};
 /// The kind `exec`.
 pub(super) static KIND: Kind = Kind {
     sends: fields::SENDS,
+    inputs: |_| &["script"],
     power: Power::Powerful,
     doubts: warnings::all,
     ..Kind::new("exec", fields::FIELDS, build)

@@ -2,7 +2,7 @@
 
 use super::super::FieldError;
 use super::super::fields::{Reader, mistake};
-use super::super::process::assigned_variable;
+use super::super::process::{USE_SCRIPT, assigned_variable, is_relative_path};
 use crate::ident::ResourceId;
 use crate::spec::Fields;
 
@@ -20,8 +20,11 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
     let reader = Reader::new(fields);
     let mut doubts = Vec::new();
     for (field, shell) in COMMANDS {
-        let named = if field == "cmd" { Some(id.name()) } else { None };
+        let named = (field == "cmd" && reader.text("script").is_none()).then(|| id.name());
         let command = reader.text(field).or(named);
+        if field == "cmd" && reader.text("cwd").is_none() {
+            doubts.extend(command.and_then(relative_program));
+        }
         let split = reader.text(shell).is_none() && (field != "cmd" || !reader.has("args"));
         if let Some(word) = command.filter(|_| split).and_then(for_a_shell) {
             let message = format!("`{word}` in `{field}` is passed to the program as an argument");
@@ -53,6 +56,14 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         }
     }
     doubts
+}
+
+/// Warns if the main command starts with a relative path. Unlike `source`, that path does not start
+/// in the directory of the graph file.
+fn relative_program(command: &str) -> Option<FieldError> {
+    let word = command.split_whitespace().next().filter(|word| is_relative_path(word))?;
+    let message = format!("`cmd` looks for `{word}` in the working directory of the agent");
+    Some(mistake("cmd", message, USE_SCRIPT))
 }
 
 /// Warns if a command without a shell starts with `cd` or with an assignment such as `LANG=C`.

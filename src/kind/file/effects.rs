@@ -4,6 +4,7 @@
 //! A symbolic link at the end of the path is not followed. A link earlier in the path is followed
 //! only if root or the agent's user controls the link. A cancelled run stops before its next step.
 
+use std::fmt::{self, Display};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
@@ -56,7 +57,7 @@ fn converge<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcom
             Err(Trouble::Raced(error)) => raced = error,
             // In a dry run, a missing prerequisite is not an error: another resource may create it
             // in a real run.
-            Err(Trouble::Lacking(what)) if !job.apply => return Ok(Outcome::not_yet(&what)),
+            Err(Trouble::Lacking(what)) if !job.apply => return Ok(Outcome::NotYet(what)),
             Err(Trouble::Lacking(error) | Trouble::Failed(error)) => return Err(error),
         }
     }
@@ -131,7 +132,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
 /// pointless, because that resource would create the path again.
 fn refuse_managed(
     path: &Path,
-    name: &str,
+    name: &impl Display,
     wanted: &Wanted,
     actions: &[Action],
     job: &Job<'_>,
@@ -150,9 +151,11 @@ fn refuse_managed(
 }
 
 /// The path as the user writes it: directories end in a slash.
-fn shown(path: &Path, directory: bool) -> String {
-    let text = path.display().to_string();
-    if directory && !text.ends_with('/') { text + "/" } else { text }
+fn shown(path: &Path, directory: bool) -> impl Display {
+    fmt::from_fn(move |f| {
+        let lacks_slash = directory && !path.as_os_str().as_encoded_bytes().ends_with(b"/");
+        write!(f, "{}{}", path.display(), if lacks_slash { "/" } else { "" })
+    })
 }
 
 /// Opens the parent directory of the path. Returns `None` if that directory is missing.
@@ -336,7 +339,7 @@ fn make_parents(at: ConfinedPath<'_>) -> io::Result<OwnedFd> {
 
 /// The error message for a failed action, with advice. If a parent directory is missing, the
 /// message names that directory.
-fn explain(path: &Path, name: &str, action: &Action, error: &io::Error) -> String {
+fn explain(path: &Path, name: &impl Display, action: &Action, error: &io::Error) -> String {
     let failed = match action {
         Action::MakeParents => "cannot create the parent directories of",
         Action::MakeDirectory(_) | Action::MakeFile(_) => "cannot create",

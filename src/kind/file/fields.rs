@@ -1,12 +1,13 @@
 //! Reads the fields of a `file`. Reports every mistake, such as fields that contradict each other,
 //! fields without effect, and a source that overlaps the managed path.
 
+use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
 use super::super::fields::{flag, list, mistake, no_nul, text, too_long};
 use super::super::{FieldError, str_field};
 use super::CONTENT_MAX;
-use super::path::{clean_path, result_path};
+use super::path::{clean_path, declared_path};
 use super::plan::{Body, Declared, Fragment, State, Wanted};
 use crate::ident::ResourceId;
 use crate::spec::Fields;
@@ -78,7 +79,11 @@ struct Spot<'a> {
 
 /// Builds the path from the resource's name and the fields `path`, `dirname` and `basename`.
 /// Reports any mistakes in these values.
-fn check_path(id: &ResourceId, fields: &Fields, errors: &mut Vec<FieldError>) -> String {
+fn check_path<'a>(
+    id: &'a ResourceId,
+    fields: &'a Fields,
+    errors: &mut Vec<FieldError>,
+) -> Cow<'a, str> {
     if let Some(dirname) = text(fields, "dirname").filter(|dir| !dir.ends_with('/')) {
         let message = format!("`dirname` is `{dirname}`, which does not end in a slash");
         errors.push(mistake("dirname", message, &format!("write `{dirname}/`")));
@@ -87,7 +92,7 @@ fn check_path(id: &ResourceId, fields: &Fields, errors: &mut Vec<FieldError>) ->
         let message = format!("`basename` is `{basename}`, which starts with a slash");
         errors.push(mistake("basename", message, "give only the last part of the path"));
     }
-    let path = result_path(id.name(), fields);
+    let path = declared_path(id.name(), fields);
     if let Some(message) = too_long(&path) {
         errors.push(FieldError {
             field: None,
@@ -95,7 +100,7 @@ fn check_path(id: &ResourceId, fields: &Fields, errors: &mut Vec<FieldError>) ->
             help: Some("choose a shorter path".into()),
         });
         // Return a valid placeholder path, so that later checks report no follow-up errors.
-        return if path.ends_with('/') { "/long/".to_owned() } else { "/long".to_owned() };
+        return Cow::Borrowed(if path.ends_with('/') { "/long/" } else { "/long" });
     }
     if !path.starts_with('/') {
         let field = ["dirname", "path"].into_iter().find(|name| text(fields, name).is_some());
@@ -301,11 +306,10 @@ fn check_alone(fields: &Fields, errors: &mut Vec<FieldError>) {
     let source = text(fields, "source").map(|_| "source");
     let fragments = fields.get("fragments").map(|_| "fragments");
     let template = text(fields, "template").map(|_| "template");
-    let given: Vec<&'static str> =
-        [content, source, fragments, template].into_iter().flatten().collect();
-    for pair in given.windows(2) {
-        let message = format!("`{}` and `{}` cannot be used together", pair[0], pair[1]);
-        errors.push(mistake(pair[1], message, "keep only one of them"));
+    let given = [content, source, fragments, template].into_iter().flatten();
+    for (first, second) in given.clone().zip(given.skip(1)) {
+        let message = format!("`{first}` and `{second}` cannot be used together");
+        errors.push(mistake(second, message, "keep only one of them"));
     }
 }
 
@@ -365,7 +369,7 @@ fn check_recurse(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>)
             "add one of them, or remove `recurse`",
         );
     }
-    if spot.path == Path::new("/") && (purge || absent || recurse) {
+    if (purge || absent || recurse) && spot.path == Path::new("/") {
         refuse(
             "path",
             "the root directory cannot be purged, removed or used as the target of a copy",

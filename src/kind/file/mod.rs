@@ -164,7 +164,7 @@ fn inverse(fields: &Fields) -> Option<Fields> {
 }
 
 fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
-    Some(clean(&result_path(id.name(), fields)))
+    Some(clean(&path::declared_path(id.name(), fields)))
 }
 
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {

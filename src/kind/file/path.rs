@@ -1,6 +1,7 @@
 //! Computes file paths the same way as mgmt. The functions work only on text and do not access the
 //! file system.
 
+use std::borrow::Cow;
 use std::path::PathBuf;
 
 use super::super::fields::text;
@@ -13,12 +14,17 @@ use crate::spec::Fields;
 /// `dirname` is set, it replaces the directory part. If `basename` is set, it replaces the last
 /// part.
 pub fn result_path(name: &str, fields: &Fields) -> String {
+    declared_path(name, fields).into_owned()
+}
+
+/// Like [`result_path`], but copies the path only if it consists of several fields.
+pub(super) fn declared_path<'a>(name: &'a str, fields: &'a Fields) -> Cow<'a, str> {
     let path = text(fields, "path").unwrap_or(name);
     match (text(fields, "dirname"), text(fields, "basename")) {
-        (None, None) => path.to_owned(),
-        (None, Some(base)) => directory_part(path) + base,
-        (Some(dir), None) => dir.to_owned() + &base_part(path),
-        (Some(dir), Some(base)) => dir.to_owned() + base,
+        (None, None) => path.into(),
+        (None, Some(base)) => (directory_part(path) + base).into(),
+        (Some(dir), None) => (dir.to_owned() + &base_part(path)).into(),
+        (Some(dir), Some(base)) => (dir.to_owned() + base).into(),
     }
 }
 
@@ -53,8 +59,9 @@ pub fn clean(path: &str) -> String {
 /// Whether an absolute path is already normalized, so that [`clean`] can return early. As an
 /// exception, the result is false for `/`.
 fn is_clean(path: &str) -> bool {
-    let Some(inside) = path.strip_prefix('/') else { return false };
-    inside.split('/').all(|part| !matches!(part, "" | "." | ".."))
+    let has_empty_part = path.ends_with('/') || path.contains("//");
+    let has_dots = path.contains("/.") && path.split('/').any(|part| matches!(part, "." | ".."));
+    path.starts_with('/') && !has_empty_part && !has_dots
 }
 
 /// Like [`clean`], but returns a [`PathBuf`].

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::ident::HostName;
-use crate::matching::{Scope, Template, ThisHost, Vars};
+use crate::matching::{AtLine, CompileError, Finding, Scope, Template, ThisHost, Vars};
 
 /// The maximum size of a template, in bytes. [`Template::new`] has the same limit.
 pub(crate) const TEXT_BYTES_MAX: usize = 64 << 10;
@@ -14,24 +14,81 @@ pub(crate) fn fill(
     host: &HostName,
     labels: Option<&BTreeMap<String, String>>,
 ) -> Result<String, String> {
+    if labels.is_none() && decode(text)?.contains("labels") {
+        return Err("the labels of this host are not known yet".to_owned());
+    }
+    let me =
+        ThisHost { labels: labels.cloned().unwrap_or_default(), ..ThisHost::new(host.clone()) };
+    compile(text)?.render(&Vars::of_host(&me)).text.map_err(|why| why.to_string())
+}
+
+/// Identifies the branches of the template that this host takes.
+pub(crate) fn branches(text: &[u8], me: &ThisHost) -> Vec<String> {
+    compile(text).map(|template| template.branches(&Vars::of_host(me))).unwrap_or_default()
+}
+
+/// The mistakes in a template file. Each text ends with its line, if it has one.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Review {
+    pub(crate) errors: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Checks a template file.
+///
+/// For a known `host`, the only error is one that keeps this host from rendering the template.
+/// Without a host, every part that can only fail is an error.
+pub(crate) fn review(text: &[u8], host: Option<&ThisHost>) -> Review {
+    let template = match compile(text) {
+        Ok(template) => template,
+        Err(why) => return Review { errors: vec![why], warnings: Vec::new() },
+    };
+    let nobody = HostName::parse("host").map(ThisHost::new).ok();
+    let me = host.or(nobody.as_ref().filter(|_| !template.reads_me()));
+    let rendered = me.map(|me| template.render(&Vars::of_host(me)));
+    let (failure, surprises) =
+        rendered.map(|rendered| (rendered.text.err(), rendered.surprises)).unwrap_or_default();
+    let mut review = Review::default();
+    let mut is_explained = false;
+    for Finding { line, message, always_fails } in
+        template.findings(Scope::Host).into_iter().chain(surprises)
+    {
+        let is_cause = always_fails && failure.as_ref().is_some_and(|found| found.line == line);
+        is_explained |= is_cause;
+        let is_error = is_cause || (always_fails && host.is_none());
+        let list = if is_error { &mut review.errors } else { &mut review.warnings };
+        list.push(AtLine { line, error: message }.to_string());
+    }
+    review.errors.extend(failure.filter(|_| !is_explained).map(|found| found.to_string()));
+    review
+}
+
+fn decode(text: &[u8]) -> Result<&str, String> {
     if text.len() > TEXT_BYTES_MAX {
         let most = TEXT_BYTES_MAX >> 10;
         return Err(format!(
             "it has more than {most} KiB; shorten it, or use `source` for plain text"
         ));
     }
-    let text = std::str::from_utf8(text)
-        .map_err(|_| "it is not UTF-8 text; save it as UTF-8, or use `source`".to_owned())?;
-    if labels.is_none() && text.contains("labels") {
-        return Err("the labels of this host are not known yet".to_owned());
-    }
-    let labels = labels.cloned().unwrap_or_default();
-    let me = ThisHost { labels, ..ThisHost::new(host.clone()) };
-    let template = Template::new(text, Scope::Host).map_err(|why| {
-        let is_misnamed = why.starts_with("unknown variable");
-        if is_misnamed { why + "; use `me.host` or `me.labels`" } else { why }
-    })?;
-    template.text(&Vars::of_host(&me)).map_err(|why| why.to_string())
+    std::str::from_utf8(text).map_err(|found| {
+        let line = text[..found.valid_up_to()].split(|byte| *byte == b'\n').count();
+        AtLine { line, error: "it is not UTF-8 text; save it as UTF-8, or use `source`" }
+            .to_string()
+    })
+}
+
+fn compile(text: &[u8]) -> Result<Template, String> {
+    let text = decode(text)?;
+    Template::with_lines(text, Scope::Host).map_err(|AtLine { line, error }| {
+        let is_shell =
+            text.lines().nth(line.saturating_sub(1)).is_some_and(|it| it.contains("${#"));
+        let help = match error {
+            CompileError::UnknownVariable(_) => "; use `me.host` or `me.labels`",
+            _ if is_shell => "; `{#` starts a comment, so write it as `{{ '{#' }}`",
+            CompileError::Other(_) => "",
+        };
+        AtLine { line, error: format!("{error}{help}") }.to_string()
+    })
 }
 
 #[cfg(test)]
@@ -62,8 +119,81 @@ mod tests {
             assert!(invalid.ends_with("(template line 3)"), "{invalid}");
         }
         let misnamed = filled("{{ hostname }}", None).unwrap_err();
-        assert_eq!(misnamed, "unknown variable hostname; use `me.host` or `me.labels`");
+        let wanted = "unknown variable hostname; use `me.host` or `me.labels` (template line 1)";
+        assert_eq!(misnamed, wanted);
         let long = filled(&"x".repeat(TEXT_BYTES_MAX + 1), None).unwrap_err();
         assert!(long.contains("64 KiB"), "{long}");
+    }
+
+    #[test]
+    fn every_error_names_its_line() {
+        for wrong in [
+            "{{ me.host | nosuch }}",
+            "{{ nosuch }}",
+            "{{ me.labels.nosuch }}",
+            "{{ me.host * me.host }}",
+            "{{ me.nosuch() }}",
+            "count=${#disks[@]}",
+            "{{ 'unclosed }}",
+            "{% if me.host %}",
+            "{% for a in [1] %}{{ a // 0 }}{% endfor %}",
+            "{% if false %}{% elif me.nosuch %}{% endif %}",
+            "{% include 'other' %}",
+            "{% with a = 1 %}{% endwith %}",
+            "{% raw %}",
+        ] {
+            let text = format!("{{{{ me.host }}}}\nb\n{wrong}\nd\n{{{{ me.host }}}}\n");
+            let why = filled(&text, Some(&[])).unwrap_err();
+            assert!(why.ends_with("(template line 3)"), "{wrong}: {why}");
+        }
+        let latin = fill(b"a\n\xe4", &HostName::parse("h1").unwrap(), None).unwrap_err();
+        assert!(latin.ends_with("(template line 2)"), "{latin}");
+    }
+
+    #[test]
+    fn labels_convert_to_numbers_and_switches() {
+        let labels = [("cores", " 4"), ("load", "2.5"), ("tls", "No"), ("word", "many")];
+        let filled = |text| filled(text, Some(&labels));
+        assert_eq!(filled("{{ me.labels.cores | int * 2 }}").unwrap(), "8");
+        assert_eq!(
+            filled("{{ me.labels.load | int }} {{ me.labels.word | int(7) }}").unwrap(),
+            "2 7"
+        );
+        assert_eq!(filled("{{ 'on' if me.labels.tls | bool else 'off' }}").unwrap(), "off");
+        assert!(filled("{{ me.labels.word | int }}").unwrap_err().contains("no number"));
+        assert!(filled("{{ me.labels.word | bool }}").unwrap_err().contains("accepts only"));
+    }
+
+    #[test]
+    fn part_that_a_host_never_reaches_is_an_error_only_without_a_host() {
+        let text = b"{% if me.host == 'h9' %}{{ me.hots }}{% endif %}";
+        let found = vec!["me.hots is undefined; did you mean `host`? (template line 1)".to_owned()];
+        assert_eq!(review(text, None), Review { errors: found.clone(), warnings: Vec::new() });
+        let [h1, h9] = ["h1", "h9"].map(|name| ThisHost::new(HostName::parse(name).unwrap()));
+        assert_eq!(review(text, Some(&h1)), Review { errors: Vec::new(), warnings: found.clone() });
+        assert_eq!(review(text, Some(&h9)), Review { errors: found, warnings: Vec::new() });
+    }
+
+    #[test]
+    fn template_for_any_host_is_rendered_by_the_check() {
+        assert_eq!(review(b"name {{ 1 // 0 }}", None).errors.len(), 1);
+    }
+
+    #[test]
+    fn result_that_differs_from_jinja_is_kept_with_a_warning() {
+        let labels = BTreeMap::from([("tls".to_owned(), "false".to_owned())]);
+        let me = ThisHost { labels, ..ThisHost::new(HostName::parse("h1").unwrap()) };
+        for (text, result, warning) in [
+            ("{% if me.labels.tls %}on{% endif %}", "on", "counts as true"),
+            ("{{ ['a', 'B'] | sort | join }}", "Ba", "Jinja ignores the case"),
+            ("{{ ['a', 'A'] | unique | join }}", "aA", "Jinja drops them"),
+            ("{{ 7 // -2 }}", "-3", "rounds differently"),
+            ("{{ ['a'][-1] | default('b') }}", "b", "`| last`"),
+        ] {
+            assert_eq!(fill(text.as_bytes(), &me.host, Some(&me.labels)).unwrap(), result);
+            let Review { errors, warnings } = review(text.as_bytes(), Some(&me));
+            assert!(errors.is_empty() && warnings.len() == 1, "{text}: {errors:?} {warnings:?}");
+            assert!(warnings[0].contains(warning), "{text}: {warnings:?}");
+        }
     }
 }

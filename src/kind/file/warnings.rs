@@ -2,9 +2,8 @@
 
 use super::super::FieldError;
 use super::super::fields::{mistake, text};
-use super::result_path;
+use super::path::declared_path;
 use crate::ident::ResourceId;
-use crate::kind::str_field;
 use crate::spec::Fields;
 
 /// Common modes. A YAML tool may rewrite the octal `0644` as the decimal `420`. This list is used
@@ -26,27 +25,13 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         );
         doubts.push(mistake("mode", message, &format!("write `mode: \"{meant}\"`")));
     }
-    let path = result_path(id.name(), fields);
+    let path = declared_path(id.name(), fields);
     if path.contains('*') {
         let field = text(fields, "path").map(|_| "path");
         let message =
             format!("patterns are not expanded: this resource manages a file named `{path}`");
         let help = "declare one resource per file, or use `purge: true` on the directory";
         doubts.push(FieldError { field, message, help: Some(help.to_owned()) });
-    }
-    // Warn about `{{ … }}` only if it starts with a quorate variable, such as `me.host`. Any other
-    // `{{ … }}` may be template syntax for another program.
-    let ours = |content: &&str| {
-        content.split("{{").skip(1).any(|inside| {
-            let inside = inside.trim_start();
-            ["me.host", "me.labels", "me.facts"].iter().any(|name| inside.starts_with(name))
-        })
-    };
-    if str_field(fields, "content").filter(ours).is_some() {
-        let message =
-            "`{{ me.… }}` is not replaced in the `content` of a local resource".to_owned();
-        let help = "move the text to a file, and name that file in `template`";
-        doubts.push(mistake("content", message, help));
     }
     doubts
 }

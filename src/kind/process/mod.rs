@@ -5,7 +5,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{ErrorKind, Seek, SeekFrom};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -21,6 +22,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::identity::Identity;
+
+pub(crate) mod environment;
 pub(super) mod identity;
 
 /// How many bytes of output an error message shows. The message shows the last lines, because most
@@ -49,6 +53,13 @@ const GROUP_POLL: Duration = Duration::from_millis(10);
 /// the command may have started a daemon that keeps the pipe open.
 const DRAIN_LIMIT: Duration = Duration::from_millis(250);
 
+/// The advice for a command with a relative path.
+pub(super) const USE_SCRIPT: &str =
+    "to run a file of the deploy or beside the graph file, name it in `script` instead of `cmd`";
+
+/// The path at which a command can open its standard input again.
+const STDIN: &str = "/proc/self/fd/0";
+
 /// The command to start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Line {
@@ -56,6 +67,8 @@ pub struct Line {
     pub program: String,
     /// The program's arguments, passed unchanged.
     pub args: Vec<String>,
+    /// The script that the command runs. It is the program, or the first argument of a shell.
+    pub script: Option<PathBuf>,
     /// The directory to run in.
     pub cwd: Option<PathBuf>,
     /// Variables to set on top of the agent's environment.
@@ -83,11 +96,21 @@ impl Line {
         let args = vec!["-c".to_owned(), cmd.to_owned()];
         Line { program: shell.to_owned(), args, ..Line::default() }
     }
+
+    /// Runs the script at `path`, with `shell` as its interpreter if one is given.
+    pub(super) fn script(path: &str, shell: Option<&str>, args: Vec<String>) -> Self {
+        let mut words = shell.into_iter().chain([path]).map(str::to_owned).chain(args);
+        let program = words.next().unwrap_or_default();
+        Line { program, args: words.collect(), script: Some(path.into()), ..Line::default() }
+    }
 }
 
 impl fmt::Display for Line {
     /// Shows only the program. The arguments may contain secrets, and other users may read logs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(name) = self.script.as_deref().and_then(Path::file_name) {
+            return f.write_str(&in_short(&name.to_string_lossy()));
+        }
         match assigned_variable(&self.program) {
             // Without a shell, `PASSWORD=x` in `PASSWORD=x backup` counts as the program.
             Some(name) => write!(f, "{}=…", in_short(name)),
@@ -101,6 +124,12 @@ pub(super) fn assigned_variable(word: &str) -> Option<&str> {
     let (name, _) = word.split_once('=')?;
     let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     is_name.then_some(name)
+}
+
+/// Whether `word` is a plain path that starts in the working directory, such as `./run.sh`.
+pub(super) fn is_relative_path(word: &str) -> bool {
+    let is_plain = word.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
+    is_plain && word.contains('/') && !word.starts_with('/')
 }
 
 /// Formats a command for messages. If the command is long or has several lines, only its start is
@@ -259,6 +288,15 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
         _ if assigned_variable(program).is_some() => format!(
             "cannot run `{line}`: only a shell can set a variable in this way; use `env` instead"
         ),
+        ErrorKind::NotFound if is_relative_path(program) && line.cwd.is_none() => {
+            format!("cannot find the program `{program}` in the working directory; {USE_SCRIPT}")
+        }
+        ErrorKind::PermissionDenied if line.script.as_deref() == Some(Path::new(program)) => {
+            format!(
+                "cannot execute the script `{line}`; make it executable, or name its interpreter \
+                 in `shell`"
+            )
+        }
         ErrorKind::NotFound => format!(
             "cannot find the program `{program}`; install it, or give its \
              full path"
@@ -274,6 +312,21 @@ fn not_started(line: &Line, error: &std::io::Error) -> String {
         ),
         _ => format!("cannot run `{line}`: {error}"),
     }
+}
+
+/// Checks that the script of a command exists. Also opens the script if the command's user may not
+/// enter its directory, as with the files of a deploy. The command then gets the file as its
+/// standard input, positioned at the end, and runs it from there.
+fn hidden_script(script: &Path, identity: &Identity) -> std::io::Result<Option<File>> {
+    if !std::fs::metadata(script)?.is_file() {
+        return Err(std::io::Error::other("it is not a file"));
+    }
+    if script.ancestors().skip(1).all(|folder| identity.may_enter(folder)) {
+        return Ok(None);
+    }
+    let mut file = File::open(script)?;
+    file.seek(SeekFrom::End(0))?;
+    Ok(Some(file))
 }
 
 /// Explains why a file that exists does not start. If a script's interpreter is missing, the kernel
@@ -292,7 +345,7 @@ fn script_fault(line: &Line, error: &std::io::Error) -> Option<&'static str> {
         return None;
     }
     let mut start = Vec::new();
-    let mut file = std::io::Read::take(std::fs::File::open(path).ok()?, FIRST_LINE_MAX);
+    let mut file = std::io::Read::take(File::open(path).ok()?, FIRST_LINE_MAX);
     std::io::Read::read_to_end(&mut file, &mut start).ok()?;
     Some(match start.split(|byte| *byte == b'\n').next()? {
         [b'#', b'!', .., b'\r'] => {
@@ -323,30 +376,34 @@ pub(crate) struct Running {
 impl Running {
     /// Starts the process. The error is a message for the user.
     pub(crate) async fn start(line: &Line) -> Result<Running, String> {
-        let mut command = Command::new(&line.program);
-        let mut cwd = line.cwd.as_deref();
+        let mut identity = Identity::default();
         if line.user.is_some() || line.group.is_some() {
             let found = identity::of(line.user.clone(), line.group.clone()).await;
-            let found = found.map_err(|why| format!("cannot run `{line}`: {why}"))?;
-            found.variables.iter().for_each(|(name, value)| {
-                command.env(name, value);
-            });
-            found.gid.iter().for_each(|gid| {
-                command.gid(*gid);
-            });
-            found.uid.iter().for_each(|uid| {
-                command.uid(*uid);
-            });
-            if cwd.is_none() && !found.may_enter(Path::new(".")) {
-                cwd = Some(Path::new("/"));
+            identity = found.map_err(|why| format!("cannot run `{line}`: {why}"))?;
+        }
+        let mut words: Vec<&str> =
+            [&line.program].into_iter().chain(&line.args).map(|word| &**word).collect();
+        let mut stdin = Stdio::null();
+        if let Some(script) = &line.script {
+            let failed = |error| format!("cannot run the script {}: {error}", script.display());
+            if let Some(file) = hidden_script(script, &identity).map_err(failed)? {
+                words[usize::from(*script != Path::new(&line.program))] = STDIN;
+                stdin = file.into();
             }
         }
-        // Other programs must not see the agent's join token.
-        command.env_remove("QUORATE_TOKEN");
-        // Only the agent may use its systemd notification socket.
-        command.env_remove("NOTIFY_SOCKET");
-        command.args(&line.args).envs(&line.env).process_group(0).kill_on_drop(true);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut command = Command::new(words[0]);
+        environment::apply(&mut command);
+        command.envs(identity.variables.iter().cloned()).envs(&line.env);
+        identity.gid.iter().for_each(|gid| {
+            command.gid(*gid);
+        });
+        identity.uid.iter().for_each(|uid| {
+            command.uid(*uid);
+        });
+        command.args(&words[1..]).process_group(0).kill_on_drop(true);
+        command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let fallback = || (!identity.may_enter(Path::new("."))).then_some(Path::new("/"));
+        let cwd = line.cwd.as_deref().or_else(fallback);
         cwd.iter().for_each(|cwd| {
             command.current_dir(cwd);
         });

@@ -28,10 +28,12 @@ type Function = for<'v> fn(&mut Run<'v>, &Val<'v>, Given<'_, 'v>) -> Found<'v>;
 
 /// All filters except `default`. The parser treats `default` separately, because that filter
 /// accepts undefined values.
-pub(crate) static PIPES: [Pipe; 18] = [
+pub(crate) static PIPES: [Pipe; 20] = [
     pipe("basename", &[], 0, |run, of, _| remade(run, of, basename)),
+    pipe("bool", &[], 0, boolean),
     pipe("dirname", &[], 0, |run, of, _| remade(run, of, dirname)),
     pipe("first", &[], 0, |run, of, _| end(run, of, "first", <[Val<'_>]>::first)),
+    pipe("int", &["default"], 0, integer),
     pipe("join", &["separator", "attribute"], 0, join),
     pipe("last", &[], 0, |run, of, _| end(run, of, "last", <[Val<'_>]>::last)),
     pipe("length", &[], 0, length),
@@ -83,6 +85,37 @@ fn remade<'v>(run: &mut Run<'v>, of: &Val<'v>, make: impl FnOnce(&str) -> String
     let text = written(scalar(of)?);
     run.pay(STEP + text.len().saturating_mul(3 * SLOW))?;
     run.made(text.len(), || make(&text))
+}
+
+/// Reads a text as a switch, with the words that Ansible's `bool` accepts.
+pub(super) fn switch(text: &str) -> Option<bool> {
+    let is_among = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
+    let is_true = is_among(&["true", "yes", "on", "1"]);
+    (is_true || is_among(&["false", "no", "off", "0", ""])).then_some(is_true)
+}
+
+fn boolean<'v>(run: &mut Run<'v>, of: &Val<'v>, _: Given<'_, 'v>) -> Found<'v> {
+    let text = written(scalar(of)?);
+    run.pay(text.len())?;
+    let why = "the filter `bool` accepts only true, false, yes, no, on, off, 1 and 0";
+    switch(text.trim()).map(Val::Bool).ok_or_else(|| wrong(why))
+}
+
+/// Converts a value to a whole number. Any other text is an error unless a default is given,
+/// because Jinja's silent 0 would hide a mistyped label.
+fn integer<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
+    let text = match scalar(of)? {
+        Scalar::Bool(value) => return Ok(Val::Int(value.into())),
+        Scalar::Int(value) => return Ok(Val::Int(value)),
+        Scalar::Text(text) => text,
+    };
+    run.pay(text.len().saturating_mul(SLOW))?;
+    let (whole, fraction) = text.trim().split_once('.').unwrap_or((text.trim(), ""));
+    let number = whole.parse().ok().filter(|_| fraction.bytes().all(|byte| byte.is_ascii_digit()));
+    // A list as the default would let `map` nest lists.
+    given[0].as_ref().map(scalar).transpose()?;
+    let why = "the filter `int` got a text that is no number; give a default, as in `int(0)`";
+    number.map(Val::Int).or_else(|| given[0].clone()).ok_or_else(|| wrong(why))
 }
 
 fn basename(text: &str) -> String {
@@ -277,6 +310,9 @@ fn keyed<'v>(
 fn sort<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     let mut all = keyed(run, of, &given[0])?;
     all.sort_by(|(a, _), (b, _)| a.scalar().cmp(&b.scalar()));
+    if !all.iter().filter_map(|(key, _)| folded(key)).is_sorted() {
+        run.surprise("`sort` puts capital letters first, but Jinja ignores the case");
+    }
     if given[1].as_ref().is_some_and(Val::is_true) {
         all.reverse();
     }
@@ -286,7 +322,24 @@ fn sort<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> 
 fn unique<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     let (all, mut seen) = (keyed(run, of, &given[0])?, BTreeSet::new());
     let new = all.iter().filter(|(key, _)| seen.insert(key.scalar()));
-    Ok(Val::List(new.map(|(_, item)| item.clone()).collect()))
+    let new = Val::List(new.map(|(_, item)| item.clone()).collect());
+    let mut texts = BTreeSet::new();
+    let mut keys = seen.iter().flatten().filter_map(|key| match key {
+        Scalar::Text(text) => Some(text.to_ascii_lowercase()),
+        _ => None,
+    });
+    if !keys.all(|text| texts.insert(text)) {
+        run.surprise("`unique` keeps texts that differ only in case, but Jinja drops them");
+    }
+    Ok(new)
+}
+
+/// A text in lower case, as Jinja compares it in `sort`.
+fn folded(key: &Val<'_>) -> Option<String> {
+    match key.scalar()? {
+        Scalar::Text(text) => Some(text.to_ascii_lowercase()),
+        _ => None,
+    }
 }
 
 fn tojson<'v>(run: &mut Run<'v>, of: &Val<'v>, _: Given<'_, 'v>) -> Found<'v> {

@@ -10,13 +10,14 @@
 //! could repeat `set x = [x, x]` and double the size of `x` each time.
 
 mod filters;
+pub(super) mod lint;
 pub(crate) mod parse;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use self::parse::{Expr, Loop, Op, Part};
+use self::parse::{Expr, Line, Loop, Op, Part};
 use super::TemplateError;
 use super::vars::{Exports, Map, Scalar, Val, Vars};
 use crate::spec::Value;
@@ -45,6 +46,11 @@ pub(super) fn wrong(why: impl Into<String>) -> TemplateError {
     TemplateError::Other(why.into())
 }
 
+/// The error for an operation on values of these types.
+fn mismatch(left: &str, right: &str) -> String {
+    format!("this comparison or calculation does not work with {left} and {right}")
+}
+
 /// One evaluation.
 pub(super) struct Run<'v> {
     left: usize,
@@ -58,12 +64,29 @@ pub(super) struct Run<'v> {
     /// Whether the template renders a file path. If so, each inserted value must be a single path
     /// segment, unless it comes from the `subpath` filter.
     path: bool,
+    /// The line of the template that is being evaluated.
+    pub(super) line: usize,
+    /// The lines whose result differs from Jinja's or cannot be meant, each with a warning.
+    pub(super) surprises: BTreeSet<(usize, &'static str)>,
+    /// If set, gets a text for each condition and its result.
+    pub(super) branches: Option<BTreeSet<String>>,
 }
 
 impl<'v> Run<'v> {
     pub(super) fn new(vars: &'v Vars<'v>) -> Result<Self, TemplateError> {
         let (named, out, path) = (Vec::new(), String::new(), false);
-        let mut run = Run { left: BUDGET, vars, exports: Val::Items(&[]), named, out, path };
+        let (exports, surprises) = (Val::Items(&[]), BTreeSet::new());
+        let mut run = Run {
+            left: BUDGET,
+            vars,
+            exports,
+            named,
+            out,
+            path,
+            line: 1,
+            surprises,
+            branches: None,
+        };
         if let Exports::All(all) = &vars.exports {
             run.pay(all.len().saturating_mul(STEP))?;
             run.exports = Val::List(all.iter().map(|one| Val::Map(Map::Export(one))).collect());
@@ -72,10 +95,34 @@ impl<'v> Run<'v> {
     }
 
     /// Renders a template. If `path` is set, each inserted value must be a single path segment.
-    pub(super) fn text(mut self, parts: &'v [Part], path: bool) -> Result<String, TemplateError> {
+    pub(super) fn text(&mut self, parts: &'v [Line], path: bool) -> Result<String, TemplateError> {
         self.path = path;
         self.write(parts)?;
-        Ok(self.out)
+        Ok(std::mem::take(&mut self.out))
+    }
+
+    /// Records a warning about the current line.
+    pub(super) fn surprise(&mut self, warning: &'static str) {
+        self.surprises.insert((self.line, warning));
+    }
+
+    /// Whether a value counts as true in a condition.
+    fn holds(&mut self, value: &Val<'v>) -> bool {
+        if let Some(Scalar::Text(text)) = value.scalar()
+            && !text.is_empty()
+            && filters::switch(text) == Some(false)
+        {
+            self.surprise("a text such as \"false\", \"no\" or \"0\" counts as true; add `| bool`");
+        }
+        value.is_true()
+    }
+
+    fn is_true(&mut self, test: &'v Expr) -> Result<bool, TemplateError> {
+        let holds = self.value(test).map(|value| self.holds(&value))?;
+        if let Some(branches) = &mut self.branches {
+            branches.insert(format!("{} {test:?} {holds}", self.line));
+        }
+        Ok(holds)
     }
 
     pub(super) fn pay(&mut self, price: usize) -> Result<(), TemplateError> {
@@ -84,8 +131,9 @@ impl<'v> Run<'v> {
         Ok(())
     }
 
-    fn write(&mut self, parts: &'v [Part]) -> Result<(), TemplateError> {
-        for part in parts {
+    fn write(&mut self, parts: &'v [Line]) -> Result<(), TemplateError> {
+        for (line, part) in parts {
+            self.line = *line;
             self.pay(STEP)?;
             match part {
                 Part::Text(text) => self.push(text)?,
@@ -103,7 +151,7 @@ impl<'v> Run<'v> {
                     self.named.push((name, value));
                 }
                 Part::If(test, then, none) => {
-                    let chosen = if self.value(test)?.is_true() { then } else { none };
+                    let chosen = if self.is_true(test)? { then } else { none };
                     self.write(chosen)?;
                 }
                 Part::For(all) => self.turns(all)?,
@@ -128,7 +176,7 @@ impl<'v> Run<'v> {
             let mut kept = Vec::new();
             for item in items.iter() {
                 self.named.push((&all.name, item.clone()));
-                if self.value(filter)?.is_true() {
+                if self.is_true(filter)? {
                     self.pay(STEP)?;
                     kept.push(item.clone());
                 }
@@ -157,15 +205,17 @@ impl<'v> Run<'v> {
                 let found = self.item(&of, scalar(&key)?)?;
                 found.ok_or_else(|| TemplateError::Undefined(expr.to_string()))
             }
-            Expr::Not(of) => Ok(Val::Bool(!self.value(of)?.is_true())),
+            Expr::Not(of) => Ok(Val::Bool(!self.is_true(of)?)),
             Expr::If(of) => {
                 let [test, then, none] = &**of;
-                let chosen = if self.value(test)?.is_true() { then } else { none };
+                let chosen = if self.is_true(test)? { then } else { none };
                 self.value(chosen)
             }
             Expr::Both(op @ (Op::And | Op::Or), of) => {
                 let left = self.value(&of[0])?;
-                if left.is_true() == (*op == Op::Or) { Ok(left) } else { self.value(&of[1]) }
+                // `a or b` also serves as a fallback for an empty text, so it gets no warning.
+                let decides = if *op == Op::Or { left.is_true() } else { !self.holds(&left) };
+                if decides { Ok(left) } else { self.value(&of[1]) }
             }
             Expr::Both(op, of) => {
                 let (left, right) = (self.value(&of[0])?, self.value(&of[1])?);
@@ -246,6 +296,11 @@ impl<'v> Run<'v> {
             return self.is_in(a, b).map(Val::Bool);
         }
         let (left, right) = (scalar(a)?, scalar(b)?);
+        if let (Op::Over | Op::Rest, Scalar::Int(a), Scalar::Int(b @ ..0)) = (op, left, right)
+            && a.checked_rem(b) != Some(0)
+        {
+            self.surprise("Jinja rounds differently when it divides by a negative number");
+        }
         match (op, left, right) {
             (Op::Equal, Scalar::Text(a), Scalar::Text(b)) if a.len() != b.len() => {
                 Ok(Val::Bool(false))
@@ -274,11 +329,7 @@ impl<'v> Run<'v> {
             (Op::Times, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_mul(b)),
             (Op::Over, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_div_euclid(b)),
             (Op::Rest, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_rem_euclid(b)),
-            _ => Err(wrong(format!(
-                "this comparison or calculation does not work with {} and {}",
-                a.named(),
-                b.named()
-            ))),
+            _ => Err(wrong(mismatch(a.named(), b.named()))),
         }
     }
 

@@ -14,8 +14,8 @@ use minijinja::value::ValueKind;
 use minijinja::{Error, ErrorKind};
 
 use super::filters::{PIPES, Pipe};
-use super::short;
-use crate::matching::Scope;
+use super::{lint, short};
+use crate::matching::{AtLine, CompileError, Scope};
 use crate::spec::Value;
 
 /// The maximum number of names, constants and operators in an expression. This maximum also limits
@@ -27,6 +27,9 @@ const SOURCE_BYTES_MAX: usize = 64 << 10;
 /// statements can be nested.
 const STATEMENTS_MAX: usize = 128;
 
+/// A part of a template, with the line on which it starts.
+pub(crate) type Line = (usize, Part);
+
 /// A part of a template.
 #[derive(Clone, Debug)]
 pub(crate) enum Part {
@@ -35,7 +38,7 @@ pub(crate) enum Part {
     /// `{{ … }}`
     Put(Expr),
     /// `{% if %}` with its condition, its content, and the content after `else`.
-    If(Expr, Vec<Part>, Vec<Part>),
+    If(Expr, Vec<Line>, Vec<Line>),
     /// `{% set %}`
     Set(String, Expr),
     /// `{% for %}`
@@ -49,9 +52,9 @@ pub(crate) struct Loop {
     pub(crate) list: Expr,
     /// The condition that selects the items to loop over. `None` means all items.
     pub(crate) filter: Option<Expr>,
-    pub(crate) body: Vec<Part>,
+    pub(crate) body: Vec<Line>,
     /// The `else` block, rendered if the loop has no items.
-    pub(crate) none: Vec<Part>,
+    pub(crate) none: Vec<Line>,
 }
 
 /// An expression.
@@ -122,21 +125,36 @@ impl fmt::Display for Expr {
 }
 
 /// Compiles a template into its parts.
-pub(crate) fn template(source: &str, scope: Scope) -> Result<Vec<Part>, String> {
-    measure(source, false)?;
-    match parse(source, "", syntax()).map_err(|error| wrong(&error))? {
-        ast::Stmt::Template(all) => Reader::new(scope).parts(&all.children),
-        _ => Err(NO_STATEMENT.to_owned()),
-    }
+pub(crate) fn template(source: &str, scope: Scope) -> Result<Vec<Line>, AtLine<CompileError>> {
+    let unclosed = measure(source, false)?;
+    let all = parse(source, "", syntax()).map_err(|error| {
+        // The parser notices a missing `endif` only at the end of the text.
+        let line = error.line().unwrap_or(1);
+        let opened = unclosed.filter(|unclosed| line >= unclosed.last_line);
+        AtLine { line: opened.map_or(line, |opened| opened.line), error: wrong(&error).into() }
+    })?;
+    let mut reader = Reader::new(scope);
+    let parts = match &all {
+        ast::Stmt::Template(all) => reader.parts(&all.children),
+        _ => Err(NO_STATEMENT.into()),
+    };
+    let parts = parts.map_err(|error| AtLine { line: reader.line, error })?;
+    reader.check_names(&parts, scope)?;
+    Ok(parts)
 }
 
 /// Compiles a single expression.
-pub(crate) fn expression(source: &str, scope: Scope) -> Result<Expr, String> {
+pub(crate) fn expression(source: &str, scope: Scope) -> Result<Expr, CompileError> {
     if source.trim_start().starts_with("{{") {
-        return Err("expected an expression, not a template; remove `{{` and `}}`".to_owned());
+        return Err("expected an expression, not a template; remove `{{` and `}}`".into());
     }
-    measure(source, true)?;
-    Reader::new(scope).expr(&parse_expr(source).map_err(|error| wrong(&error))?)
+    measure(source, true).map_err(|found| found.error)?;
+    let mut reader = Reader::new(scope);
+    let expr = reader.expr(&parse_expr(source).map_err(|error| wrong(&error))?)?;
+    if reader.has_unknown {
+        reader.check_names(&[(1, Part::Put(expr.clone()))], scope).map_err(|found| found.error)?;
+    }
+    Ok(expr)
 }
 
 fn syntax() -> SyntaxConfig {
@@ -144,57 +162,91 @@ fn syntax() -> SyntaxConfig {
     built.unwrap_or_default()
 }
 
-/// Rejects texts that are too long, before they are parsed.
-fn measure(source: &str, alone: bool) -> Result<(), String> {
+/// An `if` or `for` without its end.
+#[derive(Clone, Copy)]
+struct Unclosed {
+    line: usize,
+    /// The line on which the last token of the text starts.
+    last_line: usize,
+}
+
+/// Rejects texts that are too long, before they are parsed. Returns the innermost statement that
+/// has no end.
+fn measure(source: &str, alone: bool) -> Result<Option<Unclosed>, AtLine<CompileError>> {
+    let at = |line: usize, why: String| AtLine { line, error: CompileError::Other(why) };
     if source.len() > SOURCE_BYTES_MAX {
-        return Err(format!("a template may have at most {SOURCE_BYTES_MAX} bytes"));
+        return Err(at(1, format!("a template may have at most {SOURCE_BYTES_MAX} bytes")));
     }
-    let (mut tokens, mut statements) = (0, 0);
+    let (mut tokens, mut statements, mut open) = (0, 0, Vec::new());
+    // The tokenizer reports an unclosed comment or string at the end of the text. `line` is where
+    // the current tag starts instead.
+    let (mut line, mut last_line, mut is_keyword) = (1, 1, false);
     for token in tokenize(source, alone, syntax()) {
-        match token.map_err(|error| wrong(&error))?.0 {
-            Token::TemplateData(_) | Token::VariableStart => tokens = 0,
-            Token::BlockStart => (tokens, statements) = (0, statements + 1),
+        let (token, span) = token.map_err(|error| at(line, wrong(&error)))?;
+        last_line = span.start_line.into();
+        match token {
+            Token::TemplateData(_) => (tokens, line) = (0, span.end_line.into()),
+            Token::VariableStart => (tokens, line) = (0, last_line),
+            Token::BlockStart => (tokens, statements, line) = (0, statements + 1, last_line),
+            Token::VariableEnd | Token::BlockEnd => (tokens, line) = (tokens + 1, last_line),
             _ => tokens += 1,
         }
+        match token {
+            Token::Ident("if" | "for") if is_keyword => open.push(line),
+            Token::Ident(word) if is_keyword && word.starts_with("end") => drop(open.pop()),
+            _ => {}
+        }
+        is_keyword = matches!(token, Token::BlockStart);
         if tokens > TOKENS_MAX {
-            return Err(format!("an expression may have at most {TOKENS_MAX} tokens"));
+            return Err(at(line, format!("an expression may have at most {TOKENS_MAX} tokens")));
+        }
+        if statements > STATEMENTS_MAX {
+            let why = format!("a template may have at most {STATEMENTS_MAX} statements");
+            return Err(at(line, why));
         }
     }
-    if statements > STATEMENTS_MAX {
-        return Err(format!("a template may have at most {STATEMENTS_MAX} statements"));
-    }
-    Ok(())
+    Ok(open.pop().map(|line| Unclosed { line, last_line }))
 }
 
 fn wrong(error: &Error) -> String {
     let detail = error.detail().map_or_else(|| error.kind().to_string(), short);
-    // Omit the line number for line 1, since most templates have only one line.
-    let line = error.line().filter(|line| *line > 1).map(|line| format!(" (template line {line})"));
     match error.kind() {
-        ErrorKind::SyntaxError => {
-            format!("not a valid template: {detail}{}", line.unwrap_or_default())
-        }
+        ErrorKind::SyntaxError => format!("not a valid template: {detail}"),
         _ => detail,
     }
 }
 
 const NO_STATEMENT: &str = "only the statements `if`, `for` and `set` are supported";
 
-/// Reads expressions, and checks that each name exists.
+/// Reads statements and expressions.
 struct Reader<'s> {
     names: Vec<&'s str>,
+    /// Whether a name was used that is not in `names`.
+    has_unknown: bool,
+    /// The line of the statement or expression that is being read.
+    line: usize,
 }
 
 impl<'s> Reader<'s> {
     fn new(scope: Scope) -> Self {
-        Reader { names: scope.names().to_vec() }
+        Reader { names: scope.names().to_vec(), has_unknown: false, line: 1 }
     }
 
-    fn parts(&mut self, all: &[ast::Stmt<'s>]) -> Result<Vec<Part>, String> {
-        all.iter().map(|one| self.part(one)).collect()
+    /// Rejects an unknown variable, unless `default` or `is defined` guards it.
+    fn check_names(&self, parts: &[Line], scope: Scope) -> Result<(), AtLine<CompileError>> {
+        let unknown = self.has_unknown.then(|| lint::unknown_variable(parts, scope)).flatten();
+        unknown.map_or(Ok(()), Err)
     }
 
-    fn part(&mut self, part: &ast::Stmt<'s>) -> Result<Part, String> {
+    fn parts(&mut self, all: &[ast::Stmt<'s>]) -> Result<Vec<Line>, CompileError> {
+        let read = |part: &ast::Stmt<'s>| {
+            self.line = line_of(part).unwrap_or(self.line);
+            Ok((self.line, self.part(part)?))
+        };
+        all.iter().map(read).collect()
+    }
+
+    fn part(&mut self, part: &ast::Stmt<'s>) -> Result<Part, CompileError> {
         Ok(match part {
             ast::Stmt::EmitRaw(text) => Part::Text(text.raw.to_owned()),
             ast::Stmt::EmitExpr(put) => Part::Put(self.expr(&put.expr)?),
@@ -217,7 +269,7 @@ impl<'s> Reader<'s> {
                 let none = self.parts(&all.else_body)?;
                 Part::For(Box::new(Loop { name, list, filter, body, none }))
             }
-            _ => return Err(NO_STATEMENT.to_owned()),
+            _ => return Err(NO_STATEMENT.into()),
         })
     }
 
@@ -229,15 +281,21 @@ impl<'s> Reader<'s> {
         Ok(name.id.to_owned())
     }
 
-    fn two(&mut self, a: &ast::Expr<'s>, b: &ast::Expr<'s>) -> Result<Box<[Expr; 2]>, String> {
+    fn two(
+        &mut self,
+        a: &ast::Expr<'s>,
+        b: &ast::Expr<'s>,
+    ) -> Result<Box<[Expr; 2]>, CompileError> {
         Ok(Box::new([self.expr(a)?, self.expr(b)?]))
     }
 
-    fn expr(&mut self, expr: &ast::Expr<'s>) -> Result<Expr, String> {
+    fn expr(&mut self, expr: &ast::Expr<'s>) -> Result<Expr, CompileError> {
         let text = |text: &str| Expr::Is(Value::Str(text.to_owned()));
         Ok(match expr {
-            ast::Expr::Var(name) if self.names.contains(&name.id) => Expr::Name(name.id.to_owned()),
-            ast::Expr::Var(name) => return Err(format!("unknown variable {}", name.id)),
+            ast::Expr::Var(name) => {
+                self.has_unknown |= !self.names.contains(&name.id);
+                Expr::Name(name.id.to_owned())
+            }
             ast::Expr::GetAttr(of) => Expr::Item(Box::new([self.expr(&of.expr)?, text(of.name)])),
             ast::Expr::GetItem(of) => Expr::Item(self.two(&of.expr, &of.subscript_expr)?),
             ast::Expr::UnaryOp(of) => match of.op {
@@ -259,18 +317,21 @@ impl<'s> Reader<'s> {
                     Expr::Both(op, self.two(&of.expr, other)?)
                 }
                 (None, []) if of.name == "defined" => Expr::Defined(Box::new(self.expr(&of.expr)?)),
-                _ => return Err(format!("unknown test `{}`, or wrong arguments for it", of.name)),
+                _ => {
+                    let why = format!("unknown test `{}`, or wrong arguments for it", of.name);
+                    return Err(why.into());
+                }
             },
-            ast::Expr::Call(_) => return Err("functions are not supported".to_owned()),
-            ast::Expr::Slice(_) => return Err("slices are not supported".to_owned()),
+            ast::Expr::Call(_) => return Err("functions are not supported".into()),
+            ast::Expr::Slice(_) => return Err("slices are not supported".into()),
             ast::Expr::Compare(_) => {
-                return Err("chained comparisons are not supported; use `and`".to_owned());
+                return Err("chained comparisons are not supported; use `and`".into());
             }
             constant => Expr::Is(value(constant)?),
         })
     }
 
-    fn both(&mut self, of: &ast::BinOp<'s>) -> Result<Expr, String> {
+    fn both(&mut self, of: &ast::BinOp<'s>) -> Result<Expr, CompileError> {
         use ast::BinOpKind as Kind;
         let (op, turned, not) = match of.op {
             Kind::ScAnd => (Op::And, false, false),
@@ -291,7 +352,7 @@ impl<'s> Reader<'s> {
             Kind::Div | Kind::Pow => {
                 let text =
                     "the operators `/` and `**` are not supported; use `+`, `-`, `*`, `//` or `%`";
-                return Err(text.to_owned());
+                return Err(text.into());
             }
         };
         let mut all = self.two(&of.left, &of.right)?;
@@ -302,14 +363,14 @@ impl<'s> Reader<'s> {
         Ok(if not { Expr::Not(Box::new(both)) } else { both })
     }
 
-    fn filter(&mut self, of: &ast::Filter<'s>) -> Result<Expr, String> {
+    fn filter(&mut self, of: &ast::Filter<'s>) -> Result<Expr, CompileError> {
         let unknown = || format!("unknown filter `{}`", of.name);
         let value = of.expr.as_ref().ok_or_else(unknown)?;
         match (of.name, of.args.as_slice()) {
             ("default", [ast::CallArg::Pos(other)]) => {
                 return Ok(Expr::Default(self.two(value, other)?));
             }
-            ("default", _) => return Err("the filter `default` takes one value".to_owned()),
+            ("default", _) => return Err("the filter `default` takes one value".into()),
             _ => {}
         }
         let filter = PIPES.iter().find(|one| one.name == of.name).ok_or_else(unknown)?;
@@ -328,9 +389,27 @@ impl<'s> Reader<'s> {
         }
         match given.iter().take(filter.needs).all(Option::is_some) {
             true => Ok(Expr::Pipe(filter, Box::new(value), given)),
-            false => Err(filter.usage()),
+            false => Err(filter.usage().into()),
         }
     }
+}
+
+/// The line on which a statement starts.
+fn line_of(part: &ast::Stmt<'_>) -> Option<usize> {
+    let span = match part {
+        ast::Stmt::EmitRaw(part) => part.span(),
+        ast::Stmt::EmitExpr(part) => part.span(),
+        ast::Stmt::IfCond(part) => part.span(),
+        ast::Stmt::ForLoop(part) => part.span(),
+        ast::Stmt::Set(part) => part.span(),
+        ast::Stmt::SetBlock(part) => part.span(),
+        ast::Stmt::WithBlock(part) => part.span(),
+        ast::Stmt::AutoEscape(part) => part.span(),
+        ast::Stmt::FilterBlock(part) => part.span(),
+        ast::Stmt::Do(part) => part.span(),
+        _ => return None,
+    };
+    Some(span.start_line.into())
 }
 
 /// Converts a literal. List and map literals may contain only constants. If variables were allowed,

@@ -13,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
+use super::error::{Cause, requires_root};
 use super::{Access, ChannelOptions};
 use crate::store::PREFIX;
 
@@ -348,22 +349,6 @@ enum ProbeResult {
     Unfit,
 }
 
-/// Whether this error means that only `root` may make the request.
-///
-/// Some versions of etcd report a member's status only to the user `root`. The affected versions
-/// are 3.4.42 to 3.4.45, 3.5.28 to 3.5.31, and 3.6.0 to 3.6.11.
-pub(crate) fn requires_root(error: &etcd_client::Error) -> bool {
-    const REFUSED: [i32; 2] = [3, 7];
-    match error {
-        etcd_client::Error::GRpcStatus(status) => {
-            let asked = ["permission denied", "user name is empty"];
-            REFUSED.contains(&(status.code() as i32))
-                && asked.iter().any(|one| status.message().contains(one))
-        }
-        _ => false,
-    }
-}
-
 /// Reads the key `cluster` and returns the response header. Every host may read this key. The read
 /// succeeds only on a voter that has a leader.
 async fn header(client: &mut Client, patience: Duration) -> Option<ResponseHeader> {
@@ -375,12 +360,12 @@ pub(crate) async fn read_cluster_key(
     client: &mut Client,
     options: GetOptions,
     patience: Duration,
-) -> Option<Result<ResponseHeader, String>> {
+) -> Option<Result<ResponseHeader, Cause>> {
     let key = format!("{PREFIX}cluster");
     let answer = timeout(patience, client.get(key, Some(options.with_keys_only()))).await.ok()?;
     match answer {
         Ok(answer) => answer.header().cloned().map(Ok),
-        Err(error) => Some(Err(error.to_string())),
+        Err(error) => Some(Err(Cause::of(&error))),
     }
 }
 

@@ -16,17 +16,21 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    Committed, Compare, Entry, LeaseId, Op, Snapshot, Store, StoreError, Txn, WatchReceiver,
+    Committed, Compare, Entry, LeaseId, Op, Rejection, Snapshot, Store, StoreError, Txn,
+    WatchReceiver,
 };
 
 mod access;
 mod endpoints;
+mod error;
 mod watching;
 
 pub(crate) use access::Exported;
 pub use access::{Access, ChannelOptions};
+pub(crate) use endpoints::read_cluster_key;
 pub use endpoints::{Bound, Endpoints};
-pub(crate) use endpoints::{read_cluster_key, requires_root};
+pub(crate) use error::{Cause, RequestError, reports_full_database, requires_root};
+use error::{Failure, classify};
 
 /// Number of entries on the first page of a range. Even with records of maximum size, such a page
 /// fits into the usual message limit of 4 MiB.
@@ -66,14 +70,6 @@ pub struct EtcdStore {
     endpoints: Arc<Endpoints>,
     /// If set, every request is delayed until this channel holds `true`.
     ready: Option<watch::Receiver<bool>>,
-}
-
-/// Why one attempt at an etcd request failed. The variant says whether to try another endpoint.
-pub(crate) enum Failure {
-    /// This endpoint does not work now, but another endpoint might work.
-    Switch(String),
-    /// etcd answered with an error. Other endpoints would do the same.
-    Final(StoreError),
 }
 
 impl EtcdStore {
@@ -121,7 +117,11 @@ impl EtcdStore {
         limit: i64,
     ) -> Result<(Vec<Vec<Entry>>, i64), StoreError> {
         let (lists, revision) = match self.read_in_transaction(prefixes, limit).await {
-            Err(error) if is_database_full(&error) => return self.read_one_by_one(prefixes).await,
+            // With a full database, old versions of etcd (up to 3.4.19 and 3.5.6) reject all
+            // transactions, even read-only ones (etcd-io/etcd#13429).
+            Err(StoreError::Refused(Rejection::DatabaseFull(_))) => {
+                return self.read_one_by_one(prefixes).await;
+            }
             answer => answer?,
         };
         let whole = prefixes.iter().zip(lists).map(|(prefix, list)| async move {
@@ -442,55 +442,6 @@ fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     vec![0]
 }
 
-/// Decides whether an error is specific to this endpoint, or whether the request would fail on
-/// every endpoint.
-pub(crate) fn classify(error: &EtcdError) -> Failure {
-    match error {
-        EtcdError::GRpcStatus(status) => classify_status(status.code() as i32, status.message()),
-        EtcdError::LeaseKeepAliveError(why) if why.contains("not found") => {
-            Failure::Final(StoreError::LeaseGone)
-        }
-        EtcdError::InvalidArgs(why) => Failure::Final(StoreError::Refused(why.clone())),
-        other => Failure::Switch(other.to_string()),
-    }
-}
-
-fn classify_status(code: i32, message: &str) -> Failure {
-    const INVALID_ARGUMENT: i32 = 3;
-    const NOT_FOUND: i32 = 5;
-    const PERMISSION_DENIED: i32 = 7;
-    const RESOURCE_EXHAUSTED: i32 = 8;
-    const OUT_OF_RANGE: i32 = 11;
-    const UNAUTHENTICATED: i32 = 16;
-    match code {
-        // The login token has expired. After a `Failure::Switch`, the client opens a new gRPC
-        // channel and logs in again.
-        UNAUTHENTICATED if message.contains("invalid auth token") => {
-            Failure::Switch(message.to_owned())
-        }
-        // An etcd user or permission has changed since this client logged in. So the client must
-        // log in again.
-        INVALID_ARGUMENT if message.contains("revision of auth store is old") => {
-            Failure::Switch(message.to_owned())
-        }
-        NOT_FOUND if message.contains("lease") => Failure::Final(StoreError::LeaseGone),
-        OUT_OF_RANGE if message.contains("compacted") => Failure::Final(StoreError::Compacted),
-        INVALID_ARGUMENT | NOT_FOUND | PERMISSION_DENIED | OUT_OF_RANGE | UNAUTHENTICATED => {
-            Failure::Final(StoreError::Refused(message.to_owned()))
-        }
-        RESOURCE_EXHAUSTED if message.contains("space") => {
-            Failure::Final(StoreError::Refused(message.to_owned()))
-        }
-        _ => Failure::Switch(message.to_owned()),
-    }
-}
-
-/// Whether this error means that etcd's database is full. With a full database, old versions of
-/// etcd (up to 3.4.19 and 3.5.6) reject all transactions, even read-only ones (etcd-io/etcd#13429).
-fn is_database_full(error: &StoreError) -> bool {
-    matches!(error, StoreError::Refused(why) if why.contains("database space exceeded"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -524,44 +475,6 @@ mod tests {
         ] {
             let store = EtcdStore::new(Endpoints::new(urls, None, true));
             assert_eq!(store.range("/a/").await.unwrap_err(), StoreError::Unavailable(wanted));
-        }
-    }
-
-    #[test]
-    fn only_a_full_database_counts_as_out_of_space() {
-        for (code, message, full) in [
-            (8, "etcdserver: mvcc: database space exceeded", true),
-            (8, "etcdserver: too many requests", false),
-            (7, "etcdserver: permission denied", false),
-            (11, "etcdserver: mvcc: required revision has been compacted", false),
-            (14, "etcdserver: no leader", false),
-        ] {
-            let actual = match classify_status(code, message) {
-                Failure::Final(error) => is_database_full(&error),
-                Failure::Switch(_) => false,
-            };
-            assert_eq!(actual, full, "{code} {message}");
-        }
-    }
-
-    #[test]
-    fn etcd_errors_are_final_or_switch_the_endpoint() {
-        for (code, message, is_final) in [
-            (14, "tcp connect error", false),
-            (14, "etcdserver: no leader", false),
-            (4, "context deadline exceeded", false),
-            (2, "transport error", false),
-            (8, "etcdserver: too many requests", false),
-            (8, "etcdserver: mvcc: database space exceeded", true),
-            (5, "etcdserver: requested lease not found", true),
-            (11, "etcdserver: mvcc: required revision has been compacted", true),
-            (3, "etcdserver: duplicate key given in txn request", true),
-            (16, "etcdserver: invalid auth token", false),
-            (3, "etcdserver: revision of auth store is old", false),
-            (16, "etcdserver: user name is empty", true),
-        ] {
-            let actual = matches!(classify_status(code, message), Failure::Final(_));
-            assert_eq!(actual, is_final, "{code} {message}");
         }
     }
 }

@@ -67,7 +67,7 @@ pub fn cut(text: &str, size: usize) -> Option<Vec<Piece<'_>>> {
     let (mut pieces, mut look): (Vec<Piece<'_>>, _) = (Vec::new(), LineShape::default());
     let (mut start, mut at, mut line) = (0, 0, 0);
     let (mut lines, mut above) = (0, None);
-    for one in text.split_inclusive('\n') {
+    for one in crate::yaml::lines::lines(text) {
         let entry = look.at(one);
         if entry && at - start >= size {
             let (text, below) = (&text[start..at], look.way);

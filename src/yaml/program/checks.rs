@@ -116,6 +116,9 @@ pub(crate) fn build(
     sink: &mut Findings,
 ) {
     for (at, spec) in resources.iter_mut().enumerate() {
+        if let Some(export) = &spec.export {
+            spec.export_warnings(kinds, export).into_iter().for_each(|found| sink.add(found));
+        }
         if spec.export.as_ref().is_some_and(|export| export.hidden) || spec.id.name().is_empty() {
             continue;
         }

@@ -49,9 +49,14 @@ pub(crate) fn read(kind: &Kind, entries: &[Entry], sink: &mut Findings) -> Terms
             }
             "as" => {
                 terms.name = scalar::text(name, value, sink);
-                let found = terms.name.as_deref().map(|text| Template::new(text, Scope::Host));
-                if let Some(Err(why)) = found {
-                    sink.add(Diagnostic::error(value.span, format!("XE01: {why}")));
+                match terms.name.as_deref().map(|text| Template::new(text, Scope::Host)) {
+                    Some(Ok(template)) => {
+                        sink.add_template("`as`", value.span, template.findings(Scope::Host));
+                    }
+                    Some(Err(why)) => {
+                        sink.add(Diagnostic::error(value.span, format!("XE01: {why}")));
+                    }
+                    None => {}
                 }
             }
             "labels" => labels(value, &mut terms, sink),

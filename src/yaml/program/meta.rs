@@ -130,11 +130,14 @@ fn number(
     help: &str,
     sink: &mut Findings,
 ) -> Option<i64> {
-    let unit = if name == "poll" { Duration::from_secs(1) } else { Duration::from_millis(1) };
-    let meant = scalar::in_units(value, unit);
-    let meant = meant.filter(|_| help.contains("seconds")).map(|count| {
-        let what = if name == "poll" { "seconds" } else { "milliseconds" };
-        format!("`{name}` counts {what}: write {count}")
+    let unit = match name {
+        "poll" => Some((Duration::from_secs(1), "seconds")),
+        "delay" | "timeout" => Some((Duration::from_millis(1), "milliseconds")),
+        _ => None,
+    };
+    let meant = unit.and_then(|(unit, what)| {
+        let count = scalar::in_units(value, unit)?;
+        Some(format!("`{name}` counts {what}: write {count}"))
     });
     let found = scalar::integer_or(name, value, Some(meant.as_deref().unwrap_or(help)), sink)?;
     if range.contains(&found) {

@@ -36,22 +36,32 @@ pub(crate) fn check<'a>(
     resources: impl Iterator<Item = &'a ResourceSpec>,
     sink: &mut Findings,
 ) {
-    let mut all: HashMap<String, Owners<'a>> = HashMap::new();
     // Skip resources with `noop`, which change nothing, and resources with `recv`, whose values are
     // not known yet.
     let known =
         |spec: &&ResourceSpec| spec.hosts.is_none() && !spec.meta.noop && spec.receives.is_empty();
-    for spec in resources.filter(known) {
-        let Some(kind) = kinds.iter().find(|kind| kind.name() == spec.id.kind()) else { continue };
-        let Some(thing) = kind.keeps(&spec.id, &spec.fields) else { continue };
-        let new = Owner { spec, aspects: kind.aspects(&spec.id, &spec.fields) };
-        if new.aspects.is_empty() {
-            continue;
+    let managing = resources.filter(known).filter_map(|spec| {
+        let kind = kinds.iter().find(|kind| kind.name() == spec.id.kind())?;
+        Some((kind.keeps(&spec.id, &spec.fields)?, kind, spec))
+    });
+    let mut managing: Vec<_> = managing.collect();
+    // The sort is stable, so the resources of one object stay in the order of the graph file.
+    managing.sort_by(|(first, ..), (second, ..)| first.cmp(second));
+    let groups = managing.chunk_by(|(first, ..), (second, ..)| first == second);
+    let mut found = Vec::new();
+    for group in groups.filter(|group| group.len() > 1) {
+        let mut owners = Owners::default();
+        for (thing, kind, spec) in group {
+            let new = Owner { spec, aspects: kind.aspects(&spec.id, &spec.fields) };
+            if !new.aspects.is_empty() {
+                found.extend(owners.against(&new, thing));
+                owners.add(new);
+            }
         }
-        let found = all.get(&thing).and_then(|owners| owners.against(&new, &thing));
-        found.into_iter().for_each(|found| sink.add(found));
-        all.entry(thing).or_default().add(new);
     }
+    // `sink` keeps a limited number of findings, which must be the first ones in the file.
+    found.sort_by_key(|finding| finding.span);
+    found.into_iter().for_each(|finding| sink.add(finding));
 }
 
 impl<'a> Owners<'a> {

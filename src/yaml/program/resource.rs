@@ -67,7 +67,7 @@ pub(crate) fn read(
     shelf: &mut ReadSoFar,
     sink: &mut Findings,
 ) {
-    let subject = format!("a resource of kind `{}`", kind.name());
+    let subject = format_args!("a resource of kind `{}`", kind.name());
     let Some(entries) = expect::map(item, &subject, "with a `name`", sink) else { return };
     // Reserve space for the fields. Usually, every key except `name` is a field.
     let room = entries.len().saturating_sub(1);

@@ -260,9 +260,12 @@ impl<'a> Reader<'a> {
         }
         let text = scalar::text("name", value, self.sink)?;
         match Template::new(&text, Scope::Export) {
-            Ok(_) => Some(text),
-            Err(why) => {
-                self.say(value.span, why);
+            Ok(template) => {
+                self.sink.add_template("`as`", value.span, template.findings(Scope::Export));
+                Some(text)
+            }
+            Err(error) => {
+                self.say(value.span, error.to_string());
                 None
             }
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::diag::{Diagnostic, suggest};
 use crate::ident::HostName;
-use crate::matching::{Filter, Globs, Pattern};
+use crate::matching::{Filter, Globs, Pattern, Scope};
 use crate::spec::HostSelector;
 use crate::spec::rule::{LabelTest, Matcher, Where};
 use crate::yaml::findings::Findings;
@@ -37,16 +37,16 @@ pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<Hos
         }
         Data::Map(entries) => {
             let [Entry { key, value }] = entries.as_slice() else {
-                return refuse(lead, "takes one key, `labels`", value, sink);
+                return refuse_form(lead, "one key, `labels`", value, sink);
             };
             if &*key.text != "labels" {
-                return refuse(lead, "takes one key, `labels`", value, sink);
+                return refuse_form(lead, "one key, `labels`", value, sink);
             }
             let tests = labels(lead, value, sink)?;
             let tests: BTreeMap<String, LabelTest> = tests.into_iter().collect();
             Some(HostSelector::Labels(tests))
         }
-        _ => refuse(lead, "takes a list of host names, or `{labels: ...}`", value, sink),
+        _ => refuse_form(lead, "a list of host names, or `{labels: ...}`", value, sink),
     }
 }
 
@@ -69,8 +69,13 @@ fn no_host(text: &str) -> Option<String> {
 }
 
 fn refuse<T>(lead: &str, why: &str, at: &Node, sink: &mut Findings) -> Option<T> {
-    let lead = if why.starts_with("takes") { format!("{lead} ") } else { format!("{lead}: ") };
-    sink.add(Diagnostic::error(at.span, format!("{lead}{why}")));
+    sink.add(Diagnostic::error(at.span, format!("{lead}: {why}")));
+    None
+}
+
+/// Reports a value that does not have the `expected` form.
+fn refuse_form<T>(lead: &str, expected: &str, at: &Node, sink: &mut Findings) -> Option<T> {
+    sink.add(Diagnostic::error(at.span, format!("{lead} takes {expected}")));
     None
 }
 
@@ -176,7 +181,12 @@ pub(crate) fn condition(lead: &str, value: &Node, sink: &mut Findings) -> Option
                 if let Some(text) = scalar::text("if", value, sink) {
                     let condition = Where::If(text);
                     match Filter::new(&condition) {
-                        Ok(_) => all.push(condition),
+                        Ok(filter) => {
+                            if let Filter::If(test) = filter {
+                                sink.add_template(lead, value.span, test.findings(Scope::Export));
+                            }
+                            all.push(condition);
+                        }
                         Err(why) => drop(refuse::<()>(lead, &why, value, sink)),
                     }
                 }

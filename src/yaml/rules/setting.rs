@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::diag::Diagnostic;
 use crate::kind::{FieldType, Kind};
-use crate::matching::{Scope, Template};
+use crate::matching::{Finding, Scope, Template};
 use crate::spec::Value;
 use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::{Data, Entry, Node};
@@ -52,8 +52,12 @@ pub(crate) fn field(
         }
         (_, ty) => scalar::value(ty, name, value, sink)?,
     };
-    match check(&made, scope) {
-        Ok(()) => Some(made),
+    let mut findings = Vec::new();
+    match check(&made, scope, &mut findings) {
+        Ok(()) => {
+            sink.add_template(lead, value.span, findings);
+            Some(made)
+        }
         Err(why) => {
             sink.add(Diagnostic::error(value.span, format!("{lead}: {why}")));
             None
@@ -61,11 +65,14 @@ pub(crate) fn field(
     }
 }
 
-fn check(value: &Value, scope: Scope) -> Result<(), String> {
+fn check(value: &Value, scope: Scope, found: &mut Vec<Finding>) -> Result<(), String> {
     match value {
-        Value::Str(text) => Template::new(text, scope).map(drop),
-        Value::List(items) => items.iter().try_for_each(|item| check(item, scope)),
-        Value::Map(entries) => entries.values().try_for_each(|value| check(value, scope)),
+        Value::Str(text) => {
+            found.extend(Template::new(text, scope)?.findings(scope));
+            Ok(())
+        }
+        Value::List(items) => items.iter().try_for_each(|item| check(item, scope, found)),
+        Value::Map(entries) => entries.values().try_for_each(|value| check(value, scope, found)),
         _ => Ok(()),
     }
 }

@@ -1,16 +1,17 @@
 //! Handles map keys during parsing. Interns their strings, and reports a key that appears twice in
 //! one map.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::rc::Rc;
 
 use super::node::Key;
 use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
 
-/// The maximum number of interned keys. Most map keys are field names, and there are far fewer
-/// field names than this.
-const KEYS_MAX: usize = 1_000;
+/// The maximum number of interned keys. Most map keys are field names, and few files use more
+/// field names than this. The limit keeps the search in the list short.
+const KEYS_MAX: usize = 64;
 
 /// The keys of a map with their positions.
 pub(crate) type MapKeys = BTreeMap<Rc<str>, Span>;
@@ -18,17 +19,17 @@ pub(crate) type MapKeys = BTreeMap<Rc<str>, Span>;
 /// The interned map keys. A key such as `name` is allocated once, however often it appears in the
 /// file.
 #[derive(Default)]
-pub(crate) struct Keys(HashSet<Rc<str>>);
+pub(crate) struct Keys(Vec<Rc<str>>);
 
 impl Keys {
     /// Returns the interned copy of `text`. Interns a new text if there is still room.
     pub(crate) fn share(&mut self, text: &str) -> Rc<str> {
-        if let Some(known) = self.0.get(text) {
+        if let Some(known) = self.0.iter().find(|known| ***known == *text) {
             return Rc::clone(known);
         }
         let new: Rc<str> = text.into();
         if self.0.len() < KEYS_MAX {
-            self.0.insert(Rc::clone(&new));
+            self.0.push(Rc::clone(&new));
         }
         new
     }
@@ -55,11 +56,14 @@ pub(crate) fn accept(
     seen: &mut MapKeys,
     sink: &mut Findings,
 ) -> NextValue {
-    if let Some(first) = seen.get(&text) {
-        let twice = Diagnostic::error(span, format!("duplicate key `{text}`"));
-        sink.add(twice.with_related(*first, "first here"));
-    } else {
-        seen.insert(Rc::clone(&text), span);
+    match seen.entry(Rc::clone(&text)) {
+        Entry::Occupied(first) => {
+            let twice = Diagnostic::error(span, format!("duplicate key `{text}`"));
+            sink.add(twice.with_related(*first.get(), "first here"));
+        }
+        Entry::Vacant(place) => {
+            place.insert(span);
+        }
     }
     if plain && &*text == "<<" {
         return NextValue::Merge;

@@ -1,8 +1,8 @@
 //! A fast parser for a small, unambiguous subset of YAML.
 //!
 //! Each line is an entry of a map or an item of a list. The value is a word, a quoted string on the
-//! same line, or a map such as `{a: b}`. The text contains only ASCII characters, and has no
-//! comments or empty lines. Most generated files look like this.
+//! same line, or a map such as `{a: b}`. The text contains only printable ASCII characters, and
+//! has no comments or empty lines. Most generated files look like this.
 //!
 //! The full YAML parser needs about 150 CPU instructions per byte. Without this module, parsing a
 //! generated file would take most of the agent's startup time. The full parser still reads all
@@ -14,6 +14,7 @@ use std::borrow::Cow;
 use saphyr_parser::{Event, ScalarStyle};
 
 use crate::diag::Span;
+use crate::yaml::lines::lines;
 
 /// Receives the parser's events, such as a scalar or the start of a map, in order.
 pub(crate) trait Taker {
@@ -24,17 +25,17 @@ pub(crate) trait Taker {
 /// Reads a text. Returns `None` if the text needs the full YAML parser. The caller must then
 /// discard the events that `taker` has received.
 pub(crate) fn read(text: &str, taker: &mut impl Taker) -> Option<()> {
-    if !text.is_ascii() {
+    if !consists_of(text, |byte| matches!(byte, b' '..=b'~' | b'\n')) {
         return None;
     }
-    let mut lines = Lines { taker, open: Vec::new(), wanted: Wanted::Root };
+    let mut reader = Lines { taker, open: Vec::new(), wanted: Wanted::Root };
     let (mut start, mut number) = (0, 1);
-    for line in text.split_inclusive('\n') {
-        lines.line(Line { text: line.strip_suffix('\n').unwrap_or(line), start, number })?;
+    for line in lines(text) {
+        reader.line(Line { text: line.strip_suffix('\n').unwrap_or(line), start, number })?;
         start += line.len();
         number += 1;
     }
-    lines.end()
+    reader.end()
 }
 
 /// A line, the position of its first byte, and its line number. Line numbers start at 1.
@@ -162,7 +163,7 @@ impl<T: Taker> Lines<'_, T> {
         let text = line.rest(column);
         let (text, style) = match text.as_bytes().first()? {
             b'\'' => (Cow::Borrowed(single(text)?), ScalarStyle::SingleQuoted),
-            b'"' => (double(text)?, ScalarStyle::DoubleQuoted),
+            b'"' => (Cow::Owned(double(text)?), ScalarStyle::DoubleQuoted),
             b'{' => return self.braces(line, column),
             _ => (Cow::Borrowed(is_words(text).then_some(text)?), ScalarStyle::Plain),
         };
@@ -218,10 +219,13 @@ const KEY_MAX: usize = 256;
 /// Whether the text is a simple word. YAML reads such a word as one unquoted scalar, wherever the
 /// word appears.
 fn is_word(text: &str) -> bool {
-    let is_inside = |byte: u8| byte.is_ascii_alphanumeric() || b"_./~+=-".contains(&byte);
+    let is_inside = |byte: u8| {
+        let is_sign = (byte == b'_') | (byte == b'~') | (byte == b'+') | (byte == b'=');
+        byte.is_ascii_alphanumeric() | matches!(byte, b'-'..=b'/') | is_sign
+    };
     let first = text.bytes().next();
-    first.is_some_and(|byte| byte.is_ascii_alphanumeric() || b"_/~".contains(&byte))
-        && text.bytes().all(is_inside)
+    first.is_some_and(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'/' | b'~'))
+        && consists_of(text, is_inside)
 }
 
 /// Whether the text consists of simple words ([`is_word`]) with single spaces between them.
@@ -232,35 +236,31 @@ fn is_words(text: &str) -> bool {
 /// The text between a pair of single quotes. `None` if that text contains another single quote.
 fn single(text: &str) -> Option<&str> {
     let inside = text.strip_prefix('\'')?.strip_suffix('\'')?;
-    inside.bytes().all(|byte| is_shown(byte) && byte != b'\'').then_some(inside)
+    (!inside.contains('\'')).then_some(inside)
 }
 
 /// Strips the double quotes from a string and resolves its escape sequences. Returns `None` if the
 /// string needs the full YAML parser.
-fn double(text: &str) -> Option<Cow<'_, str>> {
-    let inside = text.strip_prefix('"').filter(|rest| !rest.is_empty())?.strip_suffix('"')?;
-    if inside.bytes().all(|byte| is_shown(byte) && !b"\"\\".contains(&byte)) {
-        return Some(Cow::Borrowed(inside));
-    }
-    let mut meant = String::with_capacity(inside.len());
+fn double(text: &str) -> Option<String> {
+    let inside = text.strip_prefix('"')?.strip_suffix('"').filter(|text| !text.contains('"'))?;
     let mut parts = inside.split('\\');
-    let mut plain = parts.next()?;
-    loop {
-        let is_plain = plain.bytes().all(|byte| is_shown(byte) && byte != b'"');
-        is_plain.then(|| meant.push_str(plain))?;
-        let Some(escaped) = parts.next() else { return Some(Cow::Owned(meant)) };
+    let mut meant = String::with_capacity(inside.len());
+    meant.push_str(parts.next()?);
+    for escaped in parts {
         let (sign, rest) = escaped.split_at_checked(1)?;
         meant.push(match sign {
             "n" => '\n',
             "t" => '\t',
             _ => return None,
         });
-        plain = rest;
+        meant.push_str(rest);
     }
+    Some(meant)
 }
 
-fn is_shown(byte: u8) -> bool {
-    byte == b' ' || byte.is_ascii_graphic()
+/// Whether all bytes are allowed. Without an early exit, the compiler checks 16 bytes at once.
+fn consists_of(text: &str, is_allowed: impl Fn(u8) -> bool) -> bool {
+    text.bytes().fold(true, |all, byte| all & is_allowed(byte))
 }
 
 #[cfg(test)]

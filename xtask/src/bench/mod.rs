@@ -3,6 +3,7 @@
 //!
 //! The exit code reports only whether all work was done. Slow results do not make the command fail.
 
+mod aliases;
 mod cluster;
 mod collect;
 mod engine;
@@ -112,16 +113,26 @@ type Rows<T> = [(&'static str, bool, T)];
 
 /// Selects the measurements whose names are in `named`, or the default ones if `named` is empty.
 fn chosen<T: Copy>(rows: &Rows<T>, named: &[String]) -> anyhow::Result<Vec<(&'static str, T)>> {
-    if let Some(unknown) = named.iter().find(|row| rows.iter().all(|(one, ..)| one != row)) {
-        let known: Vec<&str> = rows.iter().map(|(name, ..)| *name).collect();
-        bail!("there is no row `{unknown}`; rows are {}", known.join(", "));
-    }
-    let is_named = |name: &str| named.iter().any(|one| one == name);
+    let known: Vec<&str> = rows.iter().map(|(name, ..)| *name).collect();
+    check_names(&known, named)?;
     let wanted = rows.iter().filter(|(name, usual, _)| match named.is_empty() {
         true => *usual,
-        false => is_named(name),
+        false => is_named(name, named),
     });
     Ok(wanted.map(|(name, _, measure)| (*name, *measure)).collect())
+}
+
+/// Whether `named` contains the name of `row` or its alias.
+fn is_named(row: &str, named: &[String]) -> bool {
+    named.iter().any(|name| aliases::resolve(name) == row)
+}
+
+/// Fails if a name in `named` selects none of the `known` rows.
+fn check_names(known: &[&str], named: &[String]) -> anyhow::Result<()> {
+    if let Some(unknown) = named.iter().find(|name| !known.contains(&aliases::resolve(name))) {
+        bail!("there is no row `{unknown}`; rows are {}", known.join(", "));
+    }
+    Ok(())
 }
 
 /// Runs a benchmark, or lists all benchmarks.
@@ -144,4 +155,24 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
         println!("{name:8} {about}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ROWS: [(&str, bool, ()); 2] = [("leader-fails", true, ()), ("soak", false, ())];
+
+    #[test]
+    fn row_is_selected_by_name_or_alias() {
+        for name in ["soak", "A26"] {
+            assert_eq!(chosen(&ROWS, &[name.to_owned()]).unwrap(), [("soak", ())]);
+        }
+    }
+
+    #[test]
+    fn alias_of_another_benchmark_is_rejected() {
+        let error = chosen(&ROWS, &["S7".to_owned()]).unwrap_err();
+        assert_eq!(error.to_string(), "there is no row `S7`; rows are leader-fails, soak");
+    }
 }

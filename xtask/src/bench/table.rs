@@ -10,10 +10,12 @@ use std::time::Duration;
 use anyhow::Context;
 use serde_json::{Value, json};
 
+use super::aliases;
+
 /// One line of the table.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Row {
-    /// The scenario, such as `S1 apply`.
+    /// The name of the row and of the figure, such as `repair p50`.
     pub(super) scenario: &'static str,
     /// Number of resources.
     pub(super) n: usize,
@@ -40,38 +42,39 @@ struct Goal {
 /// The performance targets. Each entry sets the target for one scenario at one workload size
 /// (number of resources). `docs/performance.md` explains the scenarios and names the reference
 /// machine.
-const GOALS: [(&str, usize, Goal); 31] = [
-    ("S1 apply", 10_000, goal("G1", 1200.0, Some(2.1))),
-    ("S1 apply", 100_000, goal("G4", 12_000.0, Some(2.1))),
-    ("S1 durable", 10_000, goal("G2", 1500.0, Some(1.7))),
-    ("S1 peak", 100_000, goal("G4", 250.0, None)),
-    ("S1 calls", 2500, goal("G10", 8.0, None)),
-    ("S2 no-op", 10_000, goal("G3", 250.0, Some(4.0))),
-    ("S2 no-op", 100_000, goal("G4", 2500.0, Some(4.0))),
-    ("S2 calls", 2500, goal("G10", 5.0, None)),
-    ("S3 chain", 1000, goal("G5", 120.0, Some(2.0))),
-    ("S3 chain/flat", 1000, goal("G5", 1.3, None)),
-    ("S6 first", 1, goal("G6", 20.0, None)),
-    ("S6 first", 1000, goal("G6", 20.0, None)),
-    ("S7 p50", 10_000, goal("G7", 0.5, Some(3.0))),
-    ("S7 p99", 10_000, goal("G7", 3.0, Some(4.0))),
-    ("S8 edit p50", 10_000, goal("G8", 10.0, None)),
-    ("S8 export p50", 10_000, goal("G8", 10.0, None)),
-    ("S8 recv p50", 10_000, goal("G8", 10.0, None)),
-    ("S8 repair p50", 10_000, goal("G8", 10.0, None)),
-    ("S9 wake-ups", 10_000, goal("G9", 0.0, None)),
-    ("S9 memory", 10_000, goal("G9", 45.0, None)),
-    ("S9 each", 10_000, goal("G9", 2.0, None)),
-    ("S9 instances", 10_000, goal("G9", 1.0, None)),
-    ("S11 p50", 3, goal("G13", 4.0, Some(2.0))),
-    ("S11 p99", 3, goal("G13", 15.0, None)),
-    ("S12 publish", 10_000, goal("G15", 1000.0, Some(2.3))),
-    ("S12 unchanged", 10_000, goal("G15", 200.0, Some(3.0))),
-    ("G14 last p50", 100, goal("G14", 15.0, Some(3.0))),
-    ("G14 cold", ANY, goal("cold", 2000.0, None)),
-    ("G14 reads", ANY, goal("G3", 0.0, None)),
-    ("G14 judged", ANY, goal("G3", 1.0, None)),
-    ("G14 idle", ANY, goal("G3", 0.0, None)),
+const GOALS: [(&str, usize, Goal); 32] = [
+    ("apply", 10_000, goal("G1", 1200.0, Some(2.1))),
+    ("apply", 100_000, goal("G4", 12_000.0, Some(2.1))),
+    ("apply durable", 10_000, goal("G2", 1500.0, Some(1.7))),
+    ("apply peak", 100_000, goal("G4", 250.0, None)),
+    ("apply calls", 2500, goal("G10", 8.0, None)),
+    ("no-op", 10_000, goal("G3", 250.0, Some(4.0))),
+    ("no-op", 100_000, goal("G4", 2500.0, Some(4.0))),
+    ("no-op calls", 2500, goal("G10", 5.0, None)),
+    ("instructions", 5000, goal("instructions", 230.0, None)),
+    ("chain", 1000, goal("G5", 120.0, Some(2.0))),
+    ("chain/flat", 1000, goal("G5", 1.3, None)),
+    ("start first", 1, goal("G6", 20.0, None)),
+    ("start first", 1000, goal("G6", 20.0, None)),
+    ("repair p50", 10_000, goal("G7", 0.5, Some(3.0))),
+    ("repair p99", 10_000, goal("G7", 3.0, Some(4.0))),
+    ("busy edit p50", 10_000, goal("G8", 10.0, None)),
+    ("busy export p50", 10_000, goal("G8", 10.0, None)),
+    ("busy recv p50", 10_000, goal("G8", 10.0, None)),
+    ("busy repair p50", 10_000, goal("G8", 10.0, None)),
+    ("idle wake-ups", 10_000, goal("G9", 0.0, None)),
+    ("idle memory", 10_000, goal("G9", 45.0, None)),
+    ("idle each", 10_000, goal("G9", 2.0, None)),
+    ("idle instances", 10_000, goal("G9", 1.0, None)),
+    ("export p50", 3, goal("G13", 4.0, Some(2.0))),
+    ("export p99", 3, goal("G13", 15.0, None)),
+    ("many-exports publish", 10_000, goal("G15", 1000.0, Some(2.3))),
+    ("many-exports unchanged", 10_000, goal("G15", 200.0, Some(3.0))),
+    ("one-change last p50", 100, goal("G14", 15.0, Some(3.0))),
+    ("one-change cold", ANY, goal("cold", 2000.0, None)),
+    ("one-change reads", ANY, goal("G3", 0.0, None)),
+    ("one-change judged", ANY, goal("G3", 1.0, None)),
+    ("one-change idle", ANY, goal("G3", 0.0, None)),
 ];
 
 /// Stands for "any number of resources" in an entry of [`GOALS`].
@@ -129,12 +132,13 @@ impl Row {
         cells
     }
 
-    /// The row as a JSON object.
+    /// The row as a JSON object. `scenario` holds the former name, which scripts may look for.
     pub(super) fn json(&self) -> Value {
         let peers: serde_json::Map<String, Value> =
             self.peers.iter().map(|(name, value)| ((*name).to_owned(), json!(value))).collect();
         let goal = self.goal();
-        json!({"scenario": self.scenario, "n": self.n, "unit": self.unit, "ours": self.ours,
+        json!({"name": self.scenario, "scenario": aliases::scenario(self.scenario),
+            "n": self.n, "unit": self.unit, "ours": self.ours,
             "peers": peers, "limit": self.limit, "ours_by_limit": self.times_limit(),
             "goal": goal.map(|it| it.name), "goal_number": goal.map(|it| it.most),
             "goal_ratio": goal.and_then(|it| it.ratio),
@@ -238,7 +242,7 @@ mod tests {
     #[test]
     fn row_shows_which_part_of_its_goal_is_met() {
         let row = |ours, limit| Row {
-            scenario: "S1 apply",
+            scenario: "apply",
             n: 10_000,
             unit: "ms",
             ours,

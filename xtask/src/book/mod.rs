@@ -33,7 +33,6 @@ mod serve;
 pub(crate) mod verify;
 
 pub(crate) use self::build::build_toolkit;
-pub(crate) use self::records::cache::TEST_RUN;
 
 /// The arguments of `cargo xtask book`.
 #[derive(clap::Args)]

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn engine_with_the_cluster_is_chosen_first() {
+    fn owner_of_the_cluster_is_chosen_first() {
         use Choice::{Auto, Docker, Local};
         for (choice, has, answers, makes, wanted) in [
             (Auto, false, true, true, Pick::Engine),

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use anyhow::Context as _;
 
+use super::files::{open_directories, put};
 use super::finish;
 use crate::{image, paths};
 
@@ -28,17 +29,18 @@ pub(super) fn build(
     folder: &Path,
 ) -> anyhow::Result<PathBuf> {
     let control = tree.join("DEBIAN");
-    fs::create_dir_all(&control)?;
     let c_library = image::c_library(&fs::read(agent)?)
         .context("cannot find out which glibc version the agent needs")?;
     let arch = image::arch();
-    fs::write(control.join("control"), fields(version, arch, &c_library, size(tree)?))?;
-    fs::write(control.join("conffiles"), CONFIGURATION)?;
+    let fields = fields(version, arch, &c_library, size(tree)?);
+    put(&control.join("control"), fields.as_bytes(), 0o644)?;
+    put(&control.join("conffiles"), CONFIGURATION.as_bytes(), 0o644)?;
     for name in SCRIPTS {
-        // `fs::copy` keeps the executable bit.
-        fs::copy(paths::root().join("packaging/deb").join(name), control.join(name))?;
+        let script = fs::read(paths::root().join("packaging/deb").join(name))?;
+        put(&control.join(name), &script, 0o755)?;
     }
-    fs::write(tree.join("usr/share/doc/quorate/copyright"), COPYRIGHT)?;
+    put(&tree.join("usr/share/doc/quorate/copyright"), COPYRIGHT.as_bytes(), 0o644)?;
+    open_directories(tree)?;
     let path = folder.join(format!("quorate_{version}_{arch}.deb"));
     let mut command = Command::new("dpkg-deb");
     command.args(["--build", "--root-owner-group"]).arg(tree).arg(&path);
@@ -96,7 +98,30 @@ fn size(folder: &Path) -> anyhow::Result<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::DirBuilderExt as _;
+
     use super::*;
+
+    #[test]
+    fn directories_are_readable_whatever_the_umask_was() {
+        if !possible() {
+            return;
+        }
+        let work = tempfile::tempdir().unwrap();
+        let tree = work.path().join("tree");
+        for folder in ["DEBIAN", "usr/share/doc/quorate"] {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(tree.join(folder)).unwrap();
+        }
+        for file in CONFIGURATION.lines() {
+            put(&tree.join(&file[1..]), b"", 0o644).unwrap();
+        }
+        let package = build(Path::new("/bin/sh"), &tree, "1", work.path()).unwrap();
+        let mut list = Command::new("dpkg-deb");
+        list.arg("--contents").arg(package);
+        for line in finish(list).unwrap().lines() {
+            assert!(line.starts_with("drwxr-xr-x") || line.starts_with("-rw-r--r--"), "{line}");
+        }
+    }
 
     #[test]
     fn control_file_has_only_fields_and_their_continued_lines() {

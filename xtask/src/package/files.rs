@@ -65,7 +65,20 @@ fn manual(program: &Path, folder: &Path) -> anyhow::Result<()> {
     finish(gzip).map(drop)
 }
 
-fn put(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
+/// Gives mode 0755 to `tree` and to all directories below it, whatever the umask is.
+pub(super) fn open_directories(tree: &Path) -> std::io::Result<()> {
+    fs::set_permissions(tree, fs::Permissions::from_mode(0o755))?;
+    for entry in fs::read_dir(tree)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            open_directories(&entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes a file with exactly this mode, and creates its directory.
+pub(super) fn put(path: &Path, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
     let failed = || format!("cannot write {}", path.display());
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder).with_context(failed)?;

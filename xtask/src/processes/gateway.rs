@@ -289,10 +289,15 @@ mod tests {
 
     #[test]
     fn deadline_covers_the_whole_answer() {
-        let slow = server(&["HTTP/1.0 200 OK\r\n"; 50], Duration::from_millis(20));
-        let began = Instant::now();
+        // The answer is valid, and each of its pieces arrives in time. Only their sum is too late.
+        static PIECES: [&str; 52] = {
+            let mut pieces = ["A: b\r\n"; 52];
+            pieces[0] = "HTTP/1.0 200 OK\r\n";
+            pieces[51] = "\r\n{}";
+            pieces
+        };
+        let slow = server(&PIECES, Duration::from_millis(20));
         assert!(slow.ask("/v3/kv/put", &json!({}), Duration::from_millis(100)).is_err());
-        assert!(began.elapsed() < Duration::from_millis(700));
     }
 
     #[test]

@@ -1,21 +1,70 @@
 //! Reads the results of tests from their output, and formats the table of results.
 
-use std::collections::BTreeSet;
+use std::process::ExitStatus;
 use std::time::Duration;
 
-/// How many tests passed and how many failed.
+use super::plan::Job;
+
+/// The exit code with which a test says that this machine cannot run it. The test prints the reason
+/// as its last line.
+pub(super) const EXIT_SKIPPED: i32 = 77;
+
+/// How many tests passed, failed, and could not run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
-    /// Tests that passed.
     pub(super) passed: usize,
-    /// Tests that failed.
     pub(super) failed: usize,
+    pub(super) skipped: usize,
+}
+
+impl Counts {
+    const PASSED: Counts = Counts { passed: 1, failed: 0, skipped: 0 };
+    pub(super) const FAILED: Counts = Counts { passed: 0, failed: 1, skipped: 0 };
+    pub(super) const SKIPPED: Counts = Counts { passed: 0, failed: 0, skipped: 1 };
 }
 
 impl std::ops::AddAssign for Counts {
     fn add_assign(&mut self, other: Counts) {
         self.passed += other.passed;
         self.failed += other.failed;
+        self.skipped += other.skipped;
+    }
+}
+
+/// The result of a job, or of all jobs of a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Outcome {
+    pub(super) counts: Counts,
+    pub(super) took: Duration,
+    /// Remarks for the table, such as the reason why a test did not run.
+    pub(super) notes: Vec<String>,
+}
+
+impl Outcome {
+    /// Reads the outcome of a job from its exit status and its output. A program without a summary
+    /// line counts as one test.
+    pub(super) fn of(status: ExitStatus, output: &str, took: Duration) -> Outcome {
+        if status.code() == Some(EXIT_SKIPPED) {
+            let reason = output.lines().next_back().map(Into::into);
+            return Outcome { counts: Counts::SKIPPED, took, notes: Vec::from_iter(reason) };
+        }
+        let counts = match (output.lines().rev().find_map(counts_of_line), status.success()) {
+            (Some(counts), true) => counts,
+            (Some(counts), false) => Counts { failed: counts.failed.max(1), ..counts },
+            (None, true) => Counts::PASSED,
+            (None, false) => Counts::FAILED,
+        };
+        let notes = output.lines().filter(|line| line.contains(" needed a second try: "));
+        Outcome { counts, took, notes: notes.map(Into::into).collect() }
+    }
+
+    /// Adds the second try of the failed test `name`.
+    pub(super) fn add_second_try(&mut self, name: &str, second: &Outcome) {
+        self.took += second.took;
+        if second.counts == Counts::PASSED {
+            self.counts = second.counts;
+            self.notes.push(format!("passed at a second try: {name}"));
+        }
     }
 }
 
@@ -24,23 +73,25 @@ impl std::ops::AddAssign for Counts {
 /// - libtest: `test result: ok. 3 passed; 0 failed; …`
 /// - The toolkit: `3 passed, 0 failed`
 /// - Examples and book chapters: `1 of 9 blocks drifted, 8 matched, …`
-pub(super) fn counts_of_line(line: &str) -> Option<Counts> {
+fn counts_of_line(line: &str) -> Option<Counts> {
     let line = line.trim();
     if let Some(rest) = line.strip_prefix("test result: ") {
         let parts: Vec<&str> = rest.split_once(". ")?.1.split("; ").collect();
         return Some(Counts {
             passed: number(&parts, "passed")?,
             failed: number(&parts, "failed")?,
+            skipped: number(&parts, "ignored").unwrap_or(0),
         });
     }
     let parts: Vec<&str> = line.split(", ").collect();
     if let (Some(passed), Some(failed), 2) =
         (number(&parts, "passed"), number(&parts, "failed"), parts.len())
     {
-        return Some(Counts { passed, failed });
+        return Some(Counts { passed, failed, skipped: 0 });
     }
     let failed = parts[0].strip_suffix(" blocks drifted")?.split_once(" of ")?.0.parse().ok()?;
-    Some(Counts { passed: number(&parts, "matched")?, failed })
+    let skipped = number(&parts, "chapters cannot run here").unwrap_or(0);
+    Some(Counts { passed: number(&parts, "matched")?, failed, skipped })
 }
 
 /// Returns the number before a word, as in `3 passed`.
@@ -51,144 +102,69 @@ fn number(parts: &[&str], word: &str) -> Option<usize> {
     })
 }
 
-/// Parses libtest's result line for one test. Returns the test's name and whether it passed.
-pub(super) fn test_of_line(line: &str) -> Option<(&str, bool)> {
-    let (name, result) = line.trim().strip_prefix("test ")?.split_once(" ... ")?;
-    match result {
-        "ok" => Some((name, true)),
-        "FAILED" => Some((name, false)),
-        _ => None,
-    }
-}
+/// A row in the table of results: the name of a group, and the sum of its outcomes.
+pub(super) type Row = (String, Outcome);
 
-/// Tracks which tests of a running libtest program have finished.
-#[derive(Default)]
-pub(super) struct Progress {
-    /// The number in the program's `running N tests` line. Reset to `None` when the program prints
-    /// its summary.
-    announced: Option<usize>,
-    finished: Counts,
-    ignored: usize,
-    /// The tests that are known to be running. The set may be incomplete: libtest prints the name
-    /// of a running test only if the test is slow, or if tests run one at a time.
-    unfinished: BTreeSet<String>,
-}
-
-impl Progress {
-    /// Reads the next line of the program's output.
-    pub(super) fn line(&mut self, line: &str) {
-        if let Some((count, _)) = line.strip_prefix("running ").and_then(|it| it.split_once(' ')) {
-            // Use only the first `running N tests` line. A test can start another test program,
-            // which prints such a line too.
-            self.announced = self.announced.or(count.parse().ok());
-        } else if line.starts_with("test result: ") {
-            *self = Progress::default();
-        } else if let Some((name, passed)) = test_of_line(line) {
-            self.finished += Counts { passed: usize::from(passed), failed: usize::from(!passed) };
-            self.unfinished.remove(name);
-        } else if let Some(rest) = line.strip_prefix("test ") {
-            let slow = rest.split_once(" has been running for over ").map(|(name, _)| name);
-            self.unfinished.extend(slow.or(rest.strip_suffix(" ... ")).map(Into::into));
-            self.ignored += usize::from(rest.contains(" ... ignored"));
+/// Adds up the outcomes of each group, and sorts the groups by name.
+pub(super) fn rows(jobs: &[Job], outcomes: &[Outcome]) -> Vec<Row> {
+    let mut groups = std::collections::BTreeMap::<String, Outcome>::new();
+    for (job, outcome) in jobs.iter().zip(outcomes) {
+        let sum = groups.entry(job.group.clone()).or_default();
+        sum.counts += outcome.counts;
+        sum.took += outcome.took;
+        let failed = outcome.counts.failed > 0 && outcome.notes.is_empty();
+        let failure = failed.then(|| format!("failed: {}", job.name));
+        for note in outcome.notes.iter().cloned().chain(failure) {
+            if !sum.notes.contains(&note) {
+                sum.notes.push(note);
+            }
         }
     }
-
-    /// Generates the result lines for a test program that was killed. Every test without a result
-    /// is reported as failed.
-    pub(super) fn missing_lines(&self) -> Vec<String> {
-        let Some(announced) = self.announced else { return Vec::new() };
-        let passed = self.finished.passed;
-        let failed = announced.saturating_sub(passed + self.ignored);
-        let summary = format!("test result: FAILED. {passed} passed; {failed} failed");
-        let results = self.unfinished.iter().map(|name| format!("test {name} ... FAILED"));
-        results.chain([summary]).collect()
-    }
-}
-
-/// Returns the names of the functions inside `proptest! { … }` in a Rust file.
-pub(super) fn properties_of(text: &str) -> Vec<String> {
-    let mut names = Vec::new();
-    let mut end = None;
-    for line in text.lines() {
-        let indent = &line[..line.len() - line.trim_start().len()];
-        match &end {
-            None if line.trim_start().starts_with("proptest! {") => {
-                end = Some(format!("{indent}}}"))
-            }
-            Some(closing) if line == closing => end = None,
-            Some(_) => {
-                let name =
-                    line.trim_start().strip_prefix("fn ").and_then(|rest| rest.split('(').next());
-                names.extend(name.map(Into::into));
-            }
-            None => {}
-        }
-    }
-    names
-}
-
-/// A row in the table of results that `cargo xtask test` prints.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Row {
-    /// The kind of tests.
-    pub(super) kind: String,
-    /// The results.
-    pub(super) counts: Counts,
-    /// How long the tests took.
-    pub(super) took: Duration,
-    /// A remark, for example why the tests did not run.
-    pub(super) note: String,
+    groups.into_iter().collect()
 }
 
 /// Adds up all rows.
 pub(super) fn total(rows: &[Row]) -> Counts {
     let mut sum = Counts::default();
-    for row in rows {
-        sum += row.counts;
+    for (_, outcome) in rows {
+        sum += outcome.counts;
     }
     sum
 }
 
-/// Formats the table of results. The last line gives the total numbers of passed and failed tests.
-pub(super) fn table(rows: &[Row]) -> String {
-    let width = rows.iter().map(|row| row.kind.len()).max().unwrap_or(0).max("kind".len());
-    let mut text = format!("{:width$}  passed  failed  seconds\n", "kind");
-    for Row { kind, counts, took, note } in rows {
-        let (passed, failed, seconds) = (counts.passed, counts.failed, took.as_secs_f64());
-        let line = format!("{kind:width$}  {passed:6}  {failed:6}  {seconds:7.1}  {note}");
-        text.push_str(line.trim_end());
+/// Formats the table of results, and says which tests did not run. The last line gives the total
+/// numbers of passed and failed tests.
+pub(super) fn report(rows: &[Row], left_out: &[String]) -> String {
+    let width = rows.iter().map(|(group, _)| group.len()).max().unwrap_or(0).max("group".len());
+    let mut text = format!("{:width$}  passed  failed  skipped  seconds\n", "group");
+    for (group, Outcome { counts: Counts { passed, failed, skipped }, took, notes }) in rows {
+        let seconds = took.as_secs_f64();
+        let notes = notes.join("; ");
+        let line =
+            format!("{group:width$}  {passed:6}  {failed:6}  {skipped:7}  {seconds:7.1}  {notes}");
+        text += line.trim_end();
         text.push('\n');
     }
-    let Counts { passed, failed } = total(rows);
-    text.push_str(&format!("\n{passed} passed, {failed} failed\n"));
-    text
+    text.push('\n');
+    if !left_out.is_empty() {
+        text += "Left out; `cargo xtask test --full` runs these too:\n";
+        text.extend(left_out.iter().flat_map(|part| ["  ", part, "\n"]));
+    }
+    let Counts { passed, failed, skipped } = total(rows);
+    if skipped > 0 {
+        text += &format!("{skipped} skipped on this machine\n");
+    }
+    text + &format!("{passed} passed, {failed} failed\n")
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::process::ExitStatusExt;
+
     use super::*;
 
-    fn missing_lines(output: &str) -> Vec<String> {
-        let mut progress = Progress::default();
-        output.lines().for_each(|line| progress.line(line));
-        progress.missing_lines()
-    }
-
-    #[test]
-    fn tests_without_a_result_count_as_failed() {
-        let output = "running 4 tests\ntest a has been running for over 60 seconds\n\
-            test b has been running for over 60 seconds\nrunning 1 test\ntest a ... ok\n\
-            test c ... ignored";
-        let expected = ["test b ... FAILED", "test result: FAILED. 1 passed; 2 failed"];
-        assert_eq!(missing_lines(output), expected);
-        let expected = ["test a ... FAILED", "test result: FAILED. 0 passed; 1 failed"];
-        assert_eq!(missing_lines("running 1 test\ntest a ... "), expected);
-    }
-
-    #[test]
-    fn no_line_is_missing_after_the_summary() {
-        let output = "running 1 test\ntest a ... ok\ntest result: ok. 1 passed; 0 failed";
-        assert_eq!(missing_lines(output), [""; 0]);
+    fn outcome(code: i32, output: &str) -> Outcome {
+        Outcome::of(ExitStatus::from_raw(code << 8), output, Duration::from_millis(1250))
     }
 
     #[test]
@@ -198,11 +174,12 @@ mod tests {
         let broke =
             "test result: FAILED. 1 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out";
         for (line, expected) in [
-            (ran, Some((12, 0))),
-            (broke, Some((1, 2))),
-            ("7 passed, 1 failed", Some((7, 1))),
-            ("  7 passed, 1 failed  ", Some((7, 1))),
-            ("1 of 9 blocks drifted, 8 matched, 2 hidden, 0 not run, 12 s", Some((8, 1))),
+            (ran, Some((12, 0, 1))),
+            (broke, Some((1, 2, 0))),
+            ("7 passed, 1 failed", Some((7, 1, 0))),
+            ("  7 passed, 1 failed  ", Some((7, 1, 0))),
+            ("1 of 9 blocks drifted, 8 matched, 2 hidden, 0 not run, 12 s", Some((8, 1, 0))),
+            ("0 of 9 blocks drifted, 5 matched, 2 chapters cannot run here", Some((5, 0, 2))),
             ("one of 9 blocks drifted, 8 matched", None),
             ("1 chapter needed a second try: addresses", None),
             ("2 chapters needed a second try: addresses, tokens", None),
@@ -212,55 +189,60 @@ mod tests {
             ("7 passed, 1 failed, 3 more", None),
             ("", None),
         ] {
-            let counts = expected.map(|(passed, failed)| Counts { passed, failed });
+            let counts =
+                expected.map(|(passed, failed, skipped)| Counts { passed, failed, skipped });
             assert_eq!(counts_of_line(line), counts, "{line}");
         }
     }
 
     #[test]
-    fn test_line_gives_name_and_result() {
-        for (line, expected) in [
-            ("test a::b ... ok", Some(("a::b", true))),
-            ("test a::b ... FAILED", Some(("a::b", false))),
-            ("test a::b ... ignored", None),
-            ("test result: ok. 1 passed; 0 failed", None),
-            ("a test ... ok", None),
-        ] {
-            assert_eq!(test_of_line(line), expected, "{line}");
-        }
+    fn failed_program_without_failed_tests_is_one_failure() {
+        assert_eq!(outcome(1, "").counts, Counts::FAILED);
+        let died = outcome(1, "test result: ok. 3 passed; 0 failed; 0 ignored");
+        assert_eq!(died.counts, Counts { passed: 3, failed: 1, skipped: 0 });
     }
 
     #[test]
-    fn properties_are_functions_inside_proptest() {
-        let text = "fn a() {}
-    proptest! {
-        #[test]
-        fn b(x in 0..3) {
-            fn_like();
-        }
-        fn c(y in any::<u8>()) {}
+    fn program_without_a_summary_is_one_test() {
+        assert_eq!(outcome(0, "all is well").counts, Counts::PASSED);
     }
-    fn d() {}
-";
-        assert_eq!(properties_of(text), ["b", "c"]);
+
+    #[test]
+    fn skipped_test_is_not_passed_and_gives_its_reason() {
+        let skipped = outcome(EXIT_SKIPPED, "running 1 test\nneeds root\n");
+        assert_eq!((skipped.counts, skipped.notes), (Counts::SKIPPED, vec!["needs root".into()]));
+    }
+
+    #[test]
+    fn second_attempt_counts_only_if_the_test_passes() {
+        for (code, counts, notes) in [
+            (0, Counts::PASSED, &["passed at a second try: a"][..]),
+            (1, Counts::FAILED, &[]),
+            (EXIT_SKIPPED, Counts::FAILED, &[]),
+        ] {
+            let mut first = outcome(1, "");
+            first.add_second_try("a", &outcome(code, ""));
+            assert_eq!(first.counts, counts);
+            assert_eq!(first.notes, notes);
+        }
     }
 
     #[test]
     fn result_table_ends_with_the_sum() {
-        let row = |kind: &str, passed, failed, note: &str| Row {
-            kind: kind.into(),
-            counts: Counts { passed, failed },
-            took: Duration::from_millis(1250),
-            note: note.into(),
-        };
-        let rows = [row("unit", 10, 0, ""), row("containers", 0, 1, "no engine answers")];
-        let expected = "kind        passed  failed  seconds
-unit            10       0      1.2
-containers       0       1      1.2  no engine answers
+        let rows = [
+            ("unit".into(), outcome(0, "10 passed, 0 failed")),
+            ("containers".into(), outcome(EXIT_SKIPPED, "no engine answers")),
+        ];
+        let expected = "\
+group       passed  failed  skipped  seconds
+unit            10       0        0      1.2
+containers       0       0        1      1.2  no engine answers
 
-10 passed, 1 failed
+Left out; `cargo xtask test --full` runs these too:
+  3 timing tests
+1 skipped on this machine
+10 passed, 0 failed
 ";
-        assert_eq!(table(&rows), expected);
-        assert_eq!(total(&rows), Counts { passed: 10, failed: 1 });
+        assert_eq!(report(&rows, &["3 timing tests".into()]), expected);
     }
 }

@@ -4,12 +4,12 @@
 //! other features for the shared dependencies and compile those dependencies again.
 
 use std::collections::HashMap;
-use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::{Context, ensure};
 use serde::Deserialize;
+use tokio::process::Command;
 
 use crate::paths;
 
@@ -25,8 +25,27 @@ pub(super) struct Program {
     pub(super) name: String,
 }
 
-/// The paths of the built programs.
-pub(super) type Built = HashMap<Program, PathBuf>;
+impl Program {
+    /// Whether the program belongs to the agent's package.
+    pub(super) fn is_of_agent(&self) -> bool {
+        self.folder == paths::root()
+    }
+}
+
+/// A test program that has been built.
+pub(super) struct Built {
+    pub(super) program: Program,
+    pub(super) executable: PathBuf,
+    /// The program's output for `--list`.
+    pub(super) list: String,
+}
+
+impl Built {
+    /// The names of the program's tests.
+    pub(super) fn tests(&self) -> impl Iterator<Item = &str> {
+        self.list.lines().filter_map(|line| line.strip_suffix(": test"))
+    }
+}
 
 #[derive(Deserialize)]
 struct Metadata {
@@ -87,20 +106,26 @@ fn program(mut manifest: PathBuf, target: Target) -> Option<Program> {
     Some(Program { folder: manifest, kind: target.kind.into_iter().next()?, name: target.name })
 }
 
-/// Builds all test programs and shows cargo's messages.
-pub(super) fn build() -> anyhow::Result<Built> {
-    let mut cargo = paths::cargo();
+/// Builds all test programs, shows cargo's messages, and asks each program for its tests.
+pub(super) async fn build(programs: Vec<Program>) -> anyhow::Result<Vec<Built>> {
+    let mut cargo = Command::from(paths::cargo());
     cargo.args(["test", "--locked", "--workspace", "--no-run"]);
-    cargo.arg("--message-format=json-render-diagnostics");
+    cargo.arg("--message-format=json-render-diagnostics").kill_on_drop(true);
     cargo.current_dir(paths::root()).stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut child = cargo.spawn().context("cannot start cargo")?;
-    let messages = child.stdout.take().context("cannot capture the output of cargo")?;
-    let mut built = Built::new();
-    for message in BufReader::new(messages).lines() {
-        built.extend(of_message(&message.context("cannot read the output of cargo")?));
+    let child = cargo.spawn().context("cannot start cargo")?;
+    let output = child.wait_with_output().await.context("cannot wait for cargo")?;
+    ensure!(output.status.success(), "the tests do not compile");
+    let mut executables: HashMap<Program, PathBuf> =
+        String::from_utf8_lossy(&output.stdout).lines().filter_map(of_message).collect();
+    let mut built = Vec::new();
+    for program in programs {
+        let executable = executables.remove(&program);
+        let executable = executable.with_context(|| format!("{program:?} was not built"))?;
+        let output = Command::new(&executable).args(["--list", "--format=terse"]).output().await;
+        let output = output.with_context(|| format!("cannot start {}", executable.display()))?;
+        ensure!(output.status.success(), "{} does not list its tests", executable.display());
+        built.push(Built { program, executable, list: String::from_utf8(output.stdout)? });
     }
-    let status = child.wait().context("cannot wait for cargo")?;
-    ensure!(status.success(), "the tests do not compile");
     Ok(built)
 }
 

@@ -1,107 +1,97 @@
 //! Runs a test program, and makes sure that the run ends.
 //!
-//! Two things could block a run forever: a test that hangs, and a process that a failed test has
-//! left behind. The leftover process keeps the output pipe open, so reading from the pipe never
-//! ends.
+//! Two things could block a run forever: a test that hangs, and a process that a test has left
+//! behind and that keeps a pipe open. So a run has a time limit, and its output goes to a file.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
-use std::os::fd::AsRawFd;
-use std::path::PathBuf;
-use std::process::{Command, ExitStatus, Stdio};
+use std::io::{Read, Seek};
+use std::process::{ExitStatus, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tokio::process::Command;
 
-/// The environment variable that marks a program and all processes that it starts.
+use crate::interrupt::Stop;
+
+/// The environment variable that marks a program and all processes that it starts. It also tells a
+/// test that it may exit with [`super::outcome::EXIT_SKIPPED`].
 const MARK: &str = "XTASK_TEST_PROGRAM";
-/// How long to wait for further output after the program has exited.
-const LAST_OUTPUT: Duration = Duration::from_secs(30);
+
+/// When to end a program.
+pub(super) struct Limit<'a> {
+    /// After this time, the program is killed together with the processes that it started.
+    pub(super) time: Duration,
+    /// Reports that the user has asked the toolkit to stop.
+    pub(super) stop: &'a Stop,
+    pub(super) on_stop: OnStop,
+}
+
+/// What happens to a program when the user asks the toolkit to stop.
+#[derive(Clone, Copy)]
+pub(super) enum OnStop {
+    /// The program is killed together with the processes that it started.
+    Kill,
+    /// The program gets SIGINT, and cleans up by itself.
+    Interrupt,
+    /// The program runs to its end, because only then does it remove its containers.
+    Finish,
+}
 
 /// How a program has ended.
 pub(super) struct Ended {
     pub(super) status: ExitStatus,
-    /// Whether the program was killed because it printed nothing for too long.
-    pub(super) has_hung: bool,
-    /// The command lines of the processes that had to be killed.
-    pub(super) killed: Vec<String>,
+    /// The standard output and standard error, and a line for each process that had to be killed.
+    pub(super) output: String,
 }
 
-enum Event {
-    Line(String),
-    Exit(std::io::Result<ExitStatus>),
-}
-
-/// Runs the program and passes each line of its output to `on_line`. If the program stays silent
-/// for longer than `max_silence`, it is killed together with the processes that it started.
-pub(super) fn run(
-    command: &mut Command,
-    max_silence: Duration,
-    mut on_line: impl FnMut(&str),
-) -> anyhow::Result<Ended> {
+/// Runs the program. If it fails, kills the processes that it has left behind.
+pub(super) async fn run(mut command: Command, limit: Limit<'_>) -> anyhow::Result<Ended> {
     static RUNS: AtomicUsize = AtomicUsize::new(0);
     let mark = format!("{}-{}", std::process::id(), RUNS.fetch_add(1, Ordering::Relaxed));
-    command.env(MARK, &mark).stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut file = tempfile::tempfile().context("cannot make a file for the output of a test")?;
+    command.env(MARK, &mark).stdin(Stdio::null());
+    command.stdout(file.try_clone()?).stderr(file.try_clone()?);
+    // In a process group of its own, the program does not get the terminal's Ctrl-C.
+    let child = command.process_group(0).spawn();
     let mut child =
-        command.spawn().with_context(|| format!("cannot start {:?}", command.get_program()))?;
-    let stdout = child.stdout.take().context("the child's output is not a pipe")?;
-    let outputs = [stdout.as_raw_fd(), std::io::stderr().as_raw_fd()];
-    let outputs = outputs.iter().flat_map(|fd| target("self", *fd));
-    let outputs: Vec<PathBuf> = outputs.filter(|output| output != "/dev/null").collect();
-    // The channel has no buffer, so a slow `on_line` makes the child wait before it can print more.
-    let (lines, events) = mpsc::sync_channel(0);
-    let exit = lines.clone();
-    std::thread::spawn(move || {
-        BufReader::new(stdout).split(b'\n').map_while(Result::ok).try_for_each(|line| {
-            lines.send(Event::Line(String::from_utf8_lossy(&line).into_owned()))
-        })
-    });
-    std::thread::spawn(move || exit.send(Event::Exit(child.wait())));
-    let (mut status, mut has_hung, mut killed) = (None, false, Vec::new());
-    let mut deadline: Option<Instant> = None;
-    while deadline.is_none_or(|end| Instant::now() < end) {
-        match events.recv_timeout(if status.is_none() { max_silence } else { LAST_OUTPUT }) {
-            Ok(Event::Line(line)) => on_line(&line),
-            Ok(Event::Exit(exit)) => {
-                status = Some(exit.context("cannot wait for the tests")?);
-                // Kill only the processes that keep the program's stdout or stderr open. Other
-                // processes may be services that other tests still use, such as a container engine.
-                let holds_output = |pid: &str| {
-                    [1, 2].iter().flat_map(|fd| target(pid, *fd)).any(|it| outputs.contains(&it))
-                };
-                killed.extend(kill_marked(&mark, holds_output));
-                deadline = Some(Instant::now() + LAST_OUTPUT);
+        child.with_context(|| format!("cannot start {:?}", command.as_std().get_program()))?;
+    let pid = Pid::from_raw(child.id().context("a test has no process ID")?.cast_signed());
+    let exit = async {
+        if limit.stop.race(async { Ok(child.wait().await) }).await.is_err() {
+            match limit.on_stop {
+                OnStop::Kill => drop(kill_marked(&mark)),
+                OnStop::Interrupt => kill(pid, Signal::SIGINT).unwrap_or(()),
+                OnStop::Finish => {}
             }
-            Err(RecvTimeoutError::Timeout) if status.is_none() => {
-                has_hung = true;
-                killed.extend(kill_marked(&mark, |_| true));
-            }
-            Err(_) => break,
         }
+        child.wait().await
+    };
+    let exit = tokio::time::timeout(limit.time, exit).await;
+    let mut remarks = String::new();
+    if exit.is_err() {
+        remarks += &format!("\nno result within {} s", limit.time.as_secs());
     }
-    Ok(Ended { status: status.context("the tests have no exit status")?, has_hung, killed })
+    if !exit.is_ok_and(|exit| exit.is_ok_and(|status| status.success())) {
+        remarks.extend(kill_marked(&mark).iter().flat_map(|process| ["\nkilled: ", process]));
+    }
+    let status = child.wait().await.context("cannot wait for a test")?;
+    let mut output = Vec::new();
+    file.rewind()?;
+    file.read_to_end(&mut output)?;
+    Ok(Ended { status, output: String::from_utf8_lossy(&output).into_owned() + &remarks })
 }
 
-/// The file or pipe that a file descriptor of a process refers to.
-fn target(pid: &str, fd: i32) -> Option<PathBuf> {
-    fs::read_link(format!("/proc/{pid}/fd/{fd}")).ok()
-}
-
-/// Finds the processes whose environment variable [`MARK`] has the value `mark`. Calls `select`
-/// with the pid of each such process, and kills the process if the result is true. Returns the
-/// command lines of the killed processes.
-fn kill_marked(mark: &str, select: impl Fn(&str) -> bool) -> Vec<String> {
+/// Kills the processes whose environment variable [`MARK`] has the value `mark`, and returns their
+/// command lines.
+fn kill_marked(mark: &str) -> Vec<String> {
     let variable = format!("{MARK}={mark}");
     let kill_if_marked = |entry: fs::DirEntry| {
-        let name = entry.file_name().into_string().ok()?;
-        let pid = Pid::from_raw(name.parse().ok()?);
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?);
         let environment = fs::read(entry.path().join("environ")).ok()?;
-        let is_marked = environment.split(|byte| *byte == 0).any(|one| one == variable.as_bytes());
-        (is_marked && select(&name)).then_some(())?;
+        environment.split(|byte| *byte == 0).find(|entry| *entry == variable.as_bytes())?;
         let words = fs::read(entry.path().join("cmdline")).unwrap_or_default();
         kill(pid, Signal::SIGKILL).ok()?;
         Some(String::from_utf8_lossy(&words).replace(char::is_control, " ").trim_end().to_owned())
@@ -113,37 +103,37 @@ fn kill_marked(mark: &str, select: impl Fn(&str) -> bool) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn run_script(script: &str, max_silence: u64) -> (Ended, Vec<String>) {
-        let (mut command, mut lines) = (Command::new("sh"), Vec::new());
-        let limit = Duration::from_secs(max_silence);
-        let ended = run(command.args(["-c", script]), limit, |line| lines.push(line.to_owned()));
-        (ended.unwrap(), lines)
+    async fn run_script(script: &str, seconds: u64) -> Ended {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        let (_sender, stop) = Stop::new();
+        let limit =
+            Limit { time: Duration::from_secs(seconds), stop: &stop, on_stop: OnStop::Kill };
+        run(command, limit).await.unwrap()
     }
 
-    #[test]
-    fn leftover_process_does_not_block_the_run() {
+    #[tokio::test]
+    async fn leftover_process_does_not_block_the_run() {
         // The script waits until its background process has become `sleep 1000`. The test expects
         // to see exactly this command line.
         let script = "sleep 1000 & until grep -q ^sleep /proc/$!/cmdline; do :; done; \
-            echo failed; exit 3";
-        let (ended, lines) = run_script(script, 100);
-        assert_eq!((ended.status.code(), ended.has_hung), (Some(3), false));
-        assert_eq!(ended.killed, ["sleep 1000"]);
-        assert_eq!(lines, ["failed"]);
+            printf failed; exit 3";
+        let ended = run_script(script, 100).await;
+        assert_eq!((ended.status.code(), &*ended.output), (Some(3), "failed\nkilled: sleep 1000"));
     }
 
-    #[test]
-    fn silent_program_is_killed_with_its_processes() {
-        let (ended, lines) = run_script("printf 'test a ... '; sleep 1000 >/dev/null; true", 5);
-        assert!(ended.has_hung && !ended.status.success());
-        assert!(ended.killed.contains(&"sleep 1000".to_owned()), "{:?}", ended.killed);
-        assert_eq!(lines, ["test a ... "]);
+    #[tokio::test]
+    async fn silent_program_is_killed_with_its_processes() {
+        let ended = run_script("printf 'test a ... '; sleep 1000; true", 3).await;
+        assert!(!ended.status.success());
+        assert!(ended.output.starts_with("test a ... \nno result within 3 s"), "{}", ended.output);
+        assert!(ended.output.contains("\nkilled: sleep 1000"), "{}", ended.output);
     }
 
-    #[test]
-    fn invalid_utf8_does_not_end_the_output() {
-        let (ended, lines) = run_script(r"printf 'a\377\nb\n'", 100);
+    #[tokio::test]
+    async fn invalid_utf8_does_not_end_the_output() {
+        let ended = run_script(r"printf 'a\377\nb\n'", 100).await;
         assert!(ended.status.success());
-        assert_eq!(lines, ["a\u{fffd}", "b"]);
+        assert_eq!(ended.output, "a\u{fffd}\nb\n");
     }
 }

@@ -5,7 +5,7 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 use super::faults::{PUT, meddle, routes, until};
-use super::{Named, engine_there, rounds};
+use super::{Named, need_engine, rounds};
 
 /// The packet filter rules and queues of each node.
 pub(super) fn rules(demo: &Named) -> String {
@@ -15,9 +15,7 @@ pub(super) fn rules(demo: &Named) -> String {
 
 #[test]
 fn engine_repeated_cuts_leave_nothing_behind() {
-    if !engine_there("rounds of cuts") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("again");
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     // Inject and heal a fault first, so that the image with the network tools gets built.
@@ -40,50 +38,50 @@ fn engine_repeated_cuts_leave_nothing_behind() {
         }
         demo.expect(0, &["heal"]);
         let healed = Instant::now();
-        until(&demo, 0, Duration::from_secs(15), &["status"]);
+        until(&demo, 0, &["status"]);
         eprintln!("round {round}: whole again after {:.1} s", healed.elapsed().as_secs_f64());
     }
     assert_eq!((routes(&demo), rules(&demo)), before);
     demo.expect(0, &["exec", "--all", "--", "for h in h1 h2 h3; do nslookup $h || exit 1; done"]);
 }
 
-#[test]
-fn engine_timed_cut_ends_after_its_command_was_killed() {
-    if !engine_there("a killed maker") {
-        return;
-    }
-    let demo = Named::new("orphan");
-    demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "60s"]);
-    let before = routes(&demo);
-    let start = Instant::now();
-    let mut maker: Child = demo.spawn(&["isolate", "h2", "--for", "3s"]);
-    while routes(&demo) == before {
-        assert!(start.elapsed() < Duration::from_secs(5), "nothing was cut");
-    }
-    drop(maker.kill());
-    maker.wait().unwrap();
-    // The partition lasts 3 seconds, but the command needs some time to set it up. So the time
-    // limit for restoring the routes is 10 seconds, measured from `start`.
-    while routes(&demo) != before {
-        assert!(start.elapsed() < Duration::from_secs(10), "{}", routes(&demo));
-    }
-    eprintln!("ended after {:.1} s", start.elapsed().as_secs_f64());
-    assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
-}
+mod timing {
+    use super::*;
 
-#[test]
-fn engine_rejected_connection_fails_immediately() {
-    if !engine_there("reject") {
-        return;
+    #[test]
+    fn engine_timed_cut_ends_after_its_command_was_killed() {
+        need_engine();
+        let demo = Named::new("orphan");
+        demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "60s"]);
+        let before = routes(&demo);
+        let start = Instant::now();
+        let mut maker: Child = demo.spawn(&["isolate", "h2", "--for", "3s"]);
+        while routes(&demo) == before {
+            assert!(start.elapsed() < Duration::from_secs(5), "nothing was cut");
+        }
+        drop(maker.kill());
+        maker.wait().unwrap();
+        // The partition lasts 3 seconds, but the command needs some time to set it up. So the time
+        // limit for restoring the routes is 10 seconds, measured from `start`.
+        while routes(&demo) != before {
+            assert!(start.elapsed() < Duration::from_secs(10), "{}", routes(&demo));
+        }
+        eprintln!("ended after {:.1} s", start.elapsed().as_secs_f64());
+        assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
     }
-    let demo = Named::new("reject");
-    demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "60s"]);
-    demo.expect(0, &["partition", "h2", "--mode", "reject"]);
-    let timed = "time nc -w 5 h1 2379 </dev/null";
-    let text = demo.expect(1, &["exec", "h2", "--", timed]);
-    assert!(text.contains("No route to host"), "{text}");
-    let real = text.lines().find_map(|line| line.strip_prefix("real")).unwrap_or(&text);
-    let seconds: f64 =
-        real.trim().trim_start_matches("0m").trim_end_matches('s').trim().parse().unwrap();
-    assert!(seconds < 0.05, "{text}");
+
+    #[test]
+    fn engine_rejected_connection_fails_immediately() {
+        need_engine();
+        let demo = Named::new("reject");
+        demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "60s"]);
+        demo.expect(0, &["partition", "h2", "--mode", "reject"]);
+        let timed = "time nc -w 5 h1 2379 </dev/null";
+        let text = demo.expect(1, &["exec", "h2", "--", timed]);
+        assert!(text.contains("No route to host"), "{text}");
+        let real = text.lines().find_map(|line| line.strip_prefix("real")).unwrap_or(&text);
+        let seconds: f64 =
+            real.trim().trim_start_matches("0m").trim_end_matches('s').trim().parse().unwrap();
+        assert!(seconds < 0.05, "{text}");
+    }
 }

@@ -1,12 +1,10 @@
 //! `up --example` starts a cluster on which a reader can follow the steps of an example.
 
-use super::{Named, engine_there};
+use super::{Named, need_engine};
 
 #[test]
 fn engine_example_starts_with_its_files() {
-    if !engine_there("examples by hand") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("follow");
     let plan = demo.expect(0, &["up", "--example", "standalone", "--plan"]);
     let file = "examples/standalone/site.yaml to /root/site.yaml of h1";

@@ -4,13 +4,11 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::engine_there;
+use super::need_engine;
 
 #[test]
 fn engine_cluster_recovers_from_a_schedule_of_faults() {
-    if !engine_there("chaos") {
-        return;
-    }
+    need_engine();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("history");
     let chaos = |more: &[&str]| {
@@ -42,9 +40,7 @@ fn engine_cluster_recovers_from_a_schedule_of_faults() {
 /// delay the restart of the killed nodes.
 #[test]
 fn engine_requests_without_a_quorum_do_not_delay_the_repair() {
-    if !engine_there("chaos") {
-        return;
-    }
+    need_engine();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("history");
     let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));

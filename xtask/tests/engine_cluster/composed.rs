@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use super::engine_there;
+use super::{need_engine, skip};
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join("compose")
@@ -27,50 +27,6 @@ fn run(form: &[&str], project: &str, file: &str, arguments: &[&str]) -> Output {
     command.current_dir(folder()).output().unwrap()
 }
 
-#[test]
-fn engine_compose_takes_the_files_and_three_nodes_get_healthy() {
-    if !engine_there("compose") {
-        return;
-    }
-    let Some(form) = compose() else {
-        let needed = std::env::var_os("CI").is_some();
-        assert!(!needed, "no Compose on this machine");
-        eprintln!("skipped: no Compose on this machine");
-        return;
-    };
-    let files = std::fs::read_dir(folder()).unwrap().flatten();
-    let files = files.map(|entry| entry.file_name().to_string_lossy().into_owned());
-    let files: Vec<String> = files.filter(|name| name.ends_with(".yaml")).collect();
-    assert!(files.len() >= 2, "{files:?}");
-    for file in &files {
-        let checked = run(&form, "quorate-test", file, &["config", "-q"]);
-        assert!(checked.status.success(), "{file}: {checked:?}");
-    }
-    // The Compose files must get the image from the last `image build`. That must hold even if the
-    // engine already has this image, and has loaded another image since.
-    for options in [&[][..], &["--agent", "/bin/false"], &[]] {
-        let mut image = Command::new(env!("CARGO_BIN_EXE_xtask"));
-        let built = image.args(["image", "build"]).args(options).output().unwrap();
-        assert!(built.status.success(), "{built:?}");
-    }
-    let start = Instant::now();
-    let up = run(&form, "quorate-test", "3-node.yaml", &["up", "-d"]);
-    let healthy = up.status.success() && all_healthy(start);
-    let took = start.elapsed();
-    let listed = Command::new(env!("CARGO_BIN_EXE_xtask")).args(["cluster", "ls"]).output();
-    let [states, logs] = [&["ps"][..], &["logs", "--no-color", "--tail=20"]].map(|arguments| {
-        let output = run(&form, "quorate-test", "3-node.yaml", arguments);
-        String::from_utf8_lossy(&output.stdout).into_owned()
-    });
-    let down = run(&form, "quorate-test", "3-node.yaml", &["down", "-v"]);
-    assert!(healthy, "{up:?}\n{states}\n{logs}");
-    assert!(took < Duration::from_secs(15), "{took:?}\n{states}\n{logs}");
-    eprintln!("healthy after {:.1} s", took.as_secs_f64());
-    let listed = String::from_utf8_lossy(&listed.unwrap().stdout).into_owned();
-    assert!(listed.contains("foreign (compose)"), "{listed}");
-    assert!(down.status.success(), "{down:?}");
-}
-
 /// Whether all three nodes report good health before the time limit expires.
 fn all_healthy(start: Instant) -> bool {
     let filter = "%7B%22health%22%3A%5B%22healthy%22%5D%2C%22label%22%3A%5B%22com.docker.compose.\
@@ -89,4 +45,49 @@ fn all_healthy(start: Instant) -> bool {
         }
     }
     false
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn engine_compose_takes_the_files_and_three_nodes_get_healthy() {
+        need_engine();
+        let Some(form) = compose() else {
+            let needed = std::env::var_os("CI").is_some();
+            assert!(!needed, "no Compose on this machine");
+            return skip("one test needs Docker Compose");
+        };
+        let files = std::fs::read_dir(folder()).unwrap().flatten();
+        let files = files.map(|entry| entry.file_name().to_string_lossy().into_owned());
+        let files: Vec<String> = files.filter(|name| name.ends_with(".yaml")).collect();
+        assert!(files.len() >= 2, "{files:?}");
+        for file in &files {
+            let checked = run(&form, "quorate-test", file, &["config", "-q"]);
+            assert!(checked.status.success(), "{file}: {checked:?}");
+        }
+        // The Compose files must get the image from the last `image build`. That must hold even if
+        // the engine already has this image, and has loaded another image since.
+        for options in [&[][..], &["--agent", "/bin/false"], &[]] {
+            let mut image = Command::new(env!("CARGO_BIN_EXE_xtask"));
+            let built = image.args(["image", "build"]).args(options).output().unwrap();
+            assert!(built.status.success(), "{built:?}");
+        }
+        let start = Instant::now();
+        let up = run(&form, "quorate-test", "3-node.yaml", &["up", "-d"]);
+        let healthy = up.status.success() && all_healthy(start);
+        let took = start.elapsed();
+        let listed = Command::new(env!("CARGO_BIN_EXE_xtask")).args(["cluster", "ls"]).output();
+        let [states, logs] = [&["ps"][..], &["logs", "--no-color", "--tail=20"]].map(|arguments| {
+            let output = run(&form, "quorate-test", "3-node.yaml", arguments);
+            String::from_utf8_lossy(&output.stdout).into_owned()
+        });
+        let down = run(&form, "quorate-test", "3-node.yaml", &["down", "-v"]);
+        assert!(healthy, "{up:?}\n{states}\n{logs}");
+        assert!(took < Duration::from_secs(15), "{took:?}\n{states}\n{logs}");
+        eprintln!("healthy after {:.1} s", took.as_secs_f64());
+        let listed = String::from_utf8_lossy(&listed.unwrap().stdout).into_owned();
+        assert!(listed.contains("foreign (compose)"), "{listed}");
+        assert!(down.status.success(), "{down:?}");
+    }
 }

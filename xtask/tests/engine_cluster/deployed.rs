@@ -2,16 +2,13 @@
 //! file.
 
 use std::fs;
-use std::time::Duration;
 
 use super::faults::until;
-use super::{Named, engine_there};
+use super::{Named, need_engine};
 
 #[test]
 fn engine_directory_of_this_machine_is_deployed_to_all_nodes() {
-    if !engine_there("up --deploy") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("deploy");
     let home = tempfile::tempdir().unwrap();
     let directory = home.path().to_str().unwrap();
@@ -40,14 +37,11 @@ fn engine_directory_of_this_machine_is_deployed_to_all_nodes() {
 /// itself disconnects the node with `cluster isolate`.
 #[test]
 fn engine_host_that_a_deploy_cuts_off_returns_by_itself() {
-    const LIMIT: Duration = Duration::from_secs(60);
-    if !engine_there("a deploy that cuts the network") {
-        return;
-    }
+    need_engine();
     let (demo, home) = (Named::new("return"), tempfile::tempdir().unwrap());
     let directory = home.path().to_str().unwrap();
     let shows = |node: &str, command: &str, text: &str| {
-        until(&demo, 0, LIMIT, &["exec", node, "--", &format!("{command} | grep '{text}'")]);
+        until(&demo, 0, &["exec", node, "--", &format!("{command} | grep '{text}'")]);
     };
     let site = "graph: site\nresources:\n  file:\n  - {name: /tmp/firewall, content: open}\n";
     fs::write(home.path().join("site.yaml"), site).unwrap();

@@ -2,31 +2,25 @@
 //! node restarts. The command `heal` must restore the original routes of the nodes.
 
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::{Named, ask, ask_text, delays, engine_there};
+use super::{Named, ask, ask_text, delays, eventually, need_engine, wait_for};
 
 pub(super) const PUT: &str = "ETCDCTL_API=3 etcdctl --endpoints http://$(hostname):2379 \
                    --command-timeout=2s put";
 
 /// Repeats a command until it exits with this code, and returns its output.
-pub(super) fn until(demo: &Named, code: i32, within: Duration, arguments: &[&str]) -> String {
-    let start = Instant::now();
-    loop {
-        let attempt = Instant::now();
+#[track_caller]
+pub(super) fn until(demo: &Named, code: i32, arguments: &[&str]) -> String {
+    eventually(|| {
         let output = demo.run(arguments);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        if output.status.code() == Some(code) {
-            return text;
-        }
-        assert!(start.elapsed() < within, "{arguments:?}: {} {text}", output.status);
-        // Pause, so that the nodes get processor time for the change that the test waits for.
-        std::thread::sleep(attempt.elapsed().min(within.saturating_sub(start.elapsed())));
-    }
+        let why = format!("{arguments:?}: {} {text}", output.status);
+        (output.status.code() == Some(code)).then_some(text).ok_or(why)
+    })
 }
 
 pub(super) fn routes(demo: &Named) -> String {
@@ -35,9 +29,7 @@ pub(super) fn routes(demo: &Named) -> String {
 
 #[test]
 fn engine_cut_survives_a_restart_and_heals() {
-    if !engine_there("partition") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("cut");
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     let before = routes(&demo);
@@ -49,7 +41,7 @@ fn engine_cut_survives_a_restart_and_heals() {
         "{text}"
     );
 
-    until(&demo, 0, Duration::from_secs(15), &["exec", "h1", "--", &format!("{PUT} a 1")]);
+    until(&demo, 0, &["exec", "h1", "--", &format!("{PUT} a 1")]);
     demo.expect(1, &["exec", "h3", "--", &format!("{PUT} a 2")]);
     let status = demo.expect(1, &["status"]);
     assert!(status.contains("cut from h3") && status.contains("cut from h1, h2"), "{status}");
@@ -69,7 +61,7 @@ fn engine_cut_survives_a_restart_and_heals() {
 
     let healed = demo.expect(0, &["heal"]);
     assert_eq!(healed, "healed    h1 and h3\nhealed    h2 and h3\n");
-    until(&demo, 0, Duration::from_secs(15), &["status"]);
+    until(&demo, 0, &["status"]);
     assert_eq!(routes(&demo), before);
     assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
     assert_eq!(demo.expect(0, &["heal"]).trim(), "nothing to heal");
@@ -80,9 +72,7 @@ fn engine_cut_survives_a_restart_and_heals() {
 
 #[test]
 fn engine_unplugged_node_returns_at_its_old_address() {
-    if !engine_there("unplugging") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("cable");
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     // When a node is reconnected, the number in its interface name can change. So compare the
@@ -100,7 +90,7 @@ fn engine_unplugged_node_returns_at_its_old_address() {
     let text = demo.expect(0, &["isolate", "h3", "--mode", "unplug"]);
     assert!(text.contains("cut       h3 from h1, h2, unplugged\nchecked   4 of 4 "), "{text}");
     TcpStream::connect(&client).unwrap_err();
-    until(&demo, 0, Duration::from_secs(15), &["exec", "h1", "--", &format!("{PUT} a 1")]);
+    until(&demo, 0, &["exec", "h1", "--", &format!("{PUT} a 1")]);
     assert!(demo.expect(1, &["status"]).contains("  unplugged\n"));
     assert_eq!(status()["nodes"][2]["unreached"], serde_json::json!(["h1", "h2"]));
     assert_eq!(status()["nodes"][1]["unreached"], serde_json::json!(["h3"]));
@@ -115,7 +105,7 @@ fn engine_unplugged_node_returns_at_its_old_address() {
 
     let healed = demo.expect(0, &["heal"]);
     assert_eq!(healed, "healed    h3 is connected to the network again\nhealed    h1 and h3\n");
-    until(&demo, 0, Duration::from_secs(30), &["status"]);
+    until(&demo, 0, &["status"]);
     TcpStream::connect(&client).unwrap();
     assert_eq!(plain(routes(&demo)), before);
     assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
@@ -128,9 +118,7 @@ fn engine_unplugged_node_returns_at_its_old_address() {
 
 #[test]
 fn engine_timed_cut_ends_by_itself() {
-    if !engine_there("timed cuts") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("timed");
     demo.expect(0, &["up", "--nodes", "3", "--voters", "1", "--wait", "60s"]);
     let before = routes(&demo);
@@ -141,10 +129,9 @@ fn engine_timed_cut_ends_by_itself() {
     demo.expect(0, &["partition", "h2", "--from", "h3", "--one-way"]);
     let text = demo.expect(1, &["exec", "h2", "--", "nc -w 1 h1 2379 </dev/null"]);
     assert!(text.contains("No route to host"), "{text}");
-    let start = Instant::now();
-    while demo.expect(0, &["faults"]).contains("h1") || routes(&demo).contains("unreachable") {
-        assert!(start.elapsed() < Duration::from_secs(25), "{}", routes(&demo));
-    }
+    wait_for("the timed cut ends", || {
+        !demo.expect(0, &["faults"]).contains("h1") && !routes(&demo).contains("unreachable")
+    });
     let faults = demo.expect(0, &["faults", "--json"]);
     let faults: Value = serde_json::from_str(&faults).unwrap();
     assert_eq!(faults["faults"].as_array().map(Vec::len), Some(1), "{faults}");
@@ -225,9 +212,7 @@ fn run_beside(id: &str, image: &str, script: &str) -> Option<(i64, String)> {
 
 #[test]
 fn engine_ineffective_cut_is_undone_and_exits_with_7() {
-    if !engine_there("a cut without effect") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("leak");
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "60s"]);
     let before = routes(&demo);
@@ -243,9 +228,7 @@ fn engine_ineffective_cut_is_undone_and_exits_with_7() {
 
 #[test]
 fn engine_ring_and_bridge_cut_distant_nodes() {
-    if !engine_there("ring and bridge") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("ring");
     demo.expect(0, &["up", "--nodes", "4", "--voters", "1", "--wait", "60s"]);
     let before = routes(&demo);

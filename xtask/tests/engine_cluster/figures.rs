@@ -3,11 +3,10 @@
 //! variable, the limits are doubled.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::{Named, ask, engine_there};
+use super::{Named, ask, need_engine, within};
 
 /// Whether nothing else runs on this machine.
 fn quiet() -> bool {
@@ -16,20 +15,12 @@ fn quiet() -> bool {
 
 /// Runs `work`, prints its duration and checks it against the limit.
 fn bounded<T>(what: &str, seconds: f64, work: impl FnOnce() -> T) -> T {
-    let bound = if quiet() { seconds } else { 2.0 * seconds };
-    let start = Instant::now();
-    let done = work();
-    let took = start.elapsed();
-    eprintln!("{what}: {:.2} s of {bound} s", took.as_secs_f64());
-    assert!(took < Duration::from_secs_f64(bound), "{what} took {took:?}, more than {bound} s");
-    done
+    within(what, if quiet() { seconds } else { 2.0 * seconds }, work)
 }
 
 #[test]
 fn engine_clusters_of_each_size_come_up_and_go_in_time() {
-    if !engine_there("figures of up") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("size");
     demo.expect(0, &["up", "--nodes", "1", "--no-wait"]);
     demo.expect(0, &["down"]);
@@ -49,9 +40,7 @@ fn engine_clusters_of_each_size_come_up_and_go_in_time() {
 
 #[test]
 fn engine_snapshot_is_saved_in_time() {
-    if !engine_there("figures of snapshot") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("saved");
     demo.expect(0, &["up", "--wait", "60s"]);
     let folder = tempfile::tempdir().unwrap();
@@ -92,9 +81,7 @@ fn forget(id: &str) {
 
 #[test]
 fn engine_image_is_small_and_reproducible() {
-    if !engine_there("figures of the image") {
-        return;
-    }
+    need_engine();
     // Run `up` first, so that the measurements below do not include building the agent or locating
     // the image's other programs, such as etcd.
     let demo = Named::new("image");

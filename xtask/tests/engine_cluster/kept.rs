@@ -1,13 +1,11 @@
 //! Tests that `down` keeps the nodes' state volumes by default, and removes them only on request.
 //! The next `up` must reuse the volumes that were kept.
 
-use super::{Named, engine_there};
+use super::{Named, need_engine};
 
 #[test]
 fn engine_node_volumes_are_kept_until_removed() {
-    if !engine_there("up --persist") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("kept");
     let put = "etcdctl --endpoints http://$(hostname):2379 put kept yes";
     let get = "etcdctl --endpoints http://$(hostname):2379 get kept --print-value-only";

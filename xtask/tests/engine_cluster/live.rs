@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::{ask, engine_there};
+use super::{ask, need_engine};
 
 /// A chapter with three blocks. The first block fails if it runs twice. The test edits the second
 /// block. The third block removes the directory that the other two use.
@@ -32,37 +32,6 @@ once
 $ rmdir once
 ```
 "#;
-
-#[test]
-fn engine_edit_runs_after_the_blocks_before_it() {
-    if !engine_there("an edit that is served") {
-        return;
-    }
-    let folder = tempfile::tempdir().unwrap();
-    let book = folder.path().join("book");
-    let chapter = book.join("src/served.md");
-    std::fs::create_dir_all(book.join("src")).unwrap();
-    std::fs::write(book.join("src/SUMMARY.md"), "# Summary\n\n- [Served](served.md)\n").unwrap();
-    std::fs::write(&chapter, CHAPTER).unwrap();
-    let blessed = command(&book, &["bless", "--yes"]).output().unwrap();
-    assert!(blessed.status.success(), "{}", String::from_utf8_lossy(&blessed.stderr));
-
-    let mut server = Served::new(&book);
-    for (edit, most) in [("ls -d ./once", 60), ("ls -d $PWD/once", 10)] {
-        let shown = edit.trim_start_matches("ls -d ").replace("$PWD", "/root");
-        let text = CHAPTER.replace("ls -d once\nonce", &format!("{edit}\n{shown}"));
-        let edited = Instant::now();
-        std::fs::write(&chapter, text).unwrap();
-        server.until("shown after");
-        assert!(edited.elapsed() < Duration::from_secs(most), "{:?}", edited.elapsed());
-        let page = server.page("served.html");
-        assert!(page.contains(&shown), "{edit} is not in\n{page}");
-        server.until("ready for the next edit");
-    }
-    server.end();
-    let (_, containers) = ask("GET", "/containers/json?all=1", &Value::Null).unwrap();
-    assert!(!containers.to_string().contains("quorate-book-served"), "{containers}");
-}
 
 fn command(book: &Path, words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
@@ -101,7 +70,7 @@ impl Served {
     /// `error` comes first.
     fn until(&self, wanted: &str) {
         loop {
-            let line = self.said.recv_timeout(Duration::from_secs(60)).unwrap();
+            let line = self.said.recv_timeout(super::DEADLINE).unwrap();
             assert!(!line.starts_with("drift") && !line.starts_with("error"), "{line}");
             if line.contains(wanted) {
                 return;
@@ -128,5 +97,39 @@ impl Drop for Served {
         if std::thread::panicking() {
             self.end();
         }
+    }
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn engine_edit_runs_after_the_blocks_before_it() {
+        need_engine();
+        let folder = tempfile::tempdir().unwrap();
+        let book = folder.path().join("book");
+        let chapter = book.join("src/served.md");
+        std::fs::create_dir_all(book.join("src")).unwrap();
+        std::fs::write(book.join("src/SUMMARY.md"), "# Summary\n\n- [Served](served.md)\n")
+            .unwrap();
+        std::fs::write(&chapter, CHAPTER).unwrap();
+        let blessed = command(&book, &["bless", "--yes"]).output().unwrap();
+        assert!(blessed.status.success(), "{}", String::from_utf8_lossy(&blessed.stderr));
+
+        let mut server = Served::new(&book);
+        for (edit, most) in [("ls -d ./once", 60), ("ls -d $PWD/once", 10)] {
+            let shown = edit.trim_start_matches("ls -d ").replace("$PWD", "/root");
+            let text = CHAPTER.replace("ls -d once\nonce", &format!("{edit}\n{shown}"));
+            let edited = Instant::now();
+            std::fs::write(&chapter, text).unwrap();
+            server.until("shown after");
+            assert!(edited.elapsed() < Duration::from_secs(most), "{:?}", edited.elapsed());
+            let page = server.page("served.html");
+            assert!(page.contains(&shown), "{edit} is not in\n{page}");
+            server.until("ready for the next edit");
+        }
+        server.end();
+        let (_, containers) = ask("GET", "/containers/json?all=1", &Value::Null).unwrap();
+        assert!(!containers.to_string().contains("quorate-book-served"), "{containers}");
     }
 }

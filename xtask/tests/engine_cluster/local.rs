@@ -4,7 +4,6 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -45,15 +44,11 @@ impl Local {
 
     /// Waits until a command succeeds.
     fn until(&self, arguments: &[&str]) -> String {
-        let start = std::time::Instant::now();
-        loop {
+        super::eventually(|| {
             let output = self.run("local", arguments);
             let text = String::from_utf8_lossy(&output.stdout).into_owned();
-            if output.status.success() {
-                return text;
-            }
-            assert!(start.elapsed() < Duration::from_secs(40), "{arguments:?} {text}");
-        }
+            if output.status.success() { Ok(text) } else { Err(format!("{arguments:?} {text}")) }
+        })
     }
 
     /// Number of processes whose `QUORATE_LAB_NODE` variable points into this cluster's folder.
@@ -155,11 +150,9 @@ fn commands_and_files(demo: &Local) {
     );
     std::fs::write(&here, graph).unwrap();
     demo.expect(0, &["cp", here.to_str().unwrap(), "h1:/etc/quorate/site.yaml"]);
-    let start = std::time::Instant::now();
-    while std::fs::read_to_string(&made).ok().as_deref() != Some("it is") {
-        assert!(start.elapsed() < Duration::from_secs(20), "the graph is not applied");
-        std::thread::yield_now();
-    }
+    super::wait_for("the graph is applied", || {
+        std::fs::read_to_string(&made).is_ok_and(|text| text == "it is")
+    });
     let back = demo.folder.path().join("back");
     demo.expect(0, &["cp", "h1:/etc/quorate/site.yaml", back.to_str().unwrap()]);
     assert!(std::fs::read_to_string(back).unwrap().starts_with("graph: site\n"));

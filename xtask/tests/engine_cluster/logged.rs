@@ -2,12 +2,11 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::{Named, engine_there};
+use super::{Named, need_engine};
 
 /// Number of lines that each node writes.
 const LINES: usize = 1000;
@@ -29,9 +28,7 @@ fn seconds(stamp: &str) -> f64 {
 
 #[test]
 fn engine_logs_are_sorted_by_time() {
-    if !engine_there("the order of logs") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("logs");
     demo.expect(0, &["up", "--wait", "60s"]);
     let mut follow = demo.command(&["logs", "-f", "--utc", "--since", "1s"]);
@@ -42,11 +39,7 @@ fn engine_logs_are_sorted_by_time() {
         lines.filter(|line| stamp(line).is_some()).take(3 * LINES).collect::<Vec<String>>()
     });
     demo.expect(0, &["exec", "--all", "--", WRITE]);
-    let begun = Instant::now();
-    while !reader.is_finished() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "the written lines do not arrive");
-        std::thread::yield_now();
-    }
+    super::wait_for("the written lines arrive", || reader.is_finished());
     let live = reader.join().unwrap();
     kill(Pid::from_raw(follow.id() as i32), Signal::SIGINT).unwrap();
     follow.wait().unwrap();
@@ -85,7 +78,7 @@ fn started_again(demo: &Named) {
     let lines = BufReader::new(follow.stdout.take().unwrap()).lines().map_while(Result::ok);
     let (sender, heard) = std::sync::mpsc::channel();
     std::thread::spawn(move || lines.for_each(|line| drop(sender.send(line))));
-    let next = || heard.recv_timeout(Duration::from_secs(20)).unwrap();
+    let next = || heard.recv_timeout(super::DEADLINE).unwrap();
     demo.expect(0, &["exec", "h2", "--", "echo stamped last >/proc/1/fd/1"]);
     assert_eq!(next(), "h2 | stamped last");
     demo.expect(0, &["restart", "h2"]);

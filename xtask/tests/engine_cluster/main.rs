@@ -1,8 +1,8 @@
 //! These tests run `cargo xtask cluster` with a real container engine.
 //!
 //! To find leftovers, the tests query the container engine directly instead of trusting the
-//! toolkit. Without an engine, the tests are skipped with a message. They fail instead if `CI` or
-//! `QUORATE_REQUIRE_ENGINE=1` is set.
+//! toolkit. The name of a test that needs an engine starts with `engine_`. Without an engine,
+//! `cargo xtask test` reports these tests as skipped, and `cargo test` fails them.
 
 #![expect(clippy::unwrap_used, reason = "all of this is test, the helpers included")]
 
@@ -10,7 +10,6 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -71,20 +70,54 @@ fn send(method: &str, path: &str, body: &Value) -> std::io::Result<UnixStream> {
     Ok(stream)
 }
 
-/// Whether a container engine is available. If there is no engine, the function normally prints
-/// that the test is skipped. But if `CI` or `QUORATE_REQUIRE_ENGINE=1` is set, a missing engine
-/// causes a panic.
-fn engine_there(test: &str) -> bool {
-    static SKIPPED: AtomicUsize = AtomicUsize::new(0);
-    if matches!(ask("GET", "/version", &Value::Null), Ok((200, _))) {
-        return true;
+/// Fails the test if no container engine answers.
+fn need_engine() {
+    let answers = matches!(ask("GET", "/version", &Value::Null), Ok((200, _)));
+    assert!(answers, "this test needs a container engine; `cargo xtask test` skips it without one");
+}
+
+/// Ends a test that this machine cannot run, in the same way as `skip` in `tests/support`.
+fn skip(reason: &str) {
+    eprintln!("{reason}");
+    if std::env::var_os("XTASK_TEST_PROGRAM").is_some() {
+        std::process::exit(77);
     }
-    let required = std::env::var_os("CI").is_some()
-        || std::env::var("QUORATE_REQUIRE_ENGINE").is_ok_and(|value| value == "1");
-    assert!(!required, "{test} needs a container engine, and none answers");
-    let count = SKIPPED.fetch_add(1, Ordering::SeqCst) + 1;
-    eprintln!("skipped: {test} needs a container engine ({count} skipped so far)");
-    false
+}
+
+/// How long a test waits for an event. The deadline only ends a test that would otherwise hang.
+const DEADLINE: Duration = Duration::from_secs(120);
+
+/// Repeats `check` until it succeeds. After [`DEADLINE`], panics with its last error.
+#[track_caller]
+fn eventually<T, E: std::fmt::Display>(mut check: impl FnMut() -> Result<T, E>) -> T {
+    let start = Instant::now();
+    loop {
+        let attempt = Instant::now();
+        match check() {
+            Ok(value) => return value,
+            Err(why) => assert!(start.elapsed() < DEADLINE, "not within {DEADLINE:?}: {why}"),
+        }
+        // Pause, so that the nodes get processor time for the change that the test waits for.
+        std::thread::sleep(attempt.elapsed().max(Duration::from_millis(20)));
+    }
+}
+
+/// Waits until `condition` holds.
+#[track_caller]
+fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
+    eventually(|| condition().then_some(()).ok_or(what));
+}
+
+/// Runs `work`, and checks that it takes less than `seconds`. Only tests in a module named `timing`
+/// or `figures` may limit elapsed time, because only they run alone.
+#[track_caller]
+fn within<T>(what: &str, seconds: f64, work: impl FnOnce() -> T) -> T {
+    let start = Instant::now();
+    let done = work();
+    let took = start.elapsed().as_secs_f64();
+    eprintln!("{what}: {took:.2} s of {seconds} s");
+    assert!(took < seconds, "{what} took {took:.2} s, more than {seconds} s");
+    done
 }
 
 /// How often a test repeats its steps: `usual`, or the value of `QUORATE_ROUNDS` if that is larger.
@@ -161,17 +194,13 @@ impl Drop for Named {
 
 #[test]
 fn engine_cluster_is_created_repaired_and_removed() {
-    if !engine_there("up and down") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("up");
     let text = demo.expect(0, &["up", "--wait", "60s"]);
     for part in ["network   quorate-", "3 of 3 voters, leader h", "NAME  ROLE", "h3    voter"] {
         assert!(text.contains(part), "{part} is not in\n{text}");
     }
-    let start = Instant::now();
     assert_eq!(demo.expect(0, &["up"]), "unchanged  3 nodes with the same image and options\n");
-    assert!(start.elapsed() < Duration::from_secs(1), "unchanged took {:?}", start.elapsed());
 
     let text = demo.expect(0, &["status", "--json"]);
     let status: Value = serde_json::from_str(&text).unwrap();
@@ -246,9 +275,7 @@ fn copies(demo: &Named) {
 
 #[test]
 fn engine_commands_files_and_logs_reach_the_nodes() {
-    if !engine_there("exec and cp") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("exec");
     let small = ["--memory", "128m", "--cpus", "0.5", "--subnet", "192.168.213.0/24"];
     let mut up = vec!["up", "--nodes", "2", "--voters", "1", "--wait", "60s"];
@@ -286,10 +313,7 @@ fn engine_commands_files_and_logs_reach_the_nodes() {
     };
     assert!(!runs("4242"));
     let mut asked = demo.spawn(&["exec", "h1", "--timeout", "60s", "--", "sleep 4343 | cat"]);
-    let begun = Instant::now();
-    while !runs("4343") {
-        assert!(begun.elapsed() < Duration::from_secs(10), "it does not begin");
-    }
+    wait_for("it begins", || runs("4343"));
     kill(Pid::from_raw(asked.id() as i32), Signal::SIGINT).unwrap();
     assert_eq!(asked.wait().unwrap().code(), Some(130));
     assert!(!runs("4343"), "the command outlives its interrupted caller");
@@ -308,9 +332,7 @@ fn engine_commands_files_and_logs_reach_the_nodes() {
 
 #[test]
 fn engine_an_interrupt_at_any_moment_of_up_leaves_nothing() {
-    if !engine_there("SIGINT") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("int");
     // Build the image first, so that the interrupts below arrive while the cluster is being
     // created.
@@ -336,9 +358,7 @@ fn engine_an_interrupt_at_any_moment_of_up_leaves_nothing() {
 
 #[test]
 fn engine_gc_removes_only_leftovers_of_a_killed_up() {
-    if !engine_there("SIGKILL") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("kill");
     demo.expect(0, &["up", "--no-wait"]);
     let (_, seen) = ask("GET", "/containers/json", &Value::Null).unwrap();
@@ -366,9 +386,7 @@ fn engine_gc_removes_only_leftovers_of_a_killed_up() {
 
 #[test]
 fn engine_foreign_objects_with_our_name_are_kept() {
-    if !engine_there("foreign network") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("alien");
     let name = format!("quorate-{}", demo.0);
     let body = serde_json::json!({"Name": name});
@@ -387,9 +405,7 @@ fn engine_foreign_objects_with_our_name_are_kept() {
 
 #[test]
 fn engine_only_a_missing_node_is_created_again() {
-    if !engine_there("repair") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("hand");
     demo.expect(0, &["up", "--wait", "60s"]);
     let started = |node: &str| {
@@ -412,20 +428,13 @@ fn engine_only_a_missing_node_is_created_again() {
 
 #[test]
 fn engine_only_one_command_creates_a_cluster() {
-    if !engine_there("two at once") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("twice");
     let mut first = demo.spawn(&["up", "--wait", "60s"]);
     // Wait until the first command has created a container, network or volume. By then, that
     // command holds the lock.
-    let begun = Instant::now();
-    while demo.left().is_empty() {
-        assert!(begun.elapsed() < Duration::from_secs(30), "the first command creates nothing");
-    }
-    let start = Instant::now();
+    wait_for("the first command creates something", || !demo.left().is_empty());
     let text = demo.expect(5, &["up"]);
-    assert!(start.elapsed() < Duration::from_secs(1), "it took {:?}", start.elapsed());
     let wanted = [
         format!("error: another xtask (pid {}) has been working on cluster {}", first.id(), demo.0),
         " s. Wait, or use another --name.\n".to_owned(),
@@ -442,9 +451,7 @@ fn engine_only_one_command_creates_a_cluster() {
 
 #[test]
 fn engine_clusters_created_at_once_get_different_addresses() {
-    if !engine_there("two clusters at once") {
-        return;
-    }
+    need_engine();
     let (one, two) = (Named::new("side"), Named::new("side2"));
     let ups = [&one, &two].map(|named| named.spawn(&["up", "--nodes", "1", "--wait", "60s"]));
     // Wait for both commands before checking either. A cluster cannot be removed while `up` runs.
@@ -461,7 +468,13 @@ fn engine_clusters_created_at_once_get_different_addresses() {
 }
 
 #[test]
-fn without_an_engine_every_verb_says_so_at_once() {
+fn without_an_engine_every_verb_says_so() {
+    slowest_verb_without_an_engine();
+}
+
+/// Checks the error of each verb, and returns the duration of the slowest.
+fn slowest_verb_without_an_engine() -> Duration {
+    let mut slowest = Duration::ZERO;
     let verbs: [&[&str]; 24] = [
         &["ls"],
         &["up", "--engine", "docker"],
@@ -505,8 +518,9 @@ fn without_an_engine_every_verb_says_so_at_once() {
              Start Docker, or set DOCKER_HOST. Details: cargo xtask doctor\n",
             "{verb:?}"
         );
-        assert!(start.elapsed() < Duration::from_secs(1), "{verb:?} {:?}", start.elapsed());
+        slowest = slowest.max(start.elapsed());
     }
+    slowest
 }
 
 #[test]
@@ -533,4 +547,25 @@ fn delays(count: u64, most: u64) -> Vec<Duration> {
         (seed >> 33) % (most / count)
     };
     (0..count).map(|n| Duration::from_millis(n * most / count + next())).collect()
+}
+
+mod timing {
+    use super::*;
+
+    #[test]
+    fn without_an_engine_every_verb_says_so_at_once() {
+        let slowest = slowest_verb_without_an_engine();
+        assert!(slowest < Duration::from_secs(1), "{slowest:?}");
+    }
+
+    #[test]
+    fn engine_up_with_nothing_to_do_ends_within_a_second() {
+        need_engine();
+        let demo = Named::new("idle");
+        let mut first = demo.spawn(&["up", "--wait", "60s"]);
+        wait_for("the first command creates something", || !demo.left().is_empty());
+        within("a locked cluster", 1.0, || demo.expect(5, &["up"]));
+        assert!(first.wait().unwrap().success());
+        within("an unchanged cluster", 1.0, || demo.expect(0, &["up"]));
+    }
 }

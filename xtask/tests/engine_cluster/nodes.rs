@@ -1,11 +1,9 @@
 //! Nodes are added and removed while the cluster runs.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
 use super::faults::until;
-use super::{Named, engine_there, rounds};
+use super::{Named, need_engine, rounds};
 
 fn hosts(demo: &Named, role: &str) -> Vec<String> {
     let text = demo.run(&["status", "--json"]).stdout;
@@ -17,9 +15,7 @@ fn hosts(demo: &Named, role: &str) -> Vec<String> {
 
 #[test]
 fn engine_added_node_replaces_a_leaving_voter() {
-    if !engine_there("node add and rm") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("node");
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     let ctl = "ETCDCTL_API=3 etcdctl --endpoints http://h3:2379";
@@ -36,7 +32,7 @@ fn engine_added_node_replaces_a_leaving_voter() {
     let text = demo.expect(0, &["node", "rm", "h2", "--wait", "60s"]);
     assert!(text.starts_with("removed   h2\n"), "{text}");
     assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
-    until(&demo, 0, Duration::from_secs(30), &["status"]);
+    until(&demo, 0, &["status"]);
     assert_eq!(hosts(&demo, "voter"), ["h1", "h3", "h4"]);
     assert_eq!(demo.expect(0, &["node", "rm", "h2"]), "unchanged  there is no h2\n");
 
@@ -45,15 +41,15 @@ fn engine_added_node_replaces_a_leaving_voter() {
     assert!(text.contains("h4 is not running, so it cannot leave"), "{text}");
     demo.expect(0, &["start", "h4"]);
     demo.expect(0, &["node", "add", "--wait", "60s"]);
-    until(&demo, 0, Duration::from_secs(30), &["status"]);
+    until(&demo, 0, &["status"]);
     assert_eq!(hosts(&demo, "volunteer"), ["h2"]);
     demo.expect(0, &["node", "rm", "h4", "--wait", "60s"]);
-    until(&demo, 0, Duration::from_secs(30), &["status"]);
+    until(&demo, 0, &["status"]);
     assert_eq!(hosts(&demo, "voter"), ["h1", "h2", "h3"]);
     for _ in 1..rounds(2) {
         demo.expect(0, &["node", "add", "--wait", "60s"]);
         demo.expect(0, &["node", "rm", "h4", "--wait", "60s"]);
-        until(&demo, 0, Duration::from_secs(30), &["status"]);
+        until(&demo, 0, &["status"]);
         assert_eq!(hosts(&demo, "voter"), ["h1", "h2", "h3"]);
     }
     assert_eq!(demo.expect(0, &["exec", "h3", "--", &format!("{ctl} get kept")]), "kept\nyes\n");
@@ -66,9 +62,7 @@ fn engine_added_node_replaces_a_leaving_voter() {
 
 #[test]
 fn engine_status_reports_nodes_out_of_memory() {
-    if !engine_there("memory") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("memory");
     demo.expect(0, &["up", "--nodes", "1", "--wait", "60s"]);
     // Exhaust the node's 256 MB of memory by sorting a 300 MB line.
@@ -78,22 +72,20 @@ fn engine_status_reports_nodes_out_of_memory() {
     let status: Value = serde_json::from_slice(&demo.run(&["status", "--json"]).stdout).unwrap();
     assert_eq!(status["nodes"][0]["out_of_memory"], true, "{status:#}");
     // Retry, because the lack of memory may have stalled etcd.
-    until(&demo, 0, Duration::from_secs(30), &["status"]);
+    until(&demo, 0, &["status"]);
     assert!(demo.expect(0, &["status"]).contains("  ran out of memory\n"));
 }
 
 #[test]
 fn engine_a_cluster_shrinks_to_one_node_that_can_not_be_removed() {
-    if !engine_there("node rm") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("shrink");
     demo.expect(0, &["up", "--wait", "60s"]);
     demo.expect(0, &["node", "rm", "h1", "--wait", "60s"]);
-    until(&demo, 0, Duration::from_secs(30), &["status"]);
+    until(&demo, 0, &["status"]);
     assert_eq!(hosts(&demo, "voter"), ["h2", "h3"]);
     demo.expect(0, &["node", "rm", "h2", "--wait", "60s"]);
-    until(&demo, 0, Duration::from_secs(30), &["status"]);
+    until(&demo, 0, &["status"]);
     assert_eq!(hosts(&demo, "voter"), ["h3"]);
     let text = demo.expect(5, &["node", "rm", "h3", "--force"]);
     assert!(text.contains("h3 is the only node. Remove the whole cluster instead:"), "{text}");

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::apart::rules;
 use super::faults::routes;
-use super::{Named, ask, engine_there};
+use super::{Named, ask, need_engine};
 
 fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
@@ -65,9 +65,7 @@ fn an_engine_that_is_too_old_is_refused() {
 
 #[test]
 fn engine_missing_programs_are_named_with_a_solution() {
-    if !engine_there("programs") {
-        return;
-    }
+    need_engine();
     let (_, about) = ask("GET", "/version", &Value::Null).unwrap();
     let arch = about["Arch"].as_str().unwrap().to_owned();
     let folder = tempfile::tempdir().unwrap();
@@ -100,9 +98,7 @@ fn engine_missing_programs_are_named_with_a_solution() {
 
 #[test]
 fn engine_foreign_container_with_our_name_is_kept() {
-    if !engine_there("foreign container") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("other");
     demo.expect(0, &["up", "--no-wait", "--nodes", "1"]);
     let name = format!("quorate-{}-h1", demo.0);
@@ -139,9 +135,7 @@ fn tags() -> Vec<String> {
 
 #[test]
 fn engine_failed_up_shows_the_last_lines_of_a_node() {
-    if !engine_there("a node that ends") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("ends");
     let before = tags();
     let up = ["up", "--nodes", "1", "--agent", "/bin/false"];
@@ -170,9 +164,7 @@ fn instead_of_nft(program: &str) -> tempfile::TempDir {
 
 #[test]
 fn engine_impossible_faults_change_nothing() {
-    if !engine_there("unsupported faults") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("vain");
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     demo.expect(0, &["loss", "h1", "50%"]);

@@ -2,15 +2,13 @@
 
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use super::{Named, engine_there};
+use super::{Named, need_engine};
 
 #[test]
 fn engine_watched_status_restores_the_terminal() {
-    if !engine_there("status --watch") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("watch");
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "60s"]);
     for key in [b"q", b"\x03"] {
@@ -39,8 +37,8 @@ fn engine_watched_status_restores_the_terminal() {
         while !(text.contains("healthy") && text.contains("press q or Ctrl-C to exit")) {
             // The command keeps redrawing the screen, so `recv_timeout` may never time out. Limit
             // the total wait, in case the expected text never appears.
-            assert!(start.elapsed() < Duration::from_secs(60), "{text}");
-            text = shown.recv_timeout(Duration::from_secs(20)).unwrap_or_else(|_| {
+            assert!(start.elapsed() < super::DEADLINE, "{text}");
+            text = shown.recv_timeout(super::DEADLINE).unwrap_or_else(|_| {
                 panic!("the screen does not appear: {text}");
             });
         }

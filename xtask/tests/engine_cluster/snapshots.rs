@@ -1,14 +1,12 @@
 //! Saves the store of a cluster to a snapshot file, and starts a second cluster from that file.
 
-use super::{Named, engine_there};
+use super::{Named, need_engine};
 
 const ETCDCTL: &str = "ETCDCTL_API=3 etcdctl --endpoints http://$(hostname):2379";
 
 #[test]
 fn engine_snapshot_starts_a_second_cluster() {
-    if !engine_there("snapshot") {
-        return;
-    }
+    need_engine();
     let (one, two) = (Named::new("save"), Named::new("back"));
     one.expect(0, &["up", "--insecure", "--nodes", "1", "--wait", "60s"]);
     one.expect(0, &["exec", "h1", "--", &format!("{ETCDCTL} put kept yes")]);

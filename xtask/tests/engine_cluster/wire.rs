@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::Value;
 
-use super::{Named, engine_there};
+use super::{Named, need_engine};
 
 /// The start of a request to pull an image from a registry. The proxy answers with [`REFUSAL`].
 const PULL: &[u8] = b"POST /images/create";
@@ -188,9 +188,7 @@ fn gather(value: &Value, all: &mut BTreeSet<String>) {
 
 #[test]
 fn engine_nothing_is_written_when_nothing_is_to_do() {
-    if !engine_there("the wire") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("wire");
     let up = ["up", "--nodes", "2", "--voters", "1", "--wait", "60s"];
     demo.expect(0, &up);
@@ -205,9 +203,7 @@ fn engine_nothing_is_written_when_nothing_is_to_do() {
 
 #[test]
 fn engine_requests_suit_the_oldest_engine() {
-    if !engine_there("the requests of every command") {
-        return;
-    }
+    need_engine();
     let (demo, two) = (Named::new("verbs"), Named::new("verbs2"));
     let folder = tempfile::tempdir().unwrap();
     let saved = folder.path().join("saved");
@@ -260,9 +256,7 @@ fn engine_requests_suit_the_oldest_engine() {
 
 #[test]
 fn engine_a_question_to_a_registry_is_refused_by_these_tests() {
-    if !engine_there("the refusal of registries") {
-        return;
-    }
+    need_engine();
     let proxy = Proxy::new();
     let socket = proxy.host();
     let mut client = UnixStream::connect(socket.strip_prefix("unix://").unwrap()).unwrap();

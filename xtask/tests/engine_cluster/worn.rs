@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use super::faults::{meddle, until};
-use super::{Named, ask, engine_there};
+use super::{Named, ask, need_engine};
 
 fn address(demo: &Named, node: &str) -> String {
     demo.expect(0, &["exec", node, "--", "hostname -i"]).trim().to_owned()
@@ -16,9 +16,7 @@ fn address(demo: &Named, node: &str) -> String {
 
 #[test]
 fn engine_bad_network_survives_a_restart_and_heals() {
-    if !engine_there("loss and rate") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("worn");
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     let text = demo.expect(0, &["loss", "h3", "--pct", "30"]);
@@ -46,14 +44,12 @@ fn engine_bad_network_survives_a_restart_and_heals() {
     assert_eq!(text.trim(), "healed    loss of h3");
     assert_eq!(demo.expect(0, &["heal"]).trim(), "healed    rate of h2");
     assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
-    until(&demo, 0, Duration::from_secs(20), &["status"]);
+    until(&demo, 0, &["status"]);
 }
 
 #[test]
 fn engine_a_bad_network_ends_by_itself() {
-    if !engine_there("timed loss") {
-        return;
-    }
+    need_engine();
     let demo = Named::new("timed");
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
     let ask =
@@ -63,117 +59,120 @@ fn engine_a_bad_network_ends_by_itself() {
     demo.expect(0, &["loss", "h2", "--pct", "100", "--for", "20s"]);
     let start = Instant::now();
     assert_ne!(demo.run(&reach).status.code(), Some(0), "nothing is lost");
-    until(&demo, 0, Duration::from_secs(40), &reach);
+    until(&demo, 0, &reach);
     assert!(start.elapsed() > Duration::from_secs(2), "it ended after {:?}", start.elapsed());
 }
 
-/// Returns the median round-trip time in milliseconds from h1 to the node `to`.
-fn trips(demo: &Named, to: &str) -> f64 {
-    let ping = format!("ping -c 21 -i 0.02 {}", address(demo, to));
-    let text = meddle(demo, "h1", &ping);
-    let times = text.lines().filter_map(|line| line.split_once("time=")?.1.split(' ').next());
-    let mut times: Vec<f64> = times.map(|time| time.parse().unwrap()).collect();
-    // Allow a few missing replies: when a delay fault ends, packets that are still queued may be
-    // lost.
-    assert!(times.len() >= 18, "{text}");
-    times.sort_by(f64::total_cmp);
-    times[10]
-}
+mod timing {
+    use super::*;
 
-/// The container that delays the packets of h1.
-fn holder(demo: &Named) -> Option<String> {
-    let (_, seen) = ask("GET", "/containers/json", &Value::Null).unwrap();
-    let own = |container: &&Value| {
-        let labels = &container["Labels"];
-        labels["dev.quorate.cluster"] == demo.0.as_str() && labels["dev.quorate.timer"] == "h1/wear"
-    };
-    let found = seen.as_array().unwrap().iter().find(own)?;
-    Some(found["Id"].as_str().unwrap().to_owned())
-}
-
-#[test]
-fn engine_delay_to_one_node_is_exact_and_ends() {
-    if !engine_there("delay") {
-        return;
+    /// Returns the median round-trip time in milliseconds from h1 to the node `to`.
+    fn trips(demo: &Named, to: &str) -> f64 {
+        let ping = format!("ping -c 21 -i 0.02 {}", address(demo, to));
+        let text = meddle(demo, "h1", &ping);
+        let times = text.lines().filter_map(|line| line.split_once("time=")?.1.split(' ').next());
+        let mut times: Vec<f64> = times.map(|time| time.parse().unwrap()).collect();
+        // Allow a few missing replies: when a delay fault ends, packets that are still queued may
+        // be lost.
+        assert!(times.len() >= 18, "{text}");
+        times.sort_by(f64::total_cmp);
+        times[10]
     }
-    let demo = Named::new("late");
-    demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
-    let delay = ["delay", "h1", "50ms", "--to", "h2"];
-    let text = demo.expect(0, &delay);
-    assert!(
-        text.contains("h1 receives packets delayed by 50 ms from h2")
-            && text.contains("answers took 5"),
-        "{text}"
-    );
-    let (late, other) = (trips(&demo, "h2"), trips(&demo, "h3"));
-    eprintln!("50 ms more: {late} ms to h2, {other} ms to h3");
-    assert!((47.0..=53.0).contains(&late) && other < 2.0, "{late} {other}");
 
-    // Start another command that raises the delay, and interrupt that command. The previous delay
-    // must be restored.
-    let mut longer = demo.spawn(&["delay", "h1", "--ms", "3000"]);
-    let begun = Instant::now();
-    while !demo.expect(0, &["faults"]).contains("3000 ms") {
-        assert!(begun.elapsed() < Duration::from_secs(20), "it is not begun");
+    /// The container that delays the packets of h1.
+    fn holder(demo: &Named) -> Option<String> {
+        let (_, seen) = ask("GET", "/containers/json", &Value::Null).unwrap();
+        let own = |container: &&Value| {
+            let labels = &container["Labels"];
+            labels["dev.quorate.cluster"] == demo.0.as_str()
+                && labels["dev.quorate.timer"] == "h1/wear"
+        };
+        let found = seen.as_array().unwrap().iter().find(own)?;
+        Some(found["Id"].as_str().unwrap().to_owned())
     }
-    kill(Pid::from_raw(longer.id() as i32), Signal::SIGINT).unwrap();
-    assert_eq!(longer.wait().unwrap().code(), Some(130));
-    let late = trips(&demo, "h2");
-    assert!((47.0..=53.0).contains(&late), "{late}");
 
-    let id = holder(&demo).unwrap();
-    let start = Instant::now();
-    let (status, said) = ask("POST", &format!("/containers/{id}/kill"), &Value::Null).unwrap();
-    assert_eq!(status, 204, "{said}");
-    let restored = trips(&demo, "h2");
-    eprintln!("{restored} ms, {:?} after the kill and with the measurement", start.elapsed());
-    assert!(restored < 2.0, "{restored}");
+    #[test]
+    fn engine_delay_to_one_node_is_exact_and_ends() {
+        need_engine();
+        let demo = Named::new("late");
+        demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
+        let delay = ["delay", "h1", "50ms", "--to", "h2"];
+        let text = demo.expect(0, &delay);
+        assert!(
+            text.contains("h1 receives packets delayed by 50 ms from h2")
+                && text.contains("answers took 5"),
+            "{text}"
+        );
+        let (late, other) = (trips(&demo, "h2"), trips(&demo, "h3"));
+        eprintln!("50 ms more: {late} ms to h2, {other} ms to h3");
+        assert!((47.0..=53.0).contains(&late) && other < 2.0, "{late} {other}");
 
-    // A helper container delays the packets. The helper must stop and start together with node h1.
-    demo.expect(0, &["kill", "h1"]);
-    assert_eq!(holder(&demo), None);
-    demo.expect(0, &["start", "h1"]);
-    assert!(trips(&demo, "h2") > 47.0);
-    let id = holder(&demo);
-    demo.expect(0, &["kill", "h1"]);
-    let begun = Instant::now();
-    while holder(&demo).is_some() {
-        assert!(begun.elapsed() < Duration::from_secs(5), "{id:?} outlives its node");
+        // Start another command that raises the delay, and interrupt that command. The previous
+        // delay must be restored.
+        let mut longer = demo.spawn(&["delay", "h1", "--ms", "3000"]);
+        let begun = Instant::now();
+        while !demo.expect(0, &["faults"]).contains("3000 ms") {
+            assert!(begun.elapsed() < Duration::from_secs(20), "it is not begun");
+        }
+        kill(Pid::from_raw(longer.id() as i32), Signal::SIGINT).unwrap();
+        assert_eq!(longer.wait().unwrap().code(), Some(130));
+        let late = trips(&demo, "h2");
+        assert!((47.0..=53.0).contains(&late), "{late}");
+
+        let id = holder(&demo).unwrap();
+        let start = Instant::now();
+        let (status, said) = ask("POST", &format!("/containers/{id}/kill"), &Value::Null).unwrap();
+        assert_eq!(status, 204, "{said}");
+        let restored = trips(&demo, "h2");
+        eprintln!("{restored} ms, {:?} after the kill and with the measurement", start.elapsed());
+        assert!(restored < 2.0, "{restored}");
+
+        // A helper container delays the packets. The helper must stop and start together with node
+        // h1.
+        demo.expect(0, &["kill", "h1"]);
+        assert_eq!(holder(&demo), None);
+        demo.expect(0, &["start", "h1"]);
+        assert!(trips(&demo, "h2") > 47.0);
+        let id = holder(&demo);
+        demo.expect(0, &["kill", "h1"]);
+        let begun = Instant::now();
+        while holder(&demo).is_some() {
+            assert!(begun.elapsed() < Duration::from_secs(5), "{id:?} outlives its node");
+        }
+        demo.expect(0, &["start", "h1"]);
+
+        assert_eq!(demo.expect(0, &["heal"]).trim(), "healed    delay of h1");
+        let (healed, tables) = (trips(&demo, "h2"), meddle(&demo, "h1", "nft list tables"));
+        assert!(healed < 2.0 && !tables.contains("quorate-late"), "{healed} {tables}");
+        demo.expect(0, &["delay", "h1", "--ms", "30", "--jitter", "5", "--for", "4s"]);
+        let begun = Instant::now();
+        while trips(&demo, "h3") > 2.0 {
+            assert!(begun.elapsed() < Duration::from_secs(10), "it does not end");
+        }
+        assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
     }
-    demo.expect(0, &["start", "h1"]);
 
-    assert_eq!(demo.expect(0, &["heal"]).trim(), "healed    delay of h1");
-    let (healed, tables) = (trips(&demo, "h2"), meddle(&demo, "h1", "nft list tables"));
-    assert!(healed < 2.0 && !tables.contains("quorate-late"), "{healed} {tables}");
-    demo.expect(0, &["delay", "h1", "--ms", "30", "--jitter", "5", "--for", "4s"]);
-    let begun = Instant::now();
-    while trips(&demo, "h3") > 2.0 {
-        assert!(begun.elapsed() < Duration::from_secs(10), "it does not end");
+    #[test]
+    fn engine_rate_to_one_node_does_not_limit_others() {
+        need_engine();
+        let demo = Named::new("slow");
+        demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
+        let text = demo.expect(0, &["rate", "h1", "--kbit", "512", "--to", "h2"]);
+        assert!(text.contains("h1 sends 512 kbit/s at most to h2"), "{text}");
+        // The rate limit lets an initial burst of bytes through without delay. The ping packet must
+        // be larger than that burst.
+        let ping = |node| format!("ping -c 1 -s 30000 -q {}", address(&demo, node));
+        let time = |node| -> f64 {
+            let text = meddle(&demo, "h1", &ping(node));
+            let times =
+                text.lines().find_map(|line| line.strip_prefix("round-trip min/avg/max = "));
+            times
+                .and_then(|times| times.split('/').next()?.parse().ok())
+                .unwrap_or_else(|| panic!("{text}"))
+        };
+        let (slow, other) = (time("h2"), time("h3"));
+        assert!(slow > 150.0 && other < 50.0, "{slow} {other}");
+        assert_eq!(demo.expect(0, &["heal"]).trim(), "healed    rate of h1");
+        assert!(time("h2") < 50.0);
     }
-    assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
-}
-
-#[test]
-fn engine_rate_to_one_node_does_not_limit_others() {
-    if !engine_there("rate") {
-        return;
-    }
-    let demo = Named::new("slow");
-    demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
-    let text = demo.expect(0, &["rate", "h1", "--kbit", "512", "--to", "h2"]);
-    assert!(text.contains("h1 sends 512 kbit/s at most to h2"), "{text}");
-    // The rate limit lets an initial burst of bytes through without delay. The ping packet must be
-    // larger than that burst.
-    let ping = |node| format!("ping -c 1 -s 30000 -q {}", address(&demo, node));
-    let time = |node| -> f64 {
-        let text = meddle(&demo, "h1", &ping(node));
-        let times = text.lines().find_map(|line| line.strip_prefix("round-trip min/avg/max = "));
-        times
-            .and_then(|times| times.split('/').next()?.parse().ok())
-            .unwrap_or_else(|| panic!("{text}"))
-    };
-    let (slow, other) = (time("h2"), time("h3"));
-    assert!(slow > 150.0 && other < 50.0, "{slow} {other}");
-    assert_eq!(demo.expect(0, &["heal"]).trim(), "healed    rate of h1");
-    assert!(time("h2") < 50.0);
 }

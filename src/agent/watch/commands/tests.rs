@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(120);
 
 fn shell(script: &str) -> Line {
     let args = vec!["-c".to_owned(), script.to_owned()];

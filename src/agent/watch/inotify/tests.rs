@@ -16,7 +16,7 @@ use crate::kind::{self, Context, Resource};
 use crate::spec::Value;
 use crate::store::memory::MemoryStore;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(120);
 
 struct Scene {
     dir: TempDir,

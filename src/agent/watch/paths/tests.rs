@@ -189,6 +189,15 @@ fn watch_of_a_moved_directory_is_removed() {
 }
 
 #[test]
+fn removed_directory_affects_no_sibling_with_its_prefix() {
+    let mut world = World::new(&["/", "/a", "/a-b", "/a/b", "/ab"]);
+    world.add(1, "/a/b/f");
+    world.add(2, "/a-b/f");
+    world.add(3, "/ab/f");
+    assert_eq!(world.take("/a"), ids(&[1]));
+}
+
+#[test]
 fn links_to_one_directory_share_its_watch() {
     let mut world = World::new(&["/", "/real"]);
     let inode = world.dirs[Path::new("/real")];

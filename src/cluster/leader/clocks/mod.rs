@@ -13,6 +13,7 @@ use super::eligible::{self, Excluded};
 use crate::cluster::etcd::flags;
 use crate::cluster::etcd::flags::Version;
 use crate::cluster::records::keys::VolunteerRecord;
+use crate::cluster::time::LONGEST_ABSENCE;
 use crate::cluster::topology::records::{Records, Versioned};
 use crate::cluster::topology::{Member, Topology};
 
@@ -166,7 +167,7 @@ impl Clocks {
         }
         let planned = seen.records.away.get(host).map(|away| {
             let began = now.saturating_sub(self.age(away.revision, now));
-            began + Duration::from_secs(away.record.seconds)
+            began + Duration::from_secs(away.record.seconds.min(LONGEST_ABSENCE))
         });
         since.max(planned.unwrap_or_default()) + self.settings.dead_after
     }

@@ -345,3 +345,12 @@ fn spare_is_unusable_until_its_record_permits_it() {
     assert_eq!(until(&|of| offer(of, &|it| it.peer = voter(1, "h1").peer)), None);
     assert_eq!(until(&|of| drop(of.hosts.remove("h2"))), None);
 }
+
+#[test]
+fn planned_absence_from_the_store_lasts_a_week_at_most() {
+    let record = AwayRecord { v: VERSION, seconds: u64::MAX, why: String::new() };
+    let (mut seen, mut clocks) = (look_at_silence(false), clocks());
+    seen.records.away.insert("h3".into(), Versioned { record, revision: 4, lease: None });
+    (0..100).for_each(|n| assert!(!clocks.observe(&seen, seconds(n)).voters[2].dead));
+    assert!(clocks.observe(&seen, seconds(LONGEST_ABSENCE + 60)).voters[2].dead);
+}

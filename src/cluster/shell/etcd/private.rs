@@ -18,6 +18,7 @@ use crate::cluster::etcd::flags::{Child, Mode};
 use crate::cluster::records::timers::Timers;
 use crate::cluster::shell::state_folder::StateFolder;
 use crate::cluster::shell::tls;
+use crate::cluster::state_folder::StateIdentity;
 use crate::store::etcd::{Access, Endpoints};
 
 /// How long to wait for etcd to answer or to elect a leader.
@@ -67,8 +68,17 @@ impl Private {
         etcd: &process::Program,
         further: &[&str],
     ) -> Result<Private, String> {
-        let identity = folder.identity();
-        let data_dir = folder.etcd_dir();
+        Private::start_on(folder, etcd, (&folder.identity(), &folder.etcd_dir()), further).await
+    }
+
+    /// Like [`Private::start`], but with another identity and data directory than those of
+    /// `folder`.
+    pub(crate) async fn start_on(
+        folder: &StateFolder,
+        etcd: &process::Program,
+        (identity, data_dir): (&StateIdentity, &Path),
+        further: &[&str],
+    ) -> Result<Private, String> {
         let sockets = folder.socket_dir();
         let prepared = std::fs::create_dir_all(&sockets).and_then(|()| File::open(&sockets));
         let opened = prepared.map_err(|e| format!("{}: {e}", sockets.display()))?;
@@ -87,7 +97,8 @@ impl Private {
             drop(std::fs::remove_file(sockets.join(name)));
         }
         let mut arguments = flags::arguments(&Child {
-            identity: &identity,
+            identity,
+            version: Some(etcd.version),
             mode: Mode::Existing,
             strict: false,
             quota: crate::cluster::shell::QUOTA,
@@ -104,11 +115,11 @@ impl Private {
             members_only: false,
         });
         arguments.extend(further.iter().map(|one| (*one).to_owned()));
-        let program = std::env::current_exe().map_err(|e| e.to_string())?;
         let spawner = process::Spawner::start().map_err(|e| e.to_string())?;
         let start = process::Start {
-            via: &program,
+            via: Path::new(process::THIS_PROGRAM),
             program: &etcd.path,
+            variable: flags::catch_up_variable(Some(etcd.version)),
             arguments,
             directory: &sockets,
             log: folder.path().join("etcd.log"),
@@ -124,6 +135,11 @@ impl Private {
             rpc: Rpc::new(access.unwrap_or_else(|| access_of(folder))),
             secured,
         })
+    }
+
+    /// Whether this process connects as etcd's `root` user.
+    pub(crate) fn is_secured(&self) -> bool {
+        self.secured.is_some()
     }
 
     /// Waits until this etcd is the leader.

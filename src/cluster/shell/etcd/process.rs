@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustix::process;
@@ -28,6 +29,8 @@ use crate::cluster::membership::after_exit::Cause;
 
 /// The hidden quorate subcommand that sets the parent-death signal and then executes etcd.
 pub const SUBCOMMAND: &str = "etcd-child";
+/// A path of the running program. It works even after the program's file was replaced or deleted.
+pub(crate) const THIS_PROGRAM: &str = "/proc/self/exe";
 /// How many of the last log lines are kept, to find the cause of an exit.
 const LINES_KEPT: usize = 200;
 /// The size at which `etcd.log` is renamed to `etcd.log.1`. A file of this size holds several days
@@ -72,6 +75,11 @@ pub fn exec_child(args: Vec<OsString>) -> io::Error {
     if nix::unistd::getppid() != Pid::from_raw(parent) {
         return io::Error::other("the agent has ended");
     }
+    // etcd needs a file for each client, and its core dump would contain the keys of the cluster.
+    // It also runs without these limits, so errors are ignored.
+    setrlimit(Resource::RLIMIT_CORE, 0, 0).ok();
+    let files = getrlimit(Resource::RLIMIT_NOFILE);
+    files.and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard)).ok();
     std::process::Command::new(program).args(args).exec()
 }
 
@@ -278,6 +286,8 @@ pub(crate) struct Start<'a> {
     pub(crate) program: &'a Path,
     /// The arguments for etcd.
     pub(crate) arguments: Vec<String>,
+    /// An environment variable for etcd, with its value.
+    pub(crate) variable: Option<(&'static str, &'static str)>,
     /// The working directory, where etcd creates its sockets.
     pub(crate) directory: &'a Path,
     /// The path of etcd's log file.
@@ -286,8 +296,10 @@ pub(crate) struct Start<'a> {
 
 /// Starts a child and the task that supervises it.
 pub(crate) async fn spawn(spawner: &Spawner, start: Start<'_>) -> io::Result<Running> {
-    let mut command = scrubbed(Command::new(start.via));
+    let via = if start.via.exists() { start.via } else { Path::new(THIS_PROGRAM) };
+    let mut command = scrubbed(Command::new(via));
     command
+        .envs(start.variable)
         .arg(SUBCOMMAND)
         .arg("--")
         .arg(std::process::id().to_string())

@@ -15,7 +15,10 @@ use super::peer_port;
 use crate::cluster::etcd::flags::Version;
 use crate::cluster::topology::SOMEBODY;
 pub(crate) use crate::cluster::topology::{Member, MemberStatus};
-use crate::store::etcd::{Access, ChannelOptions, read_cluster_key, requires_root};
+use crate::store::etcd::{
+    Access, Cause, ChannelOptions, RequestError, read_cluster_key, reports_full_database,
+    requires_root,
+};
 
 /// How long a member may take to report its status.
 pub(crate) const PROBE: Duration = Duration::from_millis(500);
@@ -75,7 +78,7 @@ impl Rpc {
             version: Version::parse(status.version()),
             db_bytes: bytes(status.db_size()),
             db_used_bytes: bytes(status.raft_used_db_size()),
-            full: status.errors().iter().any(|text| text.contains("NOSPACE")),
+            full: reports_full_database(status.errors()),
         }))
     }
 
@@ -107,7 +110,7 @@ impl Rpc {
             .await
             .is_some_and(|answer| answer.is_ok());
         let full = read_cluster_key(&mut demanding, GetOptions::new(), PROBE).await;
-        let learner = full.is_some_and(|answer| answer.is_err_and(|why| why.contains("learner")));
+        let learner = matches!(full, Some(Err(Cause::Learner)));
         Ok(Some(MemberStatus {
             cluster: header.cluster_id(),
             member: header.member_id(),
@@ -166,7 +169,7 @@ impl Rpc {
         &self,
         url: &str,
         peer: &[String],
-    ) -> Result<(u64, Vec<Member>), String> {
+    ) -> Result<(u64, Vec<Member>), RequestError> {
         let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         let options = MemberAddOptions::new().with_is_learner();
         let answer = self.order(url, client.member_add(peer, Some(options))).await?;
@@ -178,31 +181,36 @@ impl Rpc {
     }
 
     /// Makes a learner a voter.
-    pub(crate) async fn promote(&self, url: &str, id: u64) -> Result<(), String> {
+    pub(crate) async fn promote(&self, url: &str, id: u64) -> Result<(), RequestError> {
         let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         self.order(url, client.member_promote(id)).await.map(drop)
     }
 
     /// Removes a member.
-    pub(crate) async fn remove(&self, url: &str, id: u64) -> Result<(), String> {
+    pub(crate) async fn remove(&self, url: &str, id: u64) -> Result<(), RequestError> {
         let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         self.order(url, client.member_remove(id)).await.map(drop)
     }
 
     /// Changes the peer URLs of a member.
-    pub(crate) async fn update(&self, url: &str, id: u64, peer: &[String]) -> Result<(), String> {
+    pub(crate) async fn update(
+        &self,
+        url: &str,
+        id: u64,
+        peer: &[String],
+    ) -> Result<(), RequestError> {
         let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         self.order(url, client.member_update(id, peer)).await.map(drop)
     }
 
     /// Moves the leadership to another member. `url` must be the URL of the current leader.
-    pub(crate) async fn move_leader(&self, url: &str, to: u64) -> Result<(), String> {
+    pub(crate) async fn move_leader(&self, url: &str, to: u64) -> Result<(), RequestError> {
         let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         self.order(url, client.move_leader(to)).await.map(drop)
     }
 
     /// Returns the members that have raised etcd's `NOSPACE` alarm (the store is full).
-    pub(crate) async fn full_members(&self, url: &str) -> Result<Vec<u64>, String> {
+    pub(crate) async fn full_members(&self, url: &str) -> Result<Vec<u64>, RequestError> {
         let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         let (get, any) = (AlarmAction::Get, AlarmType::None);
         let answer = self.order(url, client.alarm(get, any, None)).await?;
@@ -211,7 +219,7 @@ impl Rpc {
     }
 
     /// Clears one member's `NOSPACE` alarm.
-    pub(crate) async fn disarm(&self, url: &str, id: u64) -> Result<(), String> {
+    pub(crate) async fn disarm(&self, url: &str, id: u64) -> Result<(), RequestError> {
         let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         let mut options = AlarmOptions::new();
         options.with_member(id);
@@ -221,12 +229,12 @@ impl Rpc {
 
     /// Compacts the history before `revision`. When this function returns, the space used by that
     /// history is free.
-    pub(crate) async fn compact(&self, url: &str, revision: i64) -> Result<(), String> {
+    pub(crate) async fn compact(&self, url: &str, revision: i64) -> Result<(), RequestError> {
         let mut client = self.client(url).await.ok_or("cannot connect to etcd")?;
         let options = CompactionOptions::new().with_physical();
         match self.order(url, client.compact(revision, Some(options))).await {
             // Somebody else has compacted the store already, which counts as success.
-            Err(why) if why.contains("compacted") => Ok(()),
+            Err(error) if error.cause == Cause::Compacted => Ok(()),
             answer => answer.map(drop),
         }
     }
@@ -260,13 +268,13 @@ impl Rpc {
         &self,
         url: &str,
         order: impl Future<Output = Result<T, etcd_client::Error>>,
-    ) -> Result<T, String> {
+    ) -> Result<T, RequestError> {
         match timeout(ORDER, order).await {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(etcd_client::Error::GRpcStatus(status))) => Err(status.message().to_owned()),
+            Ok(Err(error @ etcd_client::Error::GRpcStatus(_))) => Err(error.into()),
             Ok(Err(error)) => {
                 self.forget(url);
-                Err(error.to_string())
+                Err(error.into())
             }
             Err(_) => {
                 self.forget(url);

@@ -15,13 +15,14 @@ use etcd_client::{
 use crate::cluster::address::Url;
 use crate::cluster::etcd::users;
 use crate::cluster::etcd::users::{AuthRecord, ROOT, Right, SHARED, Slot};
+use crate::cluster::protections::Protections;
 use crate::cluster::records::keys;
-use crate::cluster::records::keys::{IssuedRecord, PerHost};
+use crate::cluster::records::keys::PerHost;
 use crate::cluster::shell::requests::Operator;
 use crate::cluster::shell::{Context, now_seconds};
 use crate::cluster::tls::names;
-use crate::store::etcd::{Access, ChannelOptions};
-use crate::store::{Entry, Op, Store, StoreError, Txn};
+use crate::store::etcd::{Access, Cause, ChannelOptions, RequestError};
+use crate::store::{Op, Store, StoreError, Txn};
 
 /// How long a request to etcd may take.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -42,36 +43,11 @@ pub struct AuthView {
     pub obstacle: Option<String>,
 }
 
-/// Why etcd rejected a change.
-enum AuthRefusal {
-    /// etcd is already in the requested state.
-    Already,
-    Other(String),
-}
-
-impl From<Error> for AuthRefusal {
-    fn from(error: Error) -> Self {
-        match error {
-            Error::GRpcStatus(status) => {
-                let why = status.message();
-                let already =
-                    ["already exists", "already granted", "is not granted", "user name not found"];
-                if already.iter().any(|one| why.contains(one)) {
-                    AuthRefusal::Already
-                } else {
-                    AuthRefusal::Other(why.to_owned())
-                }
-            }
-            other => AuthRefusal::Other(other.to_string()),
-        }
-    }
-}
-
 /// Returns `Ok` if the request succeeded, or if etcd was already in the requested state.
 fn done<T>(answer: Result<T, Error>) -> Result<(), String> {
-    match answer.map_err(AuthRefusal::from) {
-        Ok(_) | Err(AuthRefusal::Already) => Ok(()),
-        Err(AuthRefusal::Other(why)) => Err(why),
+    match answer.map_err(RequestError::from) {
+        Err(error) if error.cause != Cause::AlreadyDone => Err(error.message),
+        _ => Ok(()),
     }
 }
 
@@ -93,7 +69,8 @@ impl Operator {
             }
             Some(_) => Vec::new(),
         };
-        Ok(AuthView { on: asks(&agent).await?, record: record(&agent).await?, users, obstacle })
+        let (on, record) = (asks(&agent).await?, record(&agent).await?);
+        Ok(AuthView { on, record, users, obstacle })
     }
 
     /// Creates users for these hosts, grants their rights and enables authentication. Returns the
@@ -111,9 +88,7 @@ impl Operator {
             ));
         }
         let mut client = client(&agent).await?;
-        let no_password = Some(UserAddOptions::new().with_no_pwd());
-        done(client.user_add(ROOT, "", no_password).await)?;
-        done(client.user_grant_role(ROOT, ROOT).await)?;
+        add_root(&mut client).await?;
         share(&mut client).await?;
         for (host, slots) in hosts {
             admit(&mut client, host, Some(slots)).await?;
@@ -277,11 +252,7 @@ async fn asks(agent: &Context) -> Result<bool, String> {
         };
         match tokio::time::timeout(PATIENCE, asked).await {
             Ok(Ok(())) => return Ok(false),
-            Ok(Err(Error::GRpcStatus(status)))
-                if status.message().contains("permission denied") =>
-            {
-                return Ok(true);
-            }
+            Ok(Err(error)) if Cause::of(&error) == Cause::PermissionDenied => return Ok(true),
             Ok(Err(why)) => last = why.to_string(),
             Err(_) => last = "the request timed out".to_owned(),
         }
@@ -291,18 +262,35 @@ async fn asks(agent: &Context) -> Result<bool, String> {
 
 /// Lists the deployers (machines that deploy without an agent) that still have an unrevoked
 /// certificate.
-async fn deployers(agent: &Context) -> Result<Vec<String>, String> {
+pub(in crate::cluster::shell) async fn deployers(agent: &Context) -> Result<Vec<String>, String> {
     let prefixes = [PerHost::Issued.all(), keys::revocations()];
     let found = agent.store.read_many(&prefixes).await.map_err(|why| why.to_string())?.0;
-    let [issued, revoked] = found.as_slice() else { return Ok(Vec::new()) };
-    let is_revoked = |key: &String| revoked.iter().any(|one| one.key == keys::revoked(key));
-    let name = |entry: &Entry| {
-        let host = PerHost::Issued.host(&entry.key)?;
-        let keys = keys::read::<IssuedRecord>(&entry.value)?.keys;
-        let is_valid = !keys.iter().all(is_revoked);
-        names::of_deployer(&host).filter(|_| is_valid).map(str::to_owned)
-    };
-    Ok(issued.iter().filter_map(name).collect())
+    let deployers = found.into_iter().flatten().collect::<Protections>().deployers();
+    Ok(deployers.iter().filter_map(|name| names::of_deployer(name)).map(str::to_owned).collect())
+}
+
+/// Brings the users of a restored etcd up to date: adds those in `admitted`, and removes those in
+/// `barred`. With `enable`, also enables authentication. The agents grant the rights to export.
+pub(in crate::cluster::shell) async fn restore(
+    client: &mut Client,
+    (admitted, barred): (BTreeSet<String>, BTreeSet<String>),
+    enable: bool,
+) -> Result<(), String> {
+    add_root(client).await?;
+    share(client).await?;
+    let listed = client.user_list().await.map_err(|why| why.to_string())?;
+    for name in admitted.iter().filter(|name| !listed.users().contains(name)) {
+        admit(client, name, None).await?;
+    }
+    for name in barred {
+        done(client.user_delete(name).await)?;
+    }
+    if enable { done(client.auth_enable().await) } else { Ok(()) }
+}
+
+async fn add_root(client: &mut Client) -> Result<(), String> {
+    done(client.user_add(ROOT, "", Some(UserAddOptions::new().with_no_pwd())).await)?;
+    done(client.user_grant_role(ROOT, ROOT).await)
 }
 
 /// Creates the etcd role that every host has, and sets the permissions of that role.

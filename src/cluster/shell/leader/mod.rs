@@ -26,6 +26,7 @@ use crate::cluster::shell::topology;
 use crate::cluster::shell::topology::UNLIMITED;
 use crate::cluster::topology::Topology;
 use crate::cluster::topology::records::{Records, Versioned};
+use crate::store::etcd::Cause;
 use crate::store::etcd::{Endpoints, EtcdStore};
 use crate::store::{Store, StoreError};
 
@@ -423,7 +424,9 @@ async fn act(look: &ClusterLook<'_>, action: Action) -> Result<LookOutcome, Stor
         let to = look.seen.host_of(to);
         match &moved {
             Ok(()) => tracing::info!(to, moved = "yes", "handed the leadership to another voter"),
-            Err(why) => tracing::info!(to, moved = "no", why, "leadership transfer failed"),
+            Err(error) => {
+                tracing::info!(to, moved = "no", why = error.message, "leadership transfer failed");
+            }
         }
         if moved.is_ok() {
             look.store.txn(writes::release(look.fence)).await?;
@@ -512,9 +515,9 @@ async fn order_one(
             let closing = writes::Closing { next, ..change::closing(look.seen, ticket, order) };
             close(look, ticket, revision, change::DONE, closing).await
         }
-        Err(why) => {
-            tracing::debug!(why, "a membership change failed");
-            let pause = if why.contains("not found") { SAME_SECOND } else { FORMING };
+        Err(error) => {
+            tracing::debug!(why = error.message, "a membership change failed");
+            let pause = if error.cause == Cause::NotFound { SAME_SECOND } else { FORMING };
             tokio::time::sleep(pause).await;
             Ok(None)
         }

@@ -64,9 +64,9 @@ fn describe(step: Step, seen: &Topology) -> String {
 async fn carry_out(agent: &Context, seen: &Topology, step: Step) -> Result<(), String> {
     let own = &agent.own_url;
     match step {
-        Step::Compact(revision) => agent.rpc.compact(own, revision).await,
-        Step::Disarm(id) => agent.rpc.disarm(own, id).await,
-        Step::MoveLeader(to) => agent.rpc.move_leader(own, to).await,
+        Step::Compact(revision) => Ok(agent.rpc.compact(own, revision).await?),
+        Step::Disarm(id) => Ok(agent.rpc.disarm(own, id).await?),
+        Step::MoveLeader(to) => Ok(agent.rpc.move_leader(own, to).await?),
         Step::Defragment(id) => {
             let member = seen.members.iter().find(|m| m.id == id);
             let url = member.and_then(|m| seen.url_of(m)).ok_or("its client URL is not known")?;

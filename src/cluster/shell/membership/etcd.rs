@@ -68,8 +68,10 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     // socket exists.
     drop(std::fs::remove_file(sockets.join("client:0")));
     let data_dir = agent.folder.etcd_dir();
+    let version = agent.etcd.program.as_ref().map(|etcd| etcd.version);
     let arguments = flags::arguments(&Child {
         identity: &identity,
+        version,
         mode,
         strict: agent.settings.strict,
         quota: agent.settings.quota,
@@ -85,12 +87,14 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
     });
     let program =
         agent.etcd.program.as_ref().map(|e| e.path.clone()).unwrap_or_else(|| "etcd".into());
+    tls::succession::note_etcd_start(agent);
     let running = process::spawn(
         &agent.etcd.spawner,
         process::Start {
             via: &agent.etcd.starter,
             program: &program,
             arguments,
+            variable: flags::catch_up_variable(version),
             directory: &sockets,
             log: agent.folder.path().join("etcd.log"),
         },

@@ -46,8 +46,8 @@ async fn correct(agent: &Context, url: &str, own: u64, members: &[Member]) -> bo
             tracing::info!(peer_urls = %wanted.join(", "), "peer URLs updated");
             true
         }
-        Err(why) => {
-            tracing::debug!(why, "cannot update the peer URLs yet");
+        Err(error) => {
+            tracing::debug!(why = error.message, "cannot update the peer URLs yet");
             false
         }
     }

@@ -1,5 +1,5 @@
 //! Recovers a cluster after it lost its quorum, or restores it from a snapshot. No agent may use
-//! the state directory meanwhile. The old data is copied before anything changes.
+//! the state directory meanwhile. A recovery that fails leaves the data as it was.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::etcd::private::{Private, access_of, copy};
 use super::etcd::rpc::{Member, Rpc};
 use super::etcd::{process, snapshots};
+use super::state_folder;
 use super::state_folder::StateFolder;
-use super::{now_seconds, state_folder};
 use crate::cluster::etcd::flags::host_of;
 use crate::cluster::recovery::{Failure, Outcome, Recovery, Survey, Survivor};
 use crate::cluster::startup::DataOwner;
@@ -16,7 +16,10 @@ use crate::cluster::state_folder::Phase;
 use crate::cluster::topology::last_members::KnownMember;
 use crate::cluster::{address, recovery};
 use crate::ident::HostName;
+use crate::store::etcd::EtcdStore;
 
+mod draft;
+mod protections;
 mod records;
 mod restore;
 
@@ -109,16 +112,25 @@ async fn lost_quorum(
     folder.keep().map_err(|why| why.to_string())?;
     let archive =
         set_aside(folder).map_err(|why| format!("cannot copy the old data to archive/: {why}"))?;
+    let said = recovery::sentence(&found, &archive.display().to_string());
     if !found.votes {
-        let uuid = restore::from_own_data(folder, etcd, &peer).await?;
-        let said = recovery::sentence(&found, &archive.display().to_string());
+        let created = restore::from_own_data(folder, etcd, &peer).await;
+        let uuid = created.inspect_err(|_| drop(std::fs::remove_dir_all(&archive)))?;
         return Ok(format!("{said}. The new cluster has the ID {uuid}. {}", restore::REJOIN));
     }
-    let forced = Private::start(folder, etcd, &["--force-new-cluster"]).await?;
-    let made = create_again(folder, &forced, &peer).await;
-    forced.end().await;
-    made.map_err(|why| format!("{why}; the old data is in {}", archive.display()))?;
-    Ok(recovery::sentence(&found, &archive.display().to_string()))
+    let made = async {
+        let forced = Private::start(folder, etcd, &["--force-new-cluster"]).await?;
+        let made = create_again(folder, &forced, &peer).await;
+        forced.end().await;
+        made
+    };
+    let Err(why) = made.await else { return Ok(said) };
+    Err(Failure::Failed(match put_back(folder, &archive) {
+        Ok(()) => format!("{why}; nothing was changed"),
+        Err(error) => {
+            format!("{why}; cannot put back the old data from {}: {error}", archive.display())
+        }
+    }))
 }
 
 /// Reads the cluster's member list from the state directory. Earlier quorate versions did not store
@@ -194,9 +206,18 @@ async fn survey(
 
 /// Copies the etcd data to `archive/`, and returns the path of the copy.
 fn set_aside(folder: &StateFolder) -> std::io::Result<PathBuf> {
-    let at = folder.path().join("archive").join(format!("{:012}-before-recover", now_seconds()));
-    copy(&folder.etcd_dir(), &at)?;
+    let at = draft::archive_path(folder, "before-recover");
+    copy(&folder.etcd_dir(), &at).inspect_err(|_| drop(std::fs::remove_dir_all(&at)))?;
     Ok(at)
+}
+
+/// Undoes a failed recovery: replaces the etcd data with its copy in `archive`. The data directory
+/// itself stays, since it may be a mount point.
+fn put_back(folder: &StateFolder, archive: &Path) -> std::io::Result<()> {
+    let (copied, data) = (archive.join("member"), folder.etcd_dir().join("member"));
+    std::fs::remove_dir_all(&data)?;
+    std::fs::rename(&copied, &data).or_else(|_| copy(&copied, &data))?;
+    std::fs::remove_dir_all(archive)
 }
 
 /// Makes this member the only member of the cluster, and updates the cluster's records.
@@ -219,9 +240,7 @@ async fn create_again(
     if !peer.is_empty() {
         forced.rpc.update(&forced.url, probe.member, peer).await?;
     }
-    let endpoints = forced.endpoints(probe.cluster);
-    records::renew(endpoints, None).await?;
-    let identity = folder.identity();
+    records::renew(&EtcdStore::new(forced.endpoints(probe.cluster)), None).await?;
     let stored = folder.update(|one| {
         one.phase = Phase::Member;
         one.member = Some(probe.member);
@@ -231,16 +250,26 @@ async fn create_again(
             one.peer = peer.to_vec();
         }
     });
-    let stored = stored.map_err(|why| why.to_string())?;
+    stored.map_err(|why| why.to_string())?;
+    remember(folder, probe.member);
+    Ok(())
+}
+
+/// Notes that `member` is the only member. A failure does not undo the recovery, because the
+/// running agent writes both files again.
+fn remember(folder: &StateFolder, member: u64) {
+    let identity = folder.identity();
+    let endpoints = folder.remember_endpoints(&identity.client);
     let only = KnownMember {
-        id: probe.member,
-        host: stored.hostname,
+        id: member,
+        host: identity.hostname,
         votes: true,
-        client: stored.client,
-        peer: stored.peer,
+        client: identity.client,
+        peer: identity.peer,
     };
-    folder.remember_members(&[only]).map_err(|why| why.to_string())?;
-    folder.remember_endpoints(&identity.client).map_err(|why| why.to_string())
+    if let Err(error) = endpoints.and(folder.remember_members(&[only])) {
+        tracing::warn!(%error, "cannot save the members of the recovered cluster");
+    }
 }
 
 /// Checks that a snapshot file can be restored.

@@ -1,11 +1,9 @@
 //! Updates the cluster's keys after a recovery. Increases the epoch, which counts the recoveries.
 //! Deletes the keys that describe running agents, old members and pending changes.
 
-use std::sync::Arc;
-
 use crate::cluster::records::keys;
 use crate::cluster::records::keys::{ClusterRecord, PerHost};
-use crate::store::etcd::{Endpoints, EtcdStore};
+use crate::store::etcd::EtcdStore;
 use crate::store::{Op, Store, Txn};
 
 /// Updates the records in the store after a recovery. Returns the cluster's UUID from before the
@@ -15,16 +13,15 @@ use crate::store::{Op, Store, Txn};
 /// new cluster's UUID and etcd cluster token. If the recovery keeps the existing cluster, `other`
 /// is `None`.
 pub(crate) async fn renew(
-    endpoints: Arc<Endpoints>,
+    store: &EtcdStore,
     other: Option<(String, String)>,
 ) -> Result<String, String> {
-    let store = EtcdStore::new(endpoints);
     let (lists, _) = store.read_many(&[keys::cluster()]).await.map_err(|why| why.to_string())?;
     let entry = lists.first().and_then(|list| list.first());
     let record: Option<ClusterRecord> = entry.and_then(|entry| keys::read(&entry.value));
     let mut record = record.ok_or("the data does not belong to a quorate cluster")?;
     let former = record.uuid.clone();
-    record.epoch += 1;
+    record.epoch = record.epoch.saturating_add(1);
     if let Some((uuid, token)) = other {
         (record.uuid, record.token) = (uuid, token);
     }
@@ -33,13 +30,18 @@ pub(crate) async fn renew(
         let found = store.range(&prefix).await.map_err(|why| why.to_string())?;
         then.extend(found.entries.into_iter().map(|entry| Op::Delete { key: entry.key }));
     }
-    // Splitting the writes into several transactions is safe, since no other process uses this
-    // etcd. If a transaction fails, the next recovery repeats all writes.
-    for some in then.chunks(crate::cluster::leader::writes::SWEEP) {
+    write(store, &then).await?;
+    Ok(former)
+}
+
+/// Commits the writes in several transactions. That is safe, since no other process uses this etcd,
+/// and a failed recovery discards its data.
+pub(super) async fn write(store: &EtcdStore, writes: &[Op]) -> Result<(), String> {
+    for some in writes.chunks(crate::cluster::leader::writes::SWEEP) {
         let txn = Txn { when: Vec::new(), then: some.to_vec() };
         store.txn(txn).await.map_err(|why| why.to_string())?;
     }
-    Ok(former)
+    Ok(())
 }
 
 /// The key prefixes that a recovery deletes. The list includes the keys that mark agents as

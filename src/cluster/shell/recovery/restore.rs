@@ -1,23 +1,35 @@
 //! Creates a new cluster from a snapshot or from a learner's data. The cluster gets a new UUID and
 //! a new `--initial-cluster-token`, so members of the old cluster can never connect. A restore is
 //! rejected if the old cluster is reachable and still has a leader.
+//!
+//! The new data is prepared beside the old data, so a restore that fails changes nothing.
 
 use std::path::{Path, PathBuf};
 
-use super::{records, whole};
+use super::draft::Draft;
+use super::{protections, records, remember, whole};
 use crate::cluster::etcd::flags;
+use crate::cluster::protections::Protections;
 use crate::cluster::recovery::Failure;
 use crate::cluster::shell::etcd::private::{Private, access_of};
 use crate::cluster::shell::etcd::process;
 use crate::cluster::shell::etcd::rpc::Rpc;
-use crate::cluster::shell::state_folder::{BEFORE_RESTORE, StateFolder};
+use crate::cluster::shell::state_folder::StateFolder;
 use crate::cluster::shell::tls;
 use crate::cluster::state_folder::{Phase, StateIdentity};
 use crate::cluster::time;
+use crate::store::etcd::EtcdStore;
 
 /// The etcd programs that can restore a snapshot, in order of preference. From etcd 3.6 on, only
 /// `etcdutl` can do this.
 const PROGRAMS: [&str; 2] = ["etcdutl", "etcdctl"];
+/// The flags for restoring etcd's database file, which has no hash, unlike a snapshot.
+pub(super) const NO_HASH: &[&str] = &["--skip-hash-check"];
+
+/// The warning for a restore that cannot carry the protections over.
+const NOT_CARRIED: &str = "Warning: this host's old data cannot be read, so revocations and \
+    authentication are those of the snapshot. If you ran `quorate cluster expel`, `auth revoke` \
+    or `auth enable` after the snapshot was saved, run them again. ";
 
 pub(super) async fn run(
     folder: &StateFolder,
@@ -27,7 +39,10 @@ pub(super) async fn run(
     whole(file)?;
     alive(folder).await?;
     let own = folder.identity().cluster_uuid;
-    let Created { uuid, former } = found(folder, etcd, (file, &[]), &[]).await?;
+    let replaced = protections::of_own_data(folder, etcd).await;
+    let Created { uuid, former, carried } =
+        found(folder, etcd, (file, &[]), &[], Some(&replaced)).await?;
+    let warning = if own.is_some() && !replaced.are_known() { NOT_CARRIED } else { "" };
     // A snapshot does not contain the CA, so this host keeps its own CA. If the snapshot comes from
     // another cluster, that cluster's hosts may have certificates from a different CA. Those hosts
     // then need new certificates.
@@ -37,7 +52,7 @@ pub(super) async fn run(
     let at = at.and_then(crate::cluster::etcd::snapshot::parse).map(|(at, _)| time::date(at));
     Ok(format!(
         "restored the snapshot {}{}. The new cluster has the ID {uuid}. The old data is in \
-         archive/. {next}",
+         archive/. {carried}{warning}{next}",
         file.display(),
         at.map(|at| format!(" (saved {at})")).unwrap_or_default()
     ))
@@ -56,14 +71,16 @@ struct Created {
     uuid: String,
     /// The UUID of the old cluster, from which the data came.
     former: String,
+    /// Sentences about the protections that were carried over.
+    carried: String,
 }
 
 /// Creates a new cluster from the data of a learner. Returns the UUID of the new cluster. If `peer`
 /// is empty, the host keeps its peer URLs.
 ///
 /// A recovery normally keeps the old cluster, with this member as the only voter. But etcd cannot
-/// make a learner the only voter. So this function copies the learner's database and restores the
-/// copy like a snapshot.
+/// make a learner the only voter. So this function restores the learner's database like a
+/// snapshot.
 pub(super) async fn from_own_data(
     folder: &StateFolder,
     etcd: &process::Program,
@@ -78,21 +95,19 @@ pub(super) async fn from_own_data(
     let replayed = private.replays(member, end.index).await;
     private.end().await;
     replayed?;
-    let copy = folder.path().join("etcd.copy.db");
-    let copied = std::fs::copy(folder.etcd_dir().join("member/snap/db"), &copy);
-    copied.map_err(|why| format!("{}: {why}", copy.display()))?;
-    let made = found(folder, etcd, (&copy, &["--skip-hash-check"]), peer).await;
-    drop(std::fs::remove_file(&copy));
-    Ok(made?.uuid)
+    let database = folder.etcd_dir().join("member/snap/db");
+    Ok(found(folder, etcd, (&database, NO_HASH), peer, None).await?.uuid)
 }
 
 /// Creates the cluster from the database `file`. `further` holds extra flags for the restore
-/// program. If `peer` is empty, the host keeps its peer URLs.
+/// program. If `peer` is empty, the host keeps its peer URLs. `replaced` holds the protections to
+/// carry over, and is `None` if `file` is this host's current data.
 async fn found(
     folder: &StateFolder,
     etcd: &process::Program,
     (file, further): (&Path, &[&str]),
     peer: &[String],
+    replaced: Option<&Protections>,
 ) -> Result<Created, Failure> {
     let mut identity = folder.identity();
     if !peer.is_empty() {
@@ -107,29 +122,35 @@ async fn found(
         )));
     }
     folder.keep().map_err(|why| why.to_string())?;
-    let token = uuid::Uuid::new_v4().to_string();
-    let made = folder.path().join("etcd.restored");
-    unpack(&identity, etcd, (file, further), (&made, &token)).await?;
-    folder.archive(BEFORE_RESTORE).map_err(|why| why.to_string())?;
-    let placed = std::fs::rename(&made, folder.etcd_dir());
-    placed.map_err(|why| format!("{}: {why}", made.display()))?;
-    let uuid = uuid::Uuid::new_v4().to_string();
-    let stored = folder.update(|one| {
-        one.phase = Phase::Member;
-        one.cluster_uuid = Some(uuid.clone());
-        one.cluster_id = None;
-        one.member = None;
-        one.peer.clone_from(&identity.peer);
-        one.token = Some(token.clone());
-        one.initial_cluster = Vec::new();
-        one.etcd = Some(etcd.version.to_string());
-    });
-    stored.map_err(|why| why.to_string())?;
-    tls::resume(folder.path()).map_err(|why| why.to_string())?;
-    let private = Private::start(folder, etcd, &[]).await?;
-    let renewed = renew(folder, &private, (uuid.clone(), token)).await;
+    let (uuid, token) = (uuid::Uuid::new_v4().to_string(), uuid::Uuid::new_v4().to_string());
+    identity.phase = Phase::Member;
+    identity.cluster_uuid = Some(uuid.clone());
+    identity.token = Some(token.clone());
+    identity.initial_cluster = Vec::new();
+    identity.etcd = Some(etcd.version.to_string());
+    let draft = Draft::new(folder, "etcd.restored")?;
+    unpack(&identity, etcd, (file, further), draft.path()).await?;
+    let private = Private::start_on(folder, etcd, (&identity, draft.path()), &[]).await?;
+    let prepared = async {
+        let probe = private.leads().await?;
+        let store = EtcdStore::new(private.endpoints(probe.cluster));
+        let former = records::renew(&store, Some((uuid.clone(), token))).await?;
+        let carried = match replaced {
+            Some(replaced) => protections::carry_over(&private, &store, replaced).await?,
+            None => String::new(),
+        };
+        Ok::<_, String>((probe, Created { uuid, former, carried }))
+    };
+    let prepared = prepared.await;
     private.end().await;
-    Ok(Created { uuid, former: renewed? })
+    let (probe, created) = prepared.map_err(|why| format!("{why}; nothing was changed"))?;
+    identity.cluster_id = Some(probe.cluster);
+    identity.member = Some(probe.member);
+    tls::resume(folder.path()).map_err(|why| why.to_string())?;
+    let installed = draft.install(folder, identity);
+    installed.map_err(|why| format!("cannot replace {}: {why}", folder.etcd_dir().display()))?;
+    remember(folder, probe.member);
+    Ok(created)
 }
 
 /// Rejects the restore while the old cluster has a leader.
@@ -151,17 +172,15 @@ async fn alive(folder: &StateFolder) -> Result<(), Failure> {
 }
 
 /// Runs `etcdutl` or `etcdctl` to create a data directory from the snapshot.
-async fn unpack(
+pub(super) async fn unpack(
     identity: &StateIdentity,
     etcd: &process::Program,
     (file, further): (&Path, &[&str]),
-    (made, token): (&Path, &str),
-) -> Result<(), Failure> {
+    made: &Path,
+) -> Result<(), String> {
     let name = flags::member_name(identity);
     let peers: Vec<String> = identity.peer.iter().map(|url| format!("{name}={url}")).collect();
-    if made.exists() {
-        std::fs::remove_dir_all(made).map_err(|why| format!("{}: {why}", made.display()))?;
-    }
+    let token = identity.token.as_deref().unwrap_or_default();
     let program = find(etcd)?;
     let mut command = process::scrubbed(tokio::process::Command::new(&program));
     command
@@ -181,12 +200,12 @@ async fn unpack(
     }
     let said = String::from_utf8_lossy(&output.stderr);
     let last = said.lines().last().unwrap_or("no error message").to_owned();
-    Err(Failure::Failed(format!("{} cannot restore the snapshot: {last}", program.display())))
+    Err(format!("{} cannot restore the snapshot: {last}", program.display()))
 }
 
 /// Finds `etcdutl` or `etcdctl`, which can restore a snapshot. Searches the directory of the etcd
 /// program first, and then `PATH`.
-fn find(etcd: &process::Program) -> Result<PathBuf, Failure> {
+fn find(etcd: &process::Program) -> Result<PathBuf, String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let beside = etcd.path.parent().map(Path::to_path_buf);
     let places: Vec<PathBuf> = beside.into_iter().chain(std::env::split_paths(&path)).collect();
@@ -194,31 +213,11 @@ fn find(etcd: &process::Program) -> Result<PathBuf, Failure> {
     let programs = if only_newer { &PROGRAMS[..1] } else { &PROGRAMS[..] };
     let all = programs.iter().flat_map(|name| places.iter().map(move |dir| dir.join(name)));
     all.into_iter().find(|file| file.is_file()).ok_or_else(|| {
-        Failure::Failed(format!(
+        format!(
             "restoring data for etcd {} needs {}, but there is none next to the etcd program or \
              on PATH (Debian, Ubuntu: apt install etcd-client)",
             etcd.version,
             if only_newer { "etcdutl" } else { "etcdutl or etcdctl" },
-        ))
+        )
     })
-}
-
-/// A restore creates a new cluster from a snapshot of an old cluster. This function updates the
-/// restored store, so that its records describe the new cluster. It also saves the new cluster ID
-/// and member ID in the state directory. Returns the UUID of the old cluster.
-async fn renew(
-    folder: &StateFolder,
-    private: &Private,
-    (uuid, token): (String, String),
-) -> Result<String, String> {
-    let probe = private.leads().await?;
-    let endpoints = private.endpoints(probe.cluster);
-    let former = records::renew(endpoints, Some((uuid, token))).await?;
-    let stored = folder.update(|one| {
-        one.cluster_id = Some(probe.cluster);
-        one.member = Some(probe.member);
-    });
-    let identity = stored.map_err(|why| why.to_string())?;
-    folder.remember_endpoints(&identity.client).map_err(|why| why.to_string())?;
-    Ok(former)
 }

@@ -1,8 +1,9 @@
-//! Revokes the certificates of a host, immediately and permanently.
+//! Revokes the certificates of a host, immediately and permanently, and ends tokens.
 
 use std::collections::BTreeSet;
 
 use super::Operator;
+use crate::cluster::leader::writes::SWEEP;
 use crate::cluster::records::keys;
 use crate::cluster::records::keys::{
     HistoryRecord, HostRecord, IssuedRecord, MemberRecord, PerHost, RevokedRecord,
@@ -41,44 +42,60 @@ impl Operator {
     /// Fails if the store does not answer.
     pub async fn revoke(&self, host: &str) -> Result<Revoked, String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
-        if !agent.tls.by_authority() {
-            return Ok(Revoked::default());
-        }
-        let (keys, had_key) = keys_of(&agent, host).await.map_err(|why| why.to_string())?;
-        let record = RevokedRecord { v: keys::VERSION, host: host.into(), at: now_seconds() };
-        let put = |key: &String| Op::Put {
-            key: keys::revoked(key),
-            value: keys::write(&record),
-            lease: None,
-        };
-        let then: Vec<Op> = keys.iter().map(put).collect();
-        if !then.is_empty() {
-            let done = agent.store.txn(Txn { when: Vec::new(), then }).await;
-            done.map_err(|why| why.to_string())?;
-        }
-        Ok(Revoked { by_authority: true, certificates: keys.len(), had_key })
+        revoke(&agent, host).await
     }
 
-    /// Invalidates all tokens that `host` has used. `host` can also name a deployer: a machine that
-    /// runs `quorate deploy` without an agent.
+    /// Ends all tokens that `host` has used or created. `host` can also name a deployer: a machine
+    /// that runs `quorate deploy` without an agent. Returns how many of them were still usable.
     ///
     /// # Errors
     /// Fails if the store does not answer.
-    pub async fn end_tokens(&self, host: &str) -> Result<(), String> {
+    pub async fn end_tokens(&self, host: &str) -> Result<usize, String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
-        let found = agent.store.range(&keys::tokens()).await.map_err(|why| why.to_string())?;
-        let used = |entry: &Entry| {
-            let record = keys::read::<TokenRecord>(&entry.value);
-            record.is_some_and(|record| record.uses.iter().any(|one| one.host == host))
-        };
-        let ended = found.entries.into_iter().filter(used);
-        let then: Vec<Op> = ended.map(|entry| Op::Delete { key: entry.key }).collect();
-        if then.is_empty() {
-            return Ok(());
-        }
-        let done = agent.store.txn(Txn { when: Vec::new(), then }).await;
-        done.map(drop).map_err(|why| why.to_string())
+        end_tokens(&agent, |token| token.is_known_to(host)).await
     }
+}
+
+/// Revokes all certificates of a host or a deployer.
+pub(in crate::cluster::shell) async fn revoke(
+    agent: &Context,
+    host: &str,
+) -> Result<Revoked, String> {
+    if !agent.tls.by_authority() {
+        return Ok(Revoked::default());
+    }
+    let (keys, had_key) = keys_of(agent, host).await.map_err(|why| why.to_string())?;
+    let record = RevokedRecord { v: keys::VERSION, host: host.into(), at: now_seconds() };
+    let put = |key: &String| Op::Put {
+        key: keys::revoked(key),
+        value: keys::write(&record),
+        lease: None,
+    };
+    write(agent, &keys.iter().map(put).collect::<Vec<_>>()).await?;
+    Ok(Revoked { by_authority: true, certificates: keys.len(), had_key })
+}
+
+/// Ends the tokens that `ends` selects. Returns how many of them were still usable.
+pub(in crate::cluster::shell) async fn end_tokens(
+    agent: &Context,
+    ends: impl Fn(&TokenRecord) -> bool,
+) -> Result<usize, String> {
+    let found = agent.store.range(&keys::tokens()).await.map_err(|why| why.to_string())?;
+    let token = |entry: Entry| Some((keys::read::<TokenRecord>(&entry.value)?, entry.key));
+    let ended: Vec<_> =
+        found.entries.into_iter().filter_map(token).filter(|(token, _)| ends(token)).collect();
+    let usable = ended.iter().filter(|(token, _)| token.is_usable(now_seconds())).count();
+    write(agent, &ended.into_iter().map(|(_, key)| Op::Delete { key }).collect::<Vec<_>>()).await?;
+    Ok(usable)
+}
+
+/// Commits the writes, in as many transactions as etcd's limit requires.
+async fn write(agent: &Context, writes: &[Op]) -> Result<(), String> {
+    for some in writes.chunks(SWEEP) {
+        let done = agent.store.txn(Txn { when: Vec::new(), then: some.to_vec() }).await;
+        done.map_err(|why| why.to_string())?;
+    }
+    Ok(())
 }
 
 /// Returns the digests of the public keys in a host's certificates. Also returns whether the host

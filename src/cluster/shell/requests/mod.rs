@@ -58,6 +58,13 @@ impl Operator {
         agent.status.borrow().cluster.as_ref().is_some_and(|view| view.quorum)
     }
 
+    /// Returns a warning if the etcd of a member lets hosts bypass their permissions.
+    pub async fn permission_warning(&self) -> Option<String> {
+        let agent = self.agent.upgrade()?;
+        topology::status::refresh(&agent).await;
+        report::permission_warning(&status(&agent).await.cluster?.hosts)
+    }
+
     /// Answers a request within its time limit.
     pub async fn answer(&self, request: Request) -> Answer {
         let Ok(_place) = self.places.try_acquire() else {

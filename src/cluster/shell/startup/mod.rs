@@ -2,17 +2,20 @@
 //! do not change etcd's data.
 
 mod contact;
+mod delay;
+mod listen;
 mod options;
 mod ports;
 mod seeds;
 
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
+use self::delay::Delay;
+use self::listen::ListenUrls;
 use super::etcd::rpc::Rpc;
 use super::etcd::{process, snapshots};
 use super::membership::steps;
@@ -20,16 +23,15 @@ use super::name_claim::ClaimError;
 use super::tasks::Tasks;
 use super::topology::status;
 use super::{
-    AgentOrder, ClusterHandle, Config, Context, DEAD_AFTER, IDEAL_SIZE, Listen, LocalEtcd,
-    Operator, Settings, Signals, StopMode, first_use, leader, leave, membership, name_claim,
-    now_seconds, orders, state_folder, tls,
+    AgentOrder, ClusterHandle, Config, Context, DEAD_AFTER, GraphSource, IDEAL_SIZE, Listen,
+    LocalEtcd, Operator, Settings, Signals, StopMode, first_use, leader, leave, membership,
+    name_claim, now_seconds, orders, state_folder, tls,
 };
 use crate::cluster::address::{self, Addresses, Typed, Url};
 use crate::cluster::etcd::flags::Version;
 use crate::cluster::startup::{DataOwner, Start, StartFacts};
 use crate::cluster::state_folder::Phase;
 use crate::cluster::tls::TlsError;
-use crate::cluster::tls::join;
 use crate::cluster::{ClusterStatus, Role, StartError, startup};
 use crate::store::etcd::{Endpoints, EtcdStore};
 
@@ -44,13 +46,18 @@ const SETTLED: Duration = Duration::from_secs(60);
 const ORDERS: usize = 1;
 
 /// Starts this host's cluster tasks. Returns when all startup checks have passed, even if the
-/// cluster is still forming.
+/// cluster is still forming. A full disk does not fail the start. Neither does a missing name or
+/// address, if the host has something to apply without its cluster.
 ///
 /// # Errors
 /// A startup check failed; see [`StartError`].
 pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let mut addresses = addresses(&config)?;
-    let mut listen = listen(&addresses, config.flags.tls.join_port).await?;
+    let mut urls = ListenUrls::new(&addresses, config.flags.tls.join_port)?;
+    let ((mut listen, warnings), mut no_network) = match urls.resolve().await {
+        Ok(resolved) => (resolved, None),
+        Err(error) => (Default::default(), Some(error)),
+    };
     let names = seeds::Names::new(&config.host, &addresses);
     let seeds::Sorted { others, mistaken } =
         seeds::sort(addresses.seeds, &listen.addresses(), &names).await;
@@ -58,6 +65,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let tls = tls::prepare(&config, &addresses, &listen.addresses())?;
     if !tls.by_authority() {
         listen.join.clear();
+        urls = urls.without_join();
     }
     let folder = Arc::new(state_folder::open(&config.state_dir, &config.host)?);
     folder.note_name(config.named)?;
@@ -70,9 +78,20 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     match &server {
         Server::Etcd(_) => {
             process::end_orphans(&folder.etcd_dir()).await;
-            ports::are_free(&listen).await?;
+            match ports::are_free(&listen).await {
+                Err(error @ StartError::NoAddress { .. }) => no_network = Some(error),
+                checked => checked?,
+            }
+            warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         }
         _ => listen = Listen::default(),
+    }
+    let mut delay = None;
+    if let Some(error) = no_network {
+        if !can_work_alone(config.graph, &folder) {
+            return Err(error);
+        }
+        (delay, listen) = (Some(Delay::Network(Box::new(urls))), Listen::default());
     }
     let (identity, known) = (folder.identity(), contact::remembered(&folder, &addresses));
     let (rpc, data) = (Rpc::new(Arc::clone(&tls.access)), folder.data());
@@ -103,6 +122,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     judge_seeds(first, &config, mistaken.first())?;
     refuse(first, (&server, facts.data), &folder, &contact)?;
     match first {
+        // The next start creates the CA or asks for a token, once it knows the host's addresses.
+        _ if delay.is_some() => {}
         Start::Found | Start::FoundAgain => tls.found()?,
         _ if identity.is_member_without_tls() => {
             tls.needs_token().map_err(|_| TlsError::PlainCluster)?;
@@ -124,12 +145,28 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     if contact.led {
         claim_early(&agent).await?;
     }
-    store(&agent)?;
+    match store(&agent) {
+        Err(error) if error.is_disk_full() => delay = delay.or(Some(Delay::Disk)),
+        stored => stored?,
+    }
     if former {
         steps::resign(&agent);
     }
-    Ok(run(agent, first, ordered))
+    Ok(run(agent, (first, delay), ordered))
 }
+
+/// Whether the agent has something to apply while it waits for the network. The wait ends with a
+/// restart, so the agent must be able to read its graph again.
+fn can_work_alone(graph: GraphSource, folder: &state_folder::StateFolder) -> bool {
+    match graph {
+        GraphSource::File => true,
+        GraphSource::Stream => false,
+        GraphSource::Deploys => folder.identity().is_of_cluster(),
+    }
+}
+
+/// The first step of the membership, and a problem that must end before this step.
+type FirstStep = (Start, Option<Delay>);
 
 /// Writes the identity and the certificates to the state directory.
 fn store(agent: &Context) -> Result<(), StartError> {
@@ -223,38 +260,6 @@ fn addresses(config: &Config) -> Result<Addresses, StartError> {
         true => address::choose_client(typed),
         false => address::choose(typed),
     }
-}
-
-async fn listen(addresses: &Addresses, join: Option<u16>) -> Result<Listen, StartError> {
-    let join = if addresses.tls { join::urls(addresses, join)? } else { Vec::new() };
-    Ok(Listen {
-        client: resolve(&addresses.listen_client, addresses.tls).await?,
-        peer: resolve(&addresses.listen_peer, addresses.tls).await?,
-        join: resolve(&join, addresses.tls).await?,
-    })
-}
-
-/// Resolves the host names in `urls`, since etcd can listen only on IP addresses.
-async fn resolve(urls: &[Url], tls: bool) -> Result<Vec<String>, StartError> {
-    let mut found: Vec<SocketAddr> = Vec::new();
-    for url in urls {
-        if let Some(address) = url.address() {
-            found.push((address, url.port).into());
-            continue;
-        }
-        let looked_up = tokio::net::lookup_host((url.host.as_str(), url.port)).await;
-        let mut answers: Vec<SocketAddr> = looked_up.map(Iterator::collect).unwrap_or_default();
-        // Debian maps a host's own name to 127.0.1.1. If the name has another address too, use that
-        // address.
-        if answers.iter().any(|a| !a.ip().is_loopback()) {
-            answers.retain(|a| !a.ip().is_loopback());
-        }
-        if answers.is_empty() {
-            return Err(StartError::Unresolved { name: url.host.clone() });
-        }
-        found.extend(answers);
-    }
-    Ok(address::listen_urls(&found, tls))
 }
 
 fn refuse(
@@ -379,7 +384,7 @@ async fn claim_early(agent: &Arc<Context>) -> Result<(), StartError> {
     }
 }
 
-fn run(agent: Arc<Context>, first: Start, orders: mpsc::Receiver<AgentOrder>) -> ClusterHandle {
+fn run(agent: Arc<Context>, first: FirstStep, orders: mpsc::Receiver<AgentOrder>) -> ClusterHandle {
     let (stop, stopped) = watch::channel(None);
     let handle_parts = (
         Arc::new(EtcdStore::new_when_ready(
@@ -399,7 +404,11 @@ fn run(agent: Arc<Context>, first: Start, orders: mpsc::Receiver<AgentOrder>) ->
 /// Runs the cluster tasks until a stop is requested, and then shuts them down. If a task ends
 /// unexpectedly, the agent normally restarts. But if the agent has run for less than [`SETTLED`],
 /// it exits instead. Such an early failure would probably recur after every restart.
-async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<Option<StopMode>>) {
+async fn supervise(
+    agent: Arc<Context>,
+    first: FirstStep,
+    mut wish: watch::Receiver<Option<StopMode>>,
+) {
     let began = Instant::now();
     let (mut loops, mut deciding, mut keeping) = begin(&agent, first);
     let lost = tokio::select! {
@@ -430,7 +439,7 @@ async fn supervise(agent: Arc<Context>, first: Start, mut wish: watch::Receiver<
 /// - `deciding`: the controller, and the task that claims the host name. Both tasks end before the
 ///   agent releases the name. Otherwise, the name could be claimed again.
 /// - `keeping`: the task that runs the local etcd member. It ends first.
-fn begin(agent: &Arc<Context>, first: Start) -> (Tasks, Tasks, Tasks) {
+fn begin(agent: &Arc<Context>, (first, delay): FirstStep) -> (Tasks, Tasks, Tasks) {
     let (mut loops, mut deciding, mut keeping) =
         (Tasks::default(), Tasks::default(), Tasks::default());
     loops.start("cluster-status", status::run(Arc::clone(agent)));
@@ -444,6 +453,11 @@ fn begin(agent: &Arc<Context>, first: Start) -> (Tasks, Tasks, Tasks) {
     deciding.start("controller", leader::run(Arc::clone(agent)));
     deciding.start("name-claim", name_claim::run(Arc::clone(agent)));
     let keeper = Arc::clone(agent);
-    keeping.start("membership", async move { membership::run(&keeper, first).await });
+    keeping.start("membership", async move {
+        if let Some(delay) = delay {
+            delay.wait(&keeper).await;
+        }
+        membership::run(&keeper, first).await;
+    });
     (loops, deciding, keeping)
 }

@@ -15,12 +15,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use sha2::{Digest, Sha256};
 
-use crate::cluster::StartError;
 use crate::cluster::etcd::wal;
 use crate::cluster::startup::DataOwner;
 use crate::cluster::state_folder::StateIdentity;
 use crate::cluster::topology::last_members;
 use crate::cluster::topology::last_members::KnownMember;
+use crate::cluster::{StartError, is_disk_full};
 use crate::ident::HostName;
 
 /// How many automatic archives of etcd's data are kept.
@@ -130,7 +130,11 @@ pub fn open(path: &Path, host: &HostName) -> Result<StateFolder, StartError> {
     let mut taken = lock(path, made)?;
     let identity = load(&taken.path, host)?;
     let file = taken.path.join("lock");
-    rewrite(&mut taken.lock, holder(host).as_bytes()).map_err(io_error("cannot write", &file))?;
+    match rewrite(&mut taken.lock, holder(host).as_bytes()) {
+        // The lock works without its text, which only describes the holder.
+        Err(error) if is_disk_full(&error) => {}
+        written => written.map_err(io_error("cannot write", &file))?,
+    }
     Ok(StateFolder { identity: Mutex::new(identity), taken })
 }
 
@@ -145,9 +149,13 @@ impl StateFolder {
     /// the file.
     ///
     /// # Errors
-    /// The directory or the identity cannot be written.
+    /// The directory or the identity cannot be written. A full disk is no error if the file is
+    /// unchanged.
     pub fn keep(&self) -> Result<(), StartError> {
-        self.keep_unless(|_, _| false)
+        match self.keep_unless(|_, _| false) {
+            Err(error) if error.is_disk_full() => self.keep_alone(),
+            kept => kept,
+        }
     }
 
     /// Like [`StateFolder::keep`], but for a standalone agent. It skips the write and the fsync if
@@ -163,7 +171,9 @@ impl StateFolder {
         let path = self.path();
         fs::set_permissions(path, Permissions::from_mode(0o700))
             .map_err(io_error("cannot set mode 0700 on", path))?;
-        let (file, text) = (self.identity_file(), self.guard().render());
+        // Hold the guard, so that no update falls between this write and the flag `kept`.
+        let identity = self.guard();
+        let (file, text) = (self.identity_file(), identity.render());
         if !known(&file, text.as_bytes()) {
             write_atomically(&file, text.as_bytes()).map_err(io_error("cannot write", &file))?;
         }
@@ -516,8 +526,11 @@ pub(super) fn boot() -> String {
 /// A file system operation failed.
 pub fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("/"));
-    let mut file = tempfile::NamedTempFile::new_in(folder)?;
-    file.write_all(content)?;
+    // Keep the random name of the file out of errors about a full disk. The callers retry, and log
+    // each error that differs from the last one.
+    let unnamed = |error: io::Error| if is_disk_full(&error) { error.kind().into() } else { error };
+    let mut file = tempfile::NamedTempFile::new_in(folder).map_err(unnamed)?;
+    file.as_file_mut().write_all(content)?;
     file.as_file().sync_all()?;
     file.persist(path).map_err(|e| e.error)?;
     File::open(folder)?.sync_all()

@@ -3,14 +3,16 @@
 
 use std::path::Path;
 
+use futures_util::future::join_all;
+
 use super::files::{self, Material};
 use super::join_client::{self, Failed};
-use super::{authority, config, pin};
+use super::{authority, config, pin, probe};
 use crate::cluster::address::Url;
 use crate::cluster::shell::now_seconds;
 use crate::cluster::tls::join::{self, Grant, Request};
 use crate::cluster::tls::token::Token;
-use crate::cluster::tls::{Secret, names};
+use crate::cluster::tls::{Secret, TlsError, names};
 
 /// The certificate of a deployer, in PEM form.
 #[derive(Clone, Debug)]
@@ -21,6 +23,23 @@ pub struct Deployer {
     pub certificate: String,
     /// The private key of the certificate.
     pub key: Secret,
+}
+
+/// What the seeds reveal about a deployer's certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// A seed belongs to the CA that issued the certificate.
+    Fits,
+    /// The certificate has expired, at this time.
+    Expired(u64),
+    /// The certificate was revoked.
+    Revoked,
+    /// The seeds that answer use another CA.
+    OtherAuthority,
+    /// The handshake with a seed has failed for another reason.
+    Failed(TlsError),
+    /// No seed answers.
+    Unknown,
 }
 
 impl Deployer {
@@ -40,7 +59,8 @@ impl Deployer {
         let token = Token::parse(token.expose()).map_err(|why| why.to_string())?;
         let key = authority::key()?;
         let config = || pin::client(&token.authority);
-        let grant = request(seeds, port, name, (Some(&token), &key), config).await?;
+        let grant =
+            request(seeds, port, name, (Some(&token), &key), config).await.map_err(sentence)?;
         Ok(Deployer { authority: grant.authority, certificate: grant.certificate, key })
     }
 
@@ -54,11 +74,42 @@ impl Deployer {
         port: Option<u16>,
         name: &str,
     ) -> Result<Self, String> {
-        let material = self.material();
-        let config = || config::client(&material);
-        let grant = request(seeds, port, name, (None, &self.key), config).await?;
+        let grant = self.request_renewal(seeds, port, name).await.map_err(sentence)?;
         let Grant { certificate, authority } = grant;
         Ok(Deployer { authority, certificate, key: self.key.clone() })
+    }
+
+    async fn request_renewal(
+        &self,
+        seeds: &[String],
+        port: Option<u16>,
+        name: &str,
+    ) -> Result<Grant, Failed> {
+        let material = self.material();
+        request(seeds, port, name, (None, &self.key), || config::client(&material)).await
+    }
+
+    /// Finds out whether the seeds belong to this certificate's cluster, and would accept it.
+    pub async fn standing(&self, seeds: &[String], port: Option<u16>, name: &str) -> Standing {
+        let material = self.material();
+        let urls = seeds.iter().filter_map(|seed| Url::parse("--seeds", seed, 2379).ok());
+        let urls: Vec<Url> = urls.collect();
+        let verified = join_all(urls.iter().map(|url| probe::verify(url, &material))).await;
+        match verified.into_iter().flatten().min_by_key(Result::is_err) {
+            None => return Standing::Unknown,
+            Some(Err(TlsError::SeedOtherAuthority { .. })) => return Standing::OtherAuthority,
+            Some(Err(error)) => return Standing::Failed(error),
+            Some(Ok(())) => {}
+        }
+        if let Some(validity) = material.validity().filter(|one| one.until < now_seconds()) {
+            return Standing::Expired(validity.until);
+        }
+        // etcd closes the connection of a revoked certificate without a reason. The join port gives
+        // the reason.
+        match self.request_renewal(seeds, port, name).await {
+            Err(Failed::Refused(TlsError::JoinRefused { revoked: true, .. })) => Standing::Revoked,
+            _ => Standing::Fits,
+        }
     }
 
     /// Whether it is time to renew the certificate.
@@ -73,25 +124,33 @@ impl Deployer {
     }
 }
 
+fn sentence(failed: Failed) -> String {
+    match failed {
+        Failed::Refused(why) => why.to_string(),
+        Failed::Silent(why) => why,
+    }
+}
+
 async fn request(
     seeds: &[String],
     port: Option<u16>,
     name: &str,
     (token, key): (Option<&Token>, &Secret),
     config: impl Fn() -> Result<tokio_rustls::rustls::ClientConfig, String>,
-) -> Result<Grant, String> {
-    let public = authority::public(key)?;
+) -> Result<Grant, Failed> {
+    let public = authority::public(key).map_err(Failed::Silent)?;
     let request = Request::new(token, &names::deployer(name), &[], &public);
     let trusted = if token.is_some() { "the CA in the token" } else { "the previously trusted CA" };
     let mut last = "no seed answers".to_owned();
     for seed in seeds {
-        let url = Url::parse("--seeds", seed, 2379).map_err(|why| why.to_string())?;
+        let url =
+            Url::parse("--seeds", seed, 2379).map_err(|why| Failed::Silent(why.to_string()))?;
         let Some(at) = join::beside(&url, port) else { continue };
-        match join_client::post(&at, join::CERTIFICATE, &request, (config()?, trusted)).await {
-            Ok(grant) => return Ok(grant),
-            Err(Failed::Refused(why)) => return Err(why.to_string()),
+        let config = config().map_err(Failed::Silent)?;
+        match join_client::post(&at, join::CERTIFICATE, &request, (config, trusted)).await {
             Err(Failed::Silent(why)) => last = why,
+            answer => return answer,
         }
     }
-    Err(last)
+    Err(Failed::Silent(last))
 }

@@ -112,6 +112,11 @@ pub(super) async fn in_service(agent: &Context, host: &str, keys: &[&str]) -> Re
     if said.is_some_and(|said| said.decommissioned) {
         return Err(JoinRefusal::Decommissioned { host: host.into() }.into());
     }
+    not_revoked(agent, host, keys).await
+}
+
+/// Rejects the host if a certificate for one of the given keys was revoked.
+pub(super) async fn not_revoked(agent: &Context, host: &str, keys: &[&str]) -> Result<(), Denied> {
     for key in keys.iter().filter(|key| !key.is_empty()) {
         if one(agent, &keys::revoked(key)).await?.is_some() {
             return Err(JoinRefusal::Revoked { host: host.into() }.into());

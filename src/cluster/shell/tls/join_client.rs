@@ -69,9 +69,9 @@ async fn post_within<T: DeserializeOwned>(
         StatusCode::OK => serde_json::from_slice(&bytes).map_err(|_| silent("unexpected answer")),
         StatusCode::SERVICE_UNAVAILABLE => Err(silent("the server cannot answer yet")),
         _ => {
-            let no = serde_json::from_slice::<JoinRefused>(&bytes)
+            let JoinRefused { why, revoked } = serde_json::from_slice::<JoinRefused>(&bytes)
                 .map_err(|_| silent("unexpected answer"))?;
-            Err(Failed::Refused(TlsError::JoinRefused { url: at.text.clone(), why: no.why }))
+            Err(Failed::Refused(TlsError::JoinRefused { url: at.text.clone(), why, revoked }))
         }
     }
 }

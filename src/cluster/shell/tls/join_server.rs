@@ -186,11 +186,12 @@ async fn answer(
         Ok(bytes) => (StatusCode::OK, bytes),
         Err(Denied::Refused(refusal)) => {
             refusals.log(asker.from, &refusal);
-            (StatusCode::FORBIDDEN, json(JoinRefused { why: refusal.to_string() }))
+            let revoked = matches!(refusal, JoinRefusal::Revoked { .. });
+            (StatusCode::FORBIDDEN, json(JoinRefused { why: refusal.to_string(), revoked }))
         }
         Err(Denied::Unable(why)) => {
             tracing::debug!(why, "cannot answer a join request yet");
-            (StatusCode::SERVICE_UNAVAILABLE, json(JoinRefused { why }))
+            (StatusCode::SERVICE_UNAVAILABLE, json(JoinRefused { why, revoked: false }))
         }
     };
     let mut response = Response::new(Full::new(Bytes::from(bytes)));
@@ -207,10 +208,14 @@ async fn certificate(agent: &Context, asker: &Asker, body: &[u8]) -> Result<Gran
     let request: join::Request = serde_json::from_slice(body).map_err(|_| JoinRefusal::Form)?;
     let public = request.judge()?;
     let (host, wanted) = (&request.host, grant::digest_of(&public));
-    if request.token.is_none() {
-        asker.is(agent, host)?;
-    }
     let shown = asker.key().unwrap_or_default();
+    if request.token.is_none()
+        && let Err(stranger) = asker.is(agent, host)
+    {
+        // A deployer's name changes with its user and machine. It still learns of a revocation.
+        grant::not_revoked(agent, host, &[&shown]).await?;
+        return Err(stranger);
+    }
     grant::in_service(agent, host, &[&wanted, &shown]).await?;
     let shared = match &request.token {
         Some(token) => grant::shared(agent, token).await?,

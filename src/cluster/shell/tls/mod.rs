@@ -1,6 +1,7 @@
 //! Reads, requests, renews and provides the certificates of this host. [`crate::cluster::tls`]
 //! decides which files are used, whether a token is valid, and when to renew.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -78,6 +79,8 @@ pub(super) struct Credentials {
     key: Mutex<Option<Secret>>,
     /// The key of the CA that will replace the current CA, if this host has that key.
     next: Mutex<Option<Secret>>,
+    /// The SHA-256 of each CA that this host's etcd has read at its last start.
+    loaded: Mutex<Option<BTreeSet<String>>>,
     /// The data for a certificate request to the CA.
     asking: Option<Asking>,
     /// Whether this host needs a member certificate: it is an etcd member, or is about to become

@@ -42,6 +42,7 @@ pub(in crate::cluster::shell) fn prepare(
         material: watch::Sender::new(None),
         key: Mutex::new(None),
         next: Mutex::new(None),
+        loaded: Mutex::new(None),
         asking: None,
         member: AtomicBool::new(false),
         lifetime: flags.lifetime.map_or(HOST, |lifetime| lifetime.as_secs()),

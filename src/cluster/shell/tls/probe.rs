@@ -67,6 +67,16 @@ pub(super) async fn verdict(seed: &Url, shown: &Shown<'_>) -> Option<TlsError> {
     }
 }
 
+/// Checks the certificate of a seed against the CAs in `material`. Returns `None` if the seed does
+/// not complete a handshake in time.
+pub(super) async fn verify(seed: &Url, material: &Material) -> Option<Result<(), TlsError>> {
+    match timeout(LOGIN, handshake(seed, config::client(material).ok()?)).await.ok()? {
+        Ok(()) | Err(Failed::Tls(Error::AlertReceived(_))) => Some(Ok(())),
+        Err(Failed::NoConnection | Failed::Cut) => None,
+        Err(Failed::Tls(error)) => Some(Err(sentence(seed, &error, "this machine"))),
+    }
+}
+
 async fn with_tls(seed: &Url, config: ClientConfig, shown: &Shown<'_>) -> Option<TlsError> {
     let url = seed.text.clone();
     let error = match timeout(HANDSHAKE, handshake(seed, config)).await.ok()? {

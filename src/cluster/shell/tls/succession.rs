@@ -1,23 +1,25 @@
 //! Replaces the cluster's certificate authority (CA): starts the replacement, and carries out this
 //! host's part of each stage.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::files::Material;
-use super::{Credentials, REPLACED, authority, authority_key, check, renewal};
+use super::{AUTHORITY_CERT, Credentials, REPLACED, authority, authority_key, check, renewal};
 use crate::cluster::records::keys;
 use crate::cluster::records::keys::{HostRecord, PerHost};
+use crate::cluster::shell::etcd::users;
+use crate::cluster::shell::requests::expel;
 use crate::cluster::shell::state_folder::write_atomically;
 use crate::cluster::shell::{Context, now_seconds, topology};
-use crate::cluster::tls::Secret;
 use crate::cluster::tls::lifetime::{AUTHORITY, Validity};
 use crate::cluster::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, Step, Trust, View};
 use crate::cluster::tls::token::digest;
+use crate::cluster::tls::{Secret, names};
 use crate::store::{Op, Store, Txn};
 
 /// The minimum and maximum pause before retrying a step of a CA replacement. The pause doubles
@@ -49,6 +51,19 @@ pub(super) async fn follow(agent: &Arc<Context>) {
     tokio::select! {
         () = watched => {}
         () = followed => {}
+    }
+}
+
+/// Notes which CAs the etcd that is about to start will read from its file.
+pub(in crate::cluster::shell) fn note_etcd_start(agent: &Context) {
+    let tls = &agent.tls;
+    let needed_restart = tls.rests_on().is_some_and(|trust| trust.needs_restart);
+    let text = std::fs::read_to_string(tls.folder.join(AUTHORITY_CERT)).ok();
+    let loaded = text.and_then(|text| trusted(&text).ok());
+    let loaded = loaded.map(|all| all.into_iter().map(|one| one.0).collect());
+    *tls.loaded.lock().unwrap_or_else(PoisonError::into_inner) = loaded;
+    if needed_restart {
+        agent.signals.reclaim.notify_one();
     }
 }
 
@@ -197,8 +212,11 @@ impl Credentials {
     pub(in crate::cluster::shell) fn rests_on(&self) -> Option<Trust> {
         let material = self.material().filter(|_| self.by_authority())?;
         let all = trusted(&material.authority).ok()?;
-        let trusted = all.into_iter().map(|one| one.0).collect();
-        Some(Trust { trusted, issuer: issuer(&material).ok()? })
+        let trusted: Vec<String> = all.into_iter().map(|one| one.0).collect();
+        let loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let needs_restart =
+            loaded.is_some_and(|loaded| loaded != BTreeSet::from_iter(trusted.clone()));
+        Some(Trust { trusted, issuer: issuer(&material).ok()?, needs_restart })
     }
 
     /// Adds these CAs to the file that lists the replaced CAs.
@@ -244,6 +262,7 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
         );
     }
     let found = record(agent).await?;
+    let before = found.clone();
     let next = match (step, found) {
         (Step::Show, found) => return view(agent, found).await,
         // Resume an unfinished replacement if some member can supply the new CA's key. The key may
@@ -267,10 +286,27 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
         }
         (Step::Go(_), None) => return Err("no CA replacement is in progress".into()),
     };
+    if before.as_ref() != Some(&next) {
+        lock_out(agent, next.stage).await?;
+    }
     let put = Op::Put { key: succession::key(), value: keys::write(&next), lease: None };
     let written = agent.store.txn(Txn { when: Vec::new(), then: vec![put] }).await;
     written.map_err(|why| why.to_string())?;
     view(agent, Some(next)).await
+}
+
+/// Closes the ways to a certificate from the new CA that a thief may know, before `stage` begins.
+///
+/// Tokens end at every stage, because a holder of the old CA's key can create more until the last
+/// one. Deployers do not take part in a replacement, so their certificates end with the old CA.
+async fn lock_out(agent: &Context, stage: Stage) -> Result<(), String> {
+    expel::end_tokens(agent, |_| true).await?;
+    if stage == Stage::Issue {
+        for name in users::deployers(agent).await? {
+            expel::revoke(agent, &names::deployer(&name)).await?;
+        }
+    }
+    Ok(())
 }
 
 async fn view(agent: &Context, record: Option<AuthorityRecord>) -> Result<View, String> {
@@ -282,7 +318,13 @@ async fn view(agent: &Context, record: Option<AuthorityRecord>) -> Result<View, 
     };
     let hosts: BTreeMap<String, Option<Trust>> = hosts.entries.iter().filter_map(host).collect();
     let waiting = succession::waiting(record.stage, &digest_of(&record.certificate)?, &hosts);
-    Ok(View { stage: Some(record.stage), waiting })
+    let status = agent.status.borrow().cluster.clone().unwrap_or_default();
+    let needs_restart =
+        |host: &String| hosts.get(host).and_then(Option::as_ref).is_some_and(|it| it.needs_restart);
+    let members = status.members.into_iter().map(|member| member.host);
+    let mut restarts: Vec<String> = members.filter(needs_restart).collect();
+    restarts.sort();
+    Ok(View { stage: Some(record.stage), waiting, restarts })
 }
 
 /// Creates a new CA. Its key is not used until all hosts trust the new CA.

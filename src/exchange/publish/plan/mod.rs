@@ -126,7 +126,9 @@ pub fn plan(
     session: &Session,
 ) -> PublishPlan {
     let closed = own.publisher.as_ref().map_or(0, |publisher| publisher.generation);
-    let writer = Writer { own, session, closed, generation: closed + 1 };
+    // No host can read a record with a higher generation than the maximum.
+    let generation = closed.saturating_add(1).min(record::GENERATION_MAX);
+    let writer = Writer { own, session, closed, generation };
     let (mut set, mut messages) = (RecordChanges::default(), Vec::new());
     let wanted = sorted(me, wanted, &mut messages);
     let mut sums: BTreeMap<String, Sum> = BTreeMap::new();

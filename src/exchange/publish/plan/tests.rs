@@ -543,3 +543,15 @@ proptest! {
         prop_assert_eq!(by_name(&roster), offered.pop().unwrap());
     }
 }
+
+#[test]
+fn exports_stay_readable_after_the_highest_generation() {
+    let mut model = Model::default();
+    model.present("s");
+    let publisher = Publisher::new(&session("s"), record::GENERATION_MAX);
+    model.put(keys::publisher(&me()), publisher.encode());
+    for wanted in [many(0..3, "a"), many(0..2, "b")] {
+        model.publish(&wanted, "s", 9);
+        assert_eq!(shown(&model.roster), set(&wanted));
+    }
+}

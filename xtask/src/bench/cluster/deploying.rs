@@ -84,8 +84,8 @@ impl Site {
 }
 
 /// Measures the time from the start of `quorate deploy` until the last host has changed its files.
-/// For comparison, the benchmark also measures etcd alone. That measurement opens one watch per
-/// host and writes the same bytes to etcd. It then waits until all watches have reported the write.
+/// The baseline opens one watch per host and writes the same bytes to etcd. When all watches have
+/// reported the write, it replaces the files of all hosts.
 pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     for count in AGENTS {
         let (hosts, _) = many_agents::joined(bench, count)?;
@@ -96,6 +96,9 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
         // as the record arrives.
         let records = watch(&member, KEYS[1], KEYS[1])?;
         let (mut stored, mut ended) = (Vec::new(), Vec::new());
+        let (mut etcd_alone, mut files_alone) = (Vec::new(), Vec::new());
+        let folder = bench.fresh()?;
+        replace_files(&folder, count)?;
         let (agents, least) = bench.both(
             || {
                 std::thread::sleep(QUIET);
@@ -111,29 +114,28 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
             },
             || {
                 std::thread::sleep(QUIET);
-                write_plainly(&member, &watches)
+                let delivered = write_plainly(&member, &watches)?;
+                let replaced = replace_files(&folder, count)?;
+                etcd_alone.push(delivered);
+                files_alone.push(replaced);
+                Ok(delivered + replaced)
             },
         )?;
-        let name = format!("A27 deploy to {count}");
+        let name = format!("deploy to {count}");
         let after = agents.iter().zip(&stored).map(|(all, stored)| all.saturating_sub(*stored));
         let after = after.collect();
         pair(&name, agents, least, "2 times the baseline script");
         row(&format!("{name}, stored"), stored, "");
         row(&format!("{name}, then applied"), after, "");
         row(&format!("{name}, command ends"), ended, "");
-        let folder = bench.fresh()?;
-        replace_files(&folder, count)?;
-        let files = bench.times(|| {
-            std::thread::sleep(QUIET);
-            replace_files(&folder, count)
-        })?;
-        row(&format!("{name}, files alone"), files, "");
+        row(&format!("{name}, etcd alone"), etcd_alone, "");
+        row(&format!("{name}, files alone"), files_alone, "");
     }
     Ok(())
 }
 
-/// Measures how long it takes to write the files of a deploy. [`write_plainly`] measures only etcd,
-/// so its result does not include this time.
+/// Measures how long it takes to write the files of a deploy. This is the second part of the
+/// baseline, after [`write_plainly`].
 ///
 /// This function replaces the files of all hosts directly, without agents or etcd, on one thread
 /// per processor.
@@ -188,7 +190,7 @@ fn watch(member: &Gateway, prefix: &str, key: &str) -> anyhow::Result<Receiver<I
     Ok(moments)
 }
 
-/// Measures how fast etcd alone can deliver a deploy, as a baseline for the agents. Reads the
+/// Measures how fast etcd alone can deliver a deploy, as the first part of the baseline. Reads the
 /// newest deploy from etcd. Copies the deploy's data and its record, in that order, to the keys in
 /// [`PLAIN`]. Returns the time until all `watches` have received the record.
 fn write_plainly(member: &Gateway, watches: &[Receiver<Instant>]) -> anyhow::Result<Duration> {
@@ -228,12 +230,12 @@ pub(super) fn memory(bench: &Bench) -> anyhow::Result<()> {
     let took = start.elapsed().as_secs();
     std::thread::sleep(QUIET);
     let kept = hosts[0].gateway().count(KEYS[1], FAILED)?;
-    println!("A28 {MANY} deploys of 1 MiB in {took} s; the store keeps {kept}");
+    println!("deploy-memory: {MANY} deploys of 1 MiB in {took} s; the store keeps {kept}");
     for (((name, _), before), after) in looked.iter().zip(before).zip(used()?) {
         let [before, mapped] = [before.memory_kib, after.mapped_kib].map(|kib| kib >> 10);
         let after = after.memory_kib >> 10;
         println!(
-            "A28 memory of a voter's {name:5} {before} -> {after} MiB, {mapped} MiB file-backed"
+            "deploy-memory: a voter's {name:5} {before} -> {after} MiB, {mapped} MiB file-backed"
         );
     }
     ensure!(kept <= 50, "old deploys were not removed from the store");

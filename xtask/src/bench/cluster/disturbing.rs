@@ -32,8 +32,8 @@ pub(super) fn second_agent(bench: &Bench) -> anyhow::Result<()> {
         ends.push(took);
         gaps.push(gap);
     }
-    row("A2 second agent exits", ends, "0.3 s");
-    row("A2 largest write gap", gaps, "");
+    row("second-agent exits", ends, "0.3 s");
+    row("second-agent largest write gap", gaps, "");
     Ok(())
 }
 
@@ -57,7 +57,7 @@ pub(super) fn hanging_joiner(bench: &Bench) -> anyhow::Result<()> {
         })?;
         Ok(gap)
     })?;
-    row("A6 joiner hangs, write gap", gaps, "50 ms");
+    row("joiner-hangs write gap", gaps, "50 ms");
     Ok(())
 }
 
@@ -84,6 +84,6 @@ pub(super) fn orphans(bench: &Bench) -> anyhow::Result<()> {
             fs::read(&etcd).is_ok_and(|line| line.is_empty()) || !Path::new(&etcd).exists()
         })
     })?;
-    row("A22 agent kill to etcd exit", ends, "1 s");
+    row("agent-killed, etcd exits", ends, "1 s");
     Ok(())
 }

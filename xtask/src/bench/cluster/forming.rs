@@ -18,14 +18,14 @@ const APART: u64 = 1_500;
 pub(super) fn at_once(bench: &Bench) -> anyhow::Result<()> {
     let bars = ["all within 2 s", "p50 2.0 s, p95 3.0 s", "p95 3.5 s", "p95 4.5 s"];
     for (size, bar) in SIZES.into_iter().zip(bars) {
-        compare(bench, "A1", (size, size), bar)?;
+        compare(bench, "form", (size, size), bar)?;
     }
     Ok(())
 }
 
 /// Like [`at_once`], for a cluster with more hosts than voters.
 pub(super) fn crowd(bench: &Bench) -> anyhow::Result<()> {
-    compare(bench, "A1", CROWD, "")
+    compare(bench, "form-crowd", CROWD, "")
 }
 
 /// Measures how long `count` hosts need to form a cluster with `size` voters, once with agents and
@@ -42,7 +42,7 @@ pub(super) fn compare(
         || script(programs, &mut Host::set(count, &bench.fresh()?)?, size),
     )?;
     let of = if count == size { String::new() } else { format!(" of {count}") };
-    pair(&format!("{row} form {size}{of}"), agents, least, bar);
+    pair(&format!("{row} {size}{of}"), agents, least, bar);
     Ok(())
 }
 
@@ -59,7 +59,7 @@ pub(super) fn in_any_order(bench: &Bench) -> anyhow::Result<()> {
             }
         }
     }
-    row("A1 form, random start order", figures, "none fails");
+    row("form-random", figures, "none fails");
     anyhow::ensure!(
         failed.is_empty(),
         "the cluster did not form in the rounds with random seeds {failed:?}"

@@ -22,7 +22,7 @@ const APART: u64 = 300;
 /// Sends a signal to the leader's host, and measures the time until another host accepts a write.
 pub(super) fn leader_gone(bench: &Bench) -> anyhow::Result<()> {
     for (signal, name) in [(Signal::SIGKILL, "KILL"), (Signal::SIGSTOP, "STOP")] {
-        lose_leader(bench, signal, &format!("A7 leader {name}"), "p50 1.6 s, max 2.5 s")?;
+        lose_leader(bench, signal, &format!("leader-fails {name}"), "p50 1.6 s, max 2.5 s")?;
     }
     Ok(())
 }
@@ -55,7 +55,7 @@ pub(super) fn disk_stalls(bench: &Bench) -> anyhow::Result<()> {
         || stalled(&|hosts| hosts::form(programs, hosts, SIZE)),
         || stalled(&|hosts| hosts::script(programs, hosts, SIZE)),
     )?;
-    pair("A7 leader's disk stalls", agents, least, "p50 1.6 s, max 2.5 s");
+    pair("disk-stalls", agents, least, "p50 1.6 s, max 2.5 s");
     Ok(())
 }
 
@@ -94,7 +94,7 @@ pub(super) fn cold_restart(bench: &Bench) -> anyhow::Result<()> {
             })
         },
     )?;
-    pair("A12 cold restart 3", agents, least, "2 s");
+    pair("cold-restart 3", agents, least, "2 s");
     Ok(())
 }
 
@@ -139,7 +139,7 @@ fn back(
 /// the other benchmarks, this one runs etcd with a short heartbeat interval and a short election
 /// timeout.
 pub(super) fn short_timers(bench: &Bench) -> anyhow::Result<()> {
-    forming::compare(bench, "G16", (SIZE, SIZE), "0.5 s")?;
+    forming::compare(bench, "short-timeouts form", (SIZE, SIZE), "0.5 s")?;
     resizing::grow(bench)?;
-    lose_leader(bench, Signal::SIGKILL, "G16 leader KILL", "0.5 s")
+    lose_leader(bench, Signal::SIGKILL, "short-timeouts leader KILL", "0.5 s")
 }

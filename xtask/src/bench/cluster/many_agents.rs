@@ -84,7 +84,7 @@ pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
     let (mut hosts, took) = joined(bench, usize::from(bench.options.agents))?;
     let (all, seed) = (hosts.len(), hosts[0].gateway());
     let claims = || seed.count(CLAIMS, FAILED);
-    println!("A25 {all} agents: all joined after {:.1} s", took.as_secs_f64());
+    println!("many-agents: all {all} joined after {:.1} s", took.as_secs_f64());
     let decider = hosts.iter().position(|host| host.gateway().leads());
     let decider = &hosts[decider.context("the cluster has no leader")?];
     let others = &hosts[all - 1];
@@ -100,7 +100,7 @@ pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
         let now = Usage::of(*id)?;
         let percent = (now.cpu - before?.cpu).as_secs_f64() * 100.0 / spent.as_secs_f64();
         let bar = if *name == "the controller" { "  goal: at most 2 %" } else { "" };
-        println!("A25 {name:24} {percent:5.1} % of a core, {} KiB{bar}", now.memory_kib);
+        println!("many-agents: {name:24} {percent:5.1} % of a core, {} KiB{bar}", now.memory_kib);
     }
     ensure!(claims()? == all, "some agents exited unexpectedly");
     let (before, killed) = (revision(&seed)?, Instant::now());
@@ -110,8 +110,8 @@ pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
     })?;
     let events = revision(&seed)? - before;
     println!(
-        "A25 one agent killed: {events} store write(s), its host name was free after {:.1} s; \
-         idle cluster: {written} write(s) in {} s",
+        "many-agents: one agent killed: {events} store write(s), its host name was free after \
+         {:.1} s; idle cluster: {written} write(s) in {} s",
         gone.as_secs_f64(),
         LOOK.as_secs()
     );

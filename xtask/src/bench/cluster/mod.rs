@@ -28,34 +28,34 @@ use crate::processes::hosts::{Host, Programs, form, script};
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Options {
-    /// With `bench cluster` or `bench collect`: run only these measurements, for example `A1,A7`
+    /// With `bench cluster` or `bench collect`: run only these rows, for example `form,stop`
     ///
-    /// Optional measurements run only if you name them.
+    /// Optional rows run only if you name them.
     ///
-    /// Measurements of `bench cluster`:
-    ///   A1          a cluster forms
-    ///   A1-crowd    twenty agents form a cluster
-    ///   A1-random   hosts start in random order (optional)
-    ///   A2          two agents use one state directory
-    ///   A6          a joining host hangs
-    ///   A7          the leader fails
-    ///   A7-disk     the leader's disk stalls (needs root, optional)
-    ///   A8          the number of voters changes
-    ///   A10         agents stop
-    ///   A11         agents restart one at a time
-    ///   A12         all hosts are killed, and the cluster restarts
-    ///   A22         an agent is killed
-    ///   A25         many agents join (optional)
-    ///   A26         soak test (optional)
-    ///   A27         a deploy reaches all hosts (optional)
-    ///   A28         memory use after many deploys (optional)
-    ///   G16         a cluster forms, grows and loses its leader (short etcd timeouts)
+    /// Rows of `bench cluster`:
+    ///   form             a cluster forms
+    ///   form-crowd       twenty agents form a cluster
+    ///   form-random      hosts start in random order (optional)
+    ///   second-agent     two agents use one state directory
+    ///   joiner-hangs     a joining host hangs
+    ///   leader-fails     the leader fails
+    ///   disk-stalls      the leader's disk stalls (needs root, optional)
+    ///   resize           the number of voters changes
+    ///   stop             agents stop
+    ///   rolling-restart  agents restart one at a time
+    ///   cold-restart     all hosts are killed, and the cluster restarts
+    ///   agent-killed     an agent is killed
+    ///   many-agents      many agents join (optional)
+    ///   soak             soak test (optional)
+    ///   deploy           a deploy reaches all hosts (optional)
+    ///   deploy-memory    memory use after many deploys (optional)
+    ///   short-timeouts   a cluster with short etcd timeouts forms, grows and loses its leader
     ///
-    /// Measurements of `bench collect`:
-    ///   S11          an export reaches other hosts
-    ///   S12          one host has many exports
-    ///   G14          a single change among ten thousand exports
-    ///   containers   an export reaches another container (optional)
+    /// Rows of `bench collect`:
+    ///   export           an export reaches other hosts
+    ///   many-exports     one host has many exports
+    ///   one-change       a single change among ten thousand exports
+    ///   containers       an export reaches another container (optional)
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "ROWS")]
     pub(super) rows: Vec<String>,
     /// For `bench cluster`: measure without TLS
@@ -65,14 +65,14 @@ pub(super) struct Options {
     /// round
     #[arg(long, default_value = "1", value_name = "N")]
     seed: u64,
-    /// Total number of agents in measurement A25, including the voters
+    /// Total number of agents in the row `many-agents`, including the voters
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(4..=1_000))]
     agents: u16,
-    /// Duration of the soak test, which you select with `--rows A26`
+    /// Duration of the soak test, which you select with `--rows soak`
     #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
     #[arg(value_parser = humantime::parse_duration)]
     over: Duration,
-    /// For the soak test (`--rows A26`): the time between two injected faults
+    /// For the soak test (`--rows soak`): the time between two injected faults
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = humantime::parse_duration)]
     every: Duration,
@@ -90,23 +90,23 @@ type Measure = fn(&Bench) -> anyhow::Result<()>;
 /// For each row of the result table: its name, whether it is measured by default, and the function
 /// that measures it.
 const ROWS: [(&str, bool, Measure); 17] = [
-    ("A1", true, forming::at_once),
-    ("A1-crowd", true, forming::crowd),
-    ("A2", true, disturbing::second_agent),
-    ("A6", true, disturbing::hanging_joiner),
-    ("A7", true, losing::leader_gone),
-    ("A8", true, resizing::sizes),
-    ("A10", true, resizing::stopping),
-    ("A11", true, resizing::rolling),
-    ("A12", true, losing::cold_restart),
-    ("A22", true, disturbing::orphans),
-    ("G16", true, losing::short_timers),
-    ("A1-random", false, forming::in_any_order),
-    ("A7-disk", false, losing::disk_stalls),
-    ("A25", false, many_agents::many),
-    ("A26", false, soak::under_faults),
-    ("A27", false, deploying::to_all),
-    ("A28", false, deploying::memory),
+    ("form", true, forming::at_once),
+    ("form-crowd", true, forming::crowd),
+    ("second-agent", true, disturbing::second_agent),
+    ("joiner-hangs", true, disturbing::hanging_joiner),
+    ("leader-fails", true, losing::leader_gone),
+    ("resize", true, resizing::sizes),
+    ("stop", true, resizing::stopping),
+    ("rolling-restart", true, resizing::rolling),
+    ("cold-restart", true, losing::cold_restart),
+    ("agent-killed", true, disturbing::orphans),
+    ("short-timeouts", true, losing::short_timers),
+    ("form-random", false, forming::in_any_order),
+    ("disk-stalls", false, losing::disk_stalls),
+    ("many-agents", false, many_agents::many),
+    ("soak", false, soak::under_faults),
+    ("deploy", false, deploying::to_all),
+    ("deploy-memory", false, deploying::memory),
 ];
 
 struct Bench {
@@ -128,14 +128,15 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
     let programs = Programs { agent, etcd, certificates, timers: None };
     let mut bench =
         Bench { programs, folder: folder.path().to_owned(), rounds, options: options.clone() };
-    println!("{:28} {:>6}      min   median      p95      max  ms", "", "rounds");
+    println!("{:36} {:>6}      min   median      p95      max  ms", "", "rounds");
     for (name, measure) in chosen {
-        bench.programs.timers = (name == "G16").then_some(SHORT);
-        // Run the benchmarks A25 and A27 without TLS. These benchmarks start many agents, and each
+        bench.programs.timers = (name == "short-timeouts").then_some(SHORT);
+        // Run the rows `many-agents` and `deploy` without TLS. They start many agents, and each
         // agent needs an inotify instance. Linux limits the instances per user, so the benchmarks
         // sometimes spread the agents over several users. Those users cannot read the private TLS
         // keys.
-        let unused = bench.programs.certificates.take_if(|_| ["A25", "A27"].contains(&name));
+        let is_plain = ["many-agents", "deploy"].contains(&name);
+        let unused = bench.programs.certificates.take_if(|_| is_plain);
         if let Err(why) = measure(&bench) {
             let kept = folder.keep();
             return Err(why.context(format!("{name}: the logs and data are in {}", kept.display())));
@@ -151,7 +152,7 @@ fn row(name: &str, figures: Vec<Duration>, bar: &str) -> Option<Duration> {
     let spread = Spread::of(&figures);
     let text = spread.map_or_else(|| "nothing".to_owned(), |it| it.to_string());
     let goal = if bar.is_empty() { "" } else { "goal: " };
-    println!("{name:28} {count:6} {text}  {goal}{bar}");
+    println!("{name:36} {count:6} {text}  {goal}{bar}");
     spread.map(|it| it.median)
 }
 
@@ -163,7 +164,7 @@ fn pair(name: &str, agents: Vec<Duration>, least: Vec<Duration>, bar: &str) {
     let least = row(&format!("{name}, script"), least, "");
     if let (Some(ours), Some(least)) = (ours, least) {
         println!(
-            "{:28} {:.2} times as long as the baseline script",
+            "{:36} {:.2} times as long as the baseline script",
             "",
             ours.as_secs_f64() / least.as_secs_f64()
         );

@@ -44,14 +44,14 @@ pub(super) fn stopping(bench: &Bench) -> anyhow::Result<()> {
         gaps.push(gap);
         last.push(interrupt(&mut hosts[rest])?);
     }
-    row("A10 SIGINT, follower exits", follower, "3 s");
-    row("A10 SIGINT, leader exits", led, "3 s");
-    row("A10 SIGINT, last host exits", last, "3 s");
-    row("A10 largest write gap", gaps, "0.3 s");
+    row("stop SIGINT, follower exits", follower, "3 s");
+    row("stop SIGINT, leader exits", led, "3 s");
+    row("stop SIGINT, last host exits", last, "3 s");
+    row("stop largest write gap", gaps, "0.3 s");
     let second = bench.times(|| hurried(bench, 2))?;
-    row("A10 exit after 2nd SIGINT", second, "1.5 s");
+    row("stop exit after 2nd SIGINT", second, "1.5 s");
     let third = bench.times(|| hurried(bench, 3))?;
-    row("A10 exit after 3rd SIGINT", third, "0.2 s");
+    row("stop exit after 3rd SIGINT", third, "0.2 s");
     Ok(())
 }
 
@@ -101,10 +101,10 @@ pub(super) fn sizes(bench: &Bench) -> anyhow::Result<()> {
     }
     let mut from = 1;
     for (size, figures) in STEPS.into_iter().zip(steps) {
-        row(&format!("A8 size {from} to {size}"), figures, "3 s");
+        row(&format!("resize {from} to {size}"), figures, "3 s");
         from = size;
     }
-    row("A8 largest write gap", gaps, "0.5 s");
+    row("resize largest write gap", gaps, "0.5 s");
     Ok(())
 }
 
@@ -119,7 +119,7 @@ pub(super) fn grow(bench: &Bench) -> anyhow::Result<()> {
         until("registration of the spares", Instant::now(), FAILED, ready)?;
         resize(bench, &hosts, GROWN)
     })?;
-    row("G16 size 1 to 3", grown, "0.5 s");
+    row("short-timeouts size 1 to 3", grown, "0.5 s");
     Ok(())
 }
 
@@ -149,8 +149,8 @@ pub(super) fn rolling(bench: &Bench) -> anyhow::Result<()> {
             took.push(start.elapsed());
             gaps.push(gap);
         }
-        row(&format!("A11 restart {size}, total"), took, "");
-        row(&format!("A11 restart {size}, write gap"), gaps, "0.5 s");
+        row(&format!("rolling-restart {size}, total"), took, "");
+        row(&format!("rolling-restart {size}, write gap"), gaps, "0.5 s");
     }
     Ok(())
 }

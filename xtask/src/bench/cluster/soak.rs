@@ -86,14 +86,14 @@ pub(super) fn under_faults(bench: &Bench) -> anyhow::Result<()> {
     })?;
     let kept = seed.count(HISTORY, FAILED)?;
     println!(
-        "A26 soak: {count} faults in {} s, {kept} entries in the store's history",
+        "soak: {count} faults in {} s, {kept} entries in the store's history",
         start.elapsed().as_secs()
     );
     let mut grown = kept > KEPT;
     for (name, of) in ["voter", "client"].into_iter().zip(&samples) {
         let (early, late) = ends(of).context("at least 4 faults are needed; increase --for")?;
         println!(
-            "A26 agent of a {name:7} memory {:6} -> {:6} KiB (may grow {FLAT} %)  open files {} \
+            "soak: agent of a {name:7} memory {:6} -> {:6} KiB (may grow {FLAT} %)  open files {} \
              -> {} (should not grow)",
             early.memory, late.memory, early.files, late.files
         );

@@ -117,11 +117,11 @@ pub(super) fn of_one_host(bench: &mut Bench) -> anyhow::Result<()> {
             ..Row::default()
         };
         let also = format!("etcd used {used} ms of CPU time");
-        bench.add(row("S12 publish", ms(publish), Some(ms(wrote)), also));
+        bench.add(row("many-exports publish", ms(publish), Some(ms(wrote)), also));
         let also = format!("{} ms of start-up subtracted from {} ms", number(start), number(again));
-        bench.add(row("S12 unchanged", (again - start).max(0.0), Some(ms(read)), also));
+        bench.add(row("many-exports unchanged", (again - start).max(0.0), Some(ms(read)), also));
         let also = super::percentiles(&changes)?;
-        bench.add(row("S12 change", rank(&changes, 50)?, None, also));
+        bench.add(row("many-exports change", rank(&changes, 50)?, None, also));
         ensure!(written == 0, "the restarted agent published unchanged exports {written} times");
     }
     Ok(())

@@ -29,14 +29,14 @@ use crate::processes::agent::Agent;
 pub(super) struct Options {
     /// For `bench collect`: the numbers of collecting hosts to test, such as `1,10`
     ///
-    /// Benchmark S11 runs once for each number in the list. It measures how fast an export reaches
-    /// that many hosts. Benchmark G14 uses only the largest number.
+    /// The row `export` runs once for each number in the list. It measures how fast an export
+    /// reaches that many hosts. The row `one-change` uses only the largest number.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 3, 10, 30, 100])]
     #[arg(value_name = "NUMBERS", value_parser = clap::value_parser!(u16).range(1..=200))]
     collectors: Vec<u16>,
     /// For `bench collect`: the numbers of exports per host to test, such as `10,100`
     ///
-    /// Benchmark S12 runs once for each number in the list. Other benchmarks ignore this option.
+    /// The row `many-exports` runs once for each number in the list. Other rows ignore this option.
     #[arg(long, value_delimiter = ',', default_values_t = [10, 100, 1_000, 10_000])]
     #[arg(value_name = "NUMBERS")]
     exports: Vec<usize>,
@@ -47,9 +47,9 @@ type Measure = fn(&mut Bench) -> anyhow::Result<()>;
 /// For each row of the result table: its name, whether it is measured by default, and the function
 /// that measures it. Rows that need a container engine must be selected with `--rows`.
 const ROWS: [(&str, bool, Measure); 4] = [
-    ("S11", true, to_other_hosts::to_other_hosts),
-    ("S12", true, many_exports::of_one_host),
-    ("G14", true, one_change::among_many),
+    ("export", true, to_other_hosts::to_other_hosts),
+    ("many-exports", true, many_exports::of_one_host),
+    ("one-change", true, one_change::among_many),
     ("containers", false, containers::from_one_to_another),
 ];
 

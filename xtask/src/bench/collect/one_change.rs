@@ -104,7 +104,14 @@ fn idle(members: &Members, count: usize) -> anyhow::Result<Row> {
         each(sent)
     );
     let ours = counts.values().sum();
-    Ok(Row { scenario: "G14 idle", n: count, unit: "messages", ours, also, ..Row::default() })
+    Ok(Row {
+        scenario: "one-change idle",
+        n: count,
+        unit: "messages",
+        ours,
+        also,
+        ..Row::default()
+    })
 }
 
 /// Changes one export several times. Returns how long each collecting host took to apply each
@@ -139,7 +146,7 @@ pub(super) fn among_many(bench: &mut Bench) -> anyhow::Result<()> {
     let (all, cold) = collectors(bench, &members.urls(), count)?;
     let ours = rank(&[cold], 50)?;
     let also = format!("time until one agent has read {} exports and collected one", HOSTS * EACH);
-    bench.add(Row { scenario: "G14 cold", n: 1, unit: "ms", ours, also, ..Row::default() });
+    bench.add(Row { scenario: "one-change cold", n: 1, unit: "ms", ours, also, ..Row::default() });
     bench.add(idle(&members, count)?);
     let busy = || {
         all.iter()
@@ -162,7 +169,12 @@ pub(super) fn among_many(bench: &mut Bench) -> anyhow::Result<()> {
         number(worked * 1000.0),
         percentiles(&times.each())?
     );
-    bench.add_times(["G14 p50", "G14 p99", "G14 last p50"], count, (&times, &limit), also)?;
+    bench.add_times(
+        ["one-change p50", "one-change p99", "one-change last p50"],
+        count,
+        (&times, &limit),
+        also,
+    )?;
     let row = |scenario, unit, ours, also: String| Row {
         scenario,
         n: count,
@@ -172,8 +184,8 @@ pub(super) fn among_many(bench: &mut Bench) -> anyhow::Result<()> {
         ..Row::default()
     };
     let also = format!("in {} changes", bench.rounds);
-    bench.add(row("G14 reads", "reads", reads, also));
-    bench.add(row("G14 judged", "exports", judged as f64, "for the last change".to_owned()));
+    bench.add(row("one-change reads", "reads", reads, also));
+    bench.add(row("one-change judged", "exports", judged as f64, "for the last change".to_owned()));
     ensure!(judged <= 1, "{judged} exports were evaluated for a single change");
     ensure!(reads < 1.0, "agents made {reads:.0} reads although they watch all changes");
     Ok(())

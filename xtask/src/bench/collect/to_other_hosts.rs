@@ -92,7 +92,12 @@ pub(super) fn to_other_hosts(bench: &mut Bench) -> anyhow::Result<()> {
         let watches: Vec<Client> = (0..count).map(|n| members.client(n + 1)).collect();
         let limit = raw(&members.client(0), &watches, &folder.join("raw"), bench.rounds)?;
         let also = format!("{bytes:.0} bytes from etcd per value and host");
-        bench.add_times(["S11 p50", "S11 p99", "S11 last p50"], count, (&times, &limit), also)?;
+        bench.add_times(
+            ["export p50", "export p99", "export last p50"],
+            count,
+            (&times, &limit),
+            also,
+        )?;
     }
     Ok(())
 }

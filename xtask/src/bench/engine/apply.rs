@@ -1,5 +1,5 @@
-//! Measures one-shot runs: the first apply (S1), a run without changes (S2), graphs with
-//! dependencies (S3 to S5), and start-up (S6). A run with a wrong result is an error.
+//! Measures one-shot runs: the first apply, a run without changes, graphs with dependencies, and
+//! start-up. A run with a wrong result is an error.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -20,23 +20,24 @@ use crate::bench::table::{Row, exponent, ms};
 /// calls in each workload with `strace`. The difference between the two counts shows how many calls
 /// one file needs.
 const CALLS: [usize; 2] = [500, 2500];
-/// How long a tool may take to write its files in the start-up scenario (S6).
+/// How long a tool may take to write its files in the start-up scenario.
 const FIRST: Duration = Duration::from_secs(60);
 
 /// Measures how fast files are applied. The flag `--only` selects among these scenarios:
 ///
-/// - S1: the first run, which creates the files.
-/// - S2: a second run, which has nothing to change.
-/// - S3 to S5: files that depend on each other.
-/// - S6: the time from start-up until the files exist.
+/// - `apply`: the first run, which creates the files.
+/// - `no-op`: a second run, which has nothing to change.
+/// - `chain`, `fan` and `random`: files that depend on each other.
+/// - `start`: the time from start-up until the files exist.
 pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
-    if plan.wants("S1") || plan.wants("S2") {
+    if plan.wants("apply") || plan.wants("no-op") {
         let mut cpu = Vec::new();
         for n in plan.sizes.clone() {
             let peers = plan.peers(n);
             let [apply, again] = flat(plan, n, &peers)?;
             cpu.push((n, [apply.1, again.1]));
-            let peak = Row { scenario: "S1 peak", n, unit: "MiB", ours: apply.2, ..Row::default() };
+            let peak =
+                Row { scenario: "apply peak", n, unit: "MiB", ours: apply.2, ..Row::default() };
             plan.add(vec![apply.0, again.0, peak]);
             let row = durable(plan, n)?;
             plan.add(vec![row]);
@@ -53,9 +54,9 @@ pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
         calls(plan)?;
     }
     for (scenario, shape, names) in [
-        ("S3", Shape::Chain, ["S3 chain", "S3 chain again", "S3 chain/flat"]),
-        ("S4", Shape::Wide, ["S4 fan", "S4 fan again", "S4 fan/flat"]),
-        ("S5", Shape::Random, ["S5 random", "S5 random again", "S5 random/flat"]),
+        ("chain", Shape::Chain, ["chain", "chain again", "chain/flat"]),
+        ("fan", Shape::Wide, ["fan", "fan again", "fan/flat"]),
+        ("random", Shape::Random, ["random", "random again", "random/flat"]),
     ] {
         for n in plan.sizes.clone() {
             if plan.wants(scenario) && (1000..=10_000).contains(&n) {
@@ -63,7 +64,7 @@ pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
             }
         }
     }
-    if plan.wants("S6") {
+    if plan.wants("start") {
         for n in [1, 1000] {
             start(plan, n)?;
         }
@@ -127,7 +128,7 @@ fn rounds(plan: &Plan, tools: &[Tool], shape: Shape, n: usize) -> anyhow::Result
 /// A table row, the agent's CPU time in milliseconds, and its peak memory in MiB.
 type Applied = (Row, f64, f64);
 
-/// Measures the first apply (S1) and a run without changes (S2).
+/// Measures the first apply and a run without changes.
 fn flat(plan: &Plan, n: usize, peers: &[Tool]) -> anyhow::Result<[Applied; 2]> {
     let tools: Vec<Tool> = [&plan.ours].into_iter().chain(peers).cloned().collect();
     let rounds = rounds(plan, &tools, Shape::Flat, n)?;
@@ -139,7 +140,7 @@ fn flat(plan: &Plan, n: usize, peers: &[Tool]) -> anyhow::Result<[Applied; 2]> {
         let row = Row { peers, limit, ..Row::of(scenario, n, &ours) };
         (row, ms(ours.cpu), ours.peak_kib as f64 / 1024.0)
     };
-    Ok([row("S1 apply", 0), row("S2 no-op", 1)])
+    Ok([row("apply", 0), row("no-op", 1)])
 }
 
 /// Measures how long the agent takes to create `n` files with `--durable`. The baseline writes the
@@ -160,10 +161,10 @@ fn durable(plan: &Plan, n: usize) -> anyhow::Result<Row> {
     }
     let ours = timed::median(&figures).context("there were no rounds")?;
     let limit = timed::middle(limits).map(ms);
-    Ok(Row { limit, ..Row::of("S1 durable", n, &ours) })
+    Ok(Row { limit, ..Row::of("apply durable", n, &ours) })
 }
 
-/// Measures what dependencies cost (scenarios S3 to S5). First applies `n` files whose dependencies
+/// Measures what dependencies cost. First applies `n` files whose dependencies
 /// form the given shape, such as a chain. Then applies `n` independent files for comparison.
 fn ordered(
     plan: &mut Plan,
@@ -225,7 +226,7 @@ fn calls(plan: &mut Plan) -> anyhow::Result<()> {
         also: format!("per additional file, from {} to {} files", CALLS[0], CALLS[1]),
         ..Row::default()
     };
-    let rows = vec![row("S1 calls", each(0), 4.0), row("S2 calls", each(1), 4.0)];
+    let rows = vec![row("apply calls", each(0), 4.0), row("no-op calls", each(1), 4.0)];
     plan.add(rows);
     Ok(())
 }
@@ -237,7 +238,7 @@ fn total_calls(summary: &str) -> Option<u64> {
     total.split_whitespace().nth(3)?.parse().ok()
 }
 
-/// Scenario S6: starts each tool, and measures when it writes its first file, when it writes its
+/// Starts each tool, and measures when it writes its first file, when it writes its
 /// last file, and when it exits.
 fn start(plan: &mut Plan, n: usize) -> anyhow::Result<()> {
     let peers = plan.peers(n);
@@ -254,7 +255,7 @@ fn start(plan: &mut Plan, n: usize) -> anyhow::Result<()> {
     }
     let bare = timed::middle(bare).map(ms);
     let at = |tool: usize, part: usize| timed::middle(found[tool][part].clone()).map_or(0.0, ms);
-    let names = ["S6 first", "S6 last", "S6 exit"];
+    let names = ["start first", "start last", "start exit"];
     let rows = names.into_iter().enumerate().map(|(part, scenario)| Row {
         scenario,
         n,

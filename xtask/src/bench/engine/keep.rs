@@ -1,5 +1,5 @@
-//! Benchmarks for a running agent: the time to repair a file (S7), the reaction time while a
-//! resource is busy (S8), and the cost when idle (S9).
+//! Benchmarks for a running agent: the time to repair a file, the reaction time while a
+//! resource is busy, and the cost when idle.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -96,7 +96,7 @@ pub(super) fn is_right(file: &Path, content: &str) -> bool {
     machine_limit::is_right(file, content.as_bytes())
 }
 
-/// Measures how soon the agent repairs a damaged file (scenario S7). A minimal program that only
+/// Measures how soon the agent repairs a damaged file. A minimal program that only
 /// repairs files serves as the baseline.
 pub(super) fn repair(
     agent: &Path,
@@ -108,7 +108,7 @@ pub(super) fn repair(
     let mut kept = Kept::start(agent, folder, n, "")?;
     let ours = damage(&kept.target, n, rounds)?;
     kept.agent.stop()?;
-    Ok(spread(["S7 p50", "S7 p99"], n, &ours, Some(&floor)))
+    Ok(spread(["repair p50", "repair p99"], n, &ours, Some(&floor)))
 }
 
 pub(super) fn spread(
@@ -133,7 +133,7 @@ pub(super) fn spread(
         .collect()
 }
 
-/// Scenario S8: measures two reaction times while one resource keeps the agent busy. One is the
+/// Measures two reaction times while one resource keeps the agent busy. One is the
 /// time to repair a damaged file. The other is the time to apply an edit of the graph file.
 pub(super) fn react(
     agent: &Path,
@@ -165,8 +165,8 @@ pub(super) fn react(
         edits.push(started.elapsed());
     }
     kept.agent.stop_now()?;
-    let mut rows = spread(["S8 repair p50", "S8 repair p99"], kept.n, &repairs, None);
-    rows.extend(spread(["S8 edit p50", "S8 edit p99"], n, &edits, None));
+    let mut rows = spread(["busy repair p50", "busy repair p99"], kept.n, &repairs, None);
+    rows.extend(spread(["busy edit p50", "busy edit p99"], n, &edits, None));
     Ok(rows)
 }
 
@@ -180,7 +180,7 @@ fn resting(agent: &Path, folder: &Path, n: usize) -> anyhow::Result<[f64; 2]> {
     Ok([memory, kept.graph_kib()?])
 }
 
-/// Measures the CPU time and memory that a converged, idle agent uses (scenario S9).
+/// Measures the CPU time and memory that a converged, idle agent uses.
 pub(super) fn idle(
     agent: &Path,
     folder: &Path,
@@ -209,15 +209,15 @@ pub(super) fn idle(
     let used = (after.cpu - before.cpu).as_millis();
     let (mib, each) = (after.memory_kib as f64 / 1024.0, more / (n - fewer) as f64);
     Ok(vec![
-        row("S9 wake-ups", "count", wakes, format!("in {over:?}, CPU {used} ms")),
-        row("S9 memory", "MiB", mib, "the whole process".to_owned()),
+        row("idle wake-ups", "count", wakes, format!("in {over:?}, CPU {used} ms")),
+        row("idle memory", "MiB", mib, "the whole process".to_owned()),
         row(
-            "S9 each",
+            "idle each",
             "KiB",
             each,
             format!("per file after the first {fewer}, not counting the YAML text"),
         ),
-        row("S9 instances", "count", after.inotify_instances as f64, "of inotify".to_owned()),
+        row("idle instances", "count", after.inotify_instances as f64, "of inotify".to_owned()),
     ])
 }
 

@@ -6,6 +6,7 @@
 //! creates a file.
 
 mod apply;
+mod instructions;
 mod keep;
 mod machine_limit;
 mod receive;
@@ -29,18 +30,19 @@ pub(super) struct Options {
     /// For `bench engine`: use smaller graphs and fewer rounds, to finish sooner
     #[arg(long)]
     quick: bool,
-    /// For `bench engine`: run only these scenarios, for example `S1,S7`
+    /// For `bench engine`: run only these rows, for example `apply,repair`
     ///
-    /// Scenarios:
-    ///   S1  first apply
-    ///   S2  a run that has nothing to change
-    ///   S3  chain of dependencies
-    ///   S4  fan-out and fan-in
-    ///   S5  random dependencies
-    ///   S6  start-up
-    ///   S7  file repair
-    ///   S8  reaction time while a resource is busy
-    ///   S9  idle agent
+    /// Rows:
+    ///   apply         first apply
+    ///   no-op         a run that has nothing to change
+    ///   instructions  the instructions of such a run on 5,000 files (needs valgrind)
+    ///   chain         chain of dependencies
+    ///   fan           fan-out and fan-in
+    ///   random        random dependencies
+    ///   start         start-up
+    ///   repair        file repair
+    ///   busy          reaction time while a resource is busy
+    ///   idle          idle agent
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "NAMES")]
     only: Vec<String>,
     /// For `bench engine`: graph sizes to measure, as numbers of resources [default:
@@ -62,8 +64,9 @@ pub(super) struct Options {
     pub(super) serve: Option<PathBuf>,
 }
 
-/// All scenarios.
-const SCENARIOS: [&str; 9] = ["S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S9"];
+/// The names that `--only` accepts.
+const ROWS: [&str; 10] =
+    ["apply", "no-op", "instructions", "chain", "fan", "random", "start", "repair", "busy", "idle"];
 /// The maximum number of rounds for the benchmarks in the module [`receive`]. Each round sends one
 /// new value to the agent.
 const ARRIVALS: u32 = 40;
@@ -87,8 +90,8 @@ struct Plan {
 }
 
 impl Plan {
-    fn wants(&self, scenario: &str) -> bool {
-        self.options.only.is_empty() || self.options.only.iter().any(|one| one == scenario)
+    fn wants(&self, row: &str) -> bool {
+        self.options.only.is_empty() || super::is_named(row, &self.options.only)
     }
 
     /// Creates a folder whose unique name starts with `name`.
@@ -124,9 +127,7 @@ impl Plan {
 
 /// Measures the chosen scenarios and prints the table.
 pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Result<ExitCode> {
-    for name in &options.only {
-        ensure!(SCENARIOS.contains(&name.as_str()), "no scenario `{name}`; choose from S1 to S9");
-    }
+    super::check_names(&ROWS, &options.only)?;
     ensure!(!options.sizes.contains(&0), "nothing can be measured with 0 resources");
     let (peers, missing) = if options.no_peers { Default::default() } else { tools::peers() };
     missing.iter().for_each(|line| eprintln!("{line}"));
@@ -146,6 +147,9 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
         notes: Vec::new(),
     };
     apply::measure(&mut plan)?;
+    if plan.wants("instructions") {
+        instructions::measure(&mut plan)?;
+    }
     measure_live(&mut plan)?;
     let tools: Vec<&str> = plan.peers.iter().map(|tool| tool.name).collect();
     table::lines(&plan.rows, &tools).iter().for_each(|line| println!("{line}"));
@@ -159,23 +163,23 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
 fn measure_live(plan: &mut Plan) -> anyhow::Result<()> {
     let agent = plan.ours.program.clone();
     for n in plan.sizes.clone() {
-        if plan.wants("S7") {
-            let rows = keep::repair(&agent, &plan.fresh("s7-")?, n, plan.rounds)?;
+        if plan.wants("repair") {
+            let rows = keep::repair(&agent, &plan.fresh("repair-")?, n, plan.rounds)?;
             plan.add(rows);
         }
-        if plan.wants("S8") {
-            let rows = keep::react(&agent, &plan.fresh("s8-")?, n, plan.rounds)?;
+        if plan.wants("busy") {
+            let rows = keep::react(&agent, &plan.fresh("busy-")?, n, plan.rounds)?;
             plan.add(rows);
             let rounds = plan.rounds.min(ARRIVALS);
-            let rows = receive::sent(&agent, &plan.fresh("s8-recv-")?, n, rounds)?;
+            let rows = receive::sent(&agent, &plan.fresh("busy-recv-")?, n, rounds)?;
             plan.add(rows);
             let etcd = super::etcd()?;
-            let rows = receive::exported(&agent, &etcd, &plan.fresh("s8-export-")?, n, rounds)?;
+            let rows = receive::exported(&agent, &etcd, &plan.fresh("busy-export-")?, n, rounds)?;
             plan.add(rows);
         }
-        if plan.wants("S9") {
+        if plan.wants("idle") {
             let over = if plan.options.quick { IDLE_QUICK } else { IDLE };
-            let rows = keep::idle(&agent, &plan.fresh("s9-")?, n, over)?;
+            let rows = keep::idle(&agent, &plan.fresh("idle-")?, n, over)?;
             plan.add(rows);
         }
     }

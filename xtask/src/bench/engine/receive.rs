@@ -1,5 +1,5 @@
 //! Measures how soon the agent writes a new value to a file while another resource is busy
-//! (`cargo xtask bench engine --only S8`). The value comes from a local resource or from another
+//! (`cargo xtask bench engine --only busy`). The value comes from a local resource or from another
 //! host's export. The measurement fails if the busy resource restarts.
 
 use std::fs;
@@ -130,7 +130,7 @@ pub(super) fn sent(
     let give = |text: &str| replace(&value, &format!("{text}\n"));
     let times = received.measure(&agent, rounds, give)?;
     agent.stop_now()?;
-    Ok(spread(["S8 recv p50", "S8 recv p99"], n, &times, None))
+    Ok(spread(["busy recv p50", "busy recv p99"], n, &times, None))
 }
 
 /// Measures how soon a collected file changes after another host exports a new value.
@@ -168,7 +168,7 @@ pub(super) fn exported(
     let times = received.measure(&collector, rounds, |text| exporter.graph(&export(text)))?;
     collector.stop_now()?;
     exporter.stop_now()?;
-    Ok(spread(["S8 export p50", "S8 export p99"], n, &times, None))
+    Ok(spread(["busy export p50", "busy export p99"], n, &times, None))
 }
 
 #[cfg(test)]

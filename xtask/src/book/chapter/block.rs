@@ -41,6 +41,8 @@ pub(crate) struct Block {
     pub(crate) at: At,
     /// The line indices of the opening and the closing fence.
     pub(crate) span: (usize, usize),
+    /// How the block is written.
+    pub(crate) frame: Frame,
     /// The language after the opening fence, such as `console`.
     pub(crate) language: String,
     /// The `id` attribute, which identifies the block's recorded output. The attribute is optional
@@ -54,6 +56,25 @@ pub(crate) struct Block {
     pub(crate) place: Place,
     /// The block's action.
     pub(crate) action: Action,
+}
+
+/// The fence of a block, and the text inside it.
+#[derive(Clone, Debug)]
+pub(crate) struct Frame {
+    /// The text before the opening fence. In a list, this is the indentation or the item's marker.
+    pub(crate) prefix: String,
+    /// The backticks or tildes of the opening fence.
+    pub(crate) mark: String,
+    /// The lines between the fences, without the block's indentation.
+    pub(crate) body: Vec<String>,
+}
+
+impl Frame {
+    /// Indents a line as far as the block. An empty line stays empty.
+    pub(crate) fn indented(&self, line: &str) -> String {
+        let width = if line.is_empty() { 0 } else { self.prefix.len() };
+        format!("{:width$}{line}", "")
+    }
 }
 
 /// Where a block runs.

@@ -7,6 +7,7 @@ pub(crate) mod pattern;
 pub(crate) mod source;
 #[cfg(test)]
 pub(crate) mod tests;
+mod unseen;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use sha2::{Digest, Sha256};
 
 use self::attributes::Attribute;
 use self::block::{
-    Action, Block, Capture, Chapter, Console, Fence, Mode, Place, Shown, Stderr, Step,
+    Action, Block, Capture, Chapter, Console, Fence, Frame, Mode, Place, Shown, Stderr, Step,
 };
 use self::header::Making;
 use self::pattern::{Match, Pattern};
@@ -37,7 +38,7 @@ pub(crate) fn chapter(name: &str, source: Source) -> Result<Chapter, Vec<Problem
     let text = source.text();
     let starts = line_starts(&text);
     let (mut blocks, mut fences) = (Vec::new(), Vec::new());
-    let mut problems = Vec::new();
+    let (mut problems, mut spans) = (Vec::new(), Vec::new());
     for (event, range) in Parser::new(&text).into_offset_iter() {
         let open = line_of(&starts, range.start);
         if let Event::Html(html) | Event::InlineHtml(html) = &event
@@ -50,11 +51,13 @@ pub(crate) fn chapter(name: &str, source: Source) -> Result<Chapter, Vec<Problem
         let Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(info))) = event else { continue };
         let close = line_of(&starts, range.end.saturating_sub(1).max(range.start));
         fences.push(Fence { at: source.at(open), digest: digest(&source.lines[open..=close]) });
+        spans.push((open, close));
         match block(&source, &info, open, close) {
             Ok(block) => blocks.extend(block),
             Err(more) => problems.extend(more),
         }
     }
+    problems.extend(unseen::problems(&source, &spans));
     problems.extend(whole(&header, &blocks));
     let name = name.to_owned();
     if problems.is_empty() {
@@ -143,24 +146,30 @@ fn block(
     let at = source.at(open);
     let language = info.split([' ', '{']).next().unwrap_or_default().to_owned();
     let Some(attributes) = attributes::parse(info, &at)? else {
-        if language == "console" {
+        if unseen::is_for_toolkit(info) {
             let text = "a console block needs `{node=h1 id=name}`, or `{norun reason=\"...\"}`";
             return Err(vec![Problem::new(at, text)]);
         }
         return Ok(None);
     };
     let one = |message: &str| Err(vec![Problem::new(at.clone(), message)]);
-    if !source.lines[open].starts_with(['`', '~']) {
-        return one("a block with attributes must start in the first column");
+    let (prefix, mark, _) = unseen::fence(&source.lines[open]).unwrap_or_default();
+    if !prefix.chars().all(|c| c.is_ascii_digit() || " -*+.)".contains(c)) {
+        return one("a block with attributes cannot be in a quotation, or be indented with tabs");
     }
-    let mark: String = source.lines[open].chars().take_while(|c| *c == '`' || *c == '~').collect();
-    if close <= open || !source.lines[close].starts_with(&mark) {
+    if close <= open || !source.lines[close].trim_start_matches(' ').starts_with(mark) {
         return one("the code block is not closed");
     }
     if source.at(close).file != at.file {
         return one("the code block ends in another file");
     }
-    Reader { source, at: &at, attributes, open, close, problems: Vec::new() }
+    let unindented = |line: &String| {
+        let spaces = line.len() - line.trim_start_matches(' ').len();
+        line[spaces.min(prefix.len())..].to_owned()
+    };
+    let body = source.lines[open + 1..close].iter().map(unindented).collect();
+    let frame = Frame { prefix: prefix.to_owned(), mark: mark.to_owned(), body };
+    Reader { source, at: &at, attributes, open, close, frame, problems: Vec::new() }
         .read(language)
         .map(Some)
 }
@@ -172,6 +181,7 @@ struct Reader<'a> {
     attributes: Vec<Attribute>,
     open: usize,
     close: usize,
+    frame: Frame,
     problems: Vec<Problem>,
 }
 
@@ -225,7 +235,8 @@ impl Reader<'_> {
         }
         let digest = digest(&self.source.lines[self.open..=self.close]);
         let span = (self.open, self.close);
-        Ok(Block { at: self.at.clone(), span, language, id, digest, hide, place, action })
+        let (at, frame) = (self.at.clone(), self.frame);
+        Ok(Block { at, span, frame, language, id, digest, hide, place, action })
     }
 
     fn wrong(&mut self, message: &str) {
@@ -303,7 +314,7 @@ impl Reader<'_> {
     }
 
     fn body(&self) -> &[String] {
-        &self.source.lines[self.open + 1..self.close]
+        &self.frame.body
     }
 
     fn file(&mut self, place: &Place) -> Action {

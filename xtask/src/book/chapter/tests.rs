@@ -42,6 +42,20 @@ fn console_block_is_parsed_with_all_its_parts() {
 }
 
 #[test]
+fn block_in_a_list_is_read_and_blessed_with_its_indentation() {
+    let text = "1. Greet:\n\n   ```console {node=h1 id=a}\n   $ echo hi\n    ho\n   ```\n";
+    let chapter = chapter(text).expect("good");
+    let Action::Console(console) = &chapter.blocks[0].action else { panic!("no console") };
+    assert_eq!(console.steps[0].command, "echo hi");
+    assert_eq!(console.steps[0].expected, [" ho"]);
+    let lines = ["hi", "", "```"].map(str::to_owned).to_vec();
+    let step = records::StepRecord { command: "echo hi".into(), lines, ..Default::default() };
+    let seen = records::compare::Seen { steps: vec![step], ..Default::default() };
+    let edits = records::bless::edits(&chapter, &[(0, seen)].into());
+    assert_eq!(edits[0].lines, ["   hi", "", "   {{re: ```}}"]);
+}
+
+#[test]
 fn exit_attribute_is_for_the_last_command() {
     let text = "```console {node=h1 id=x exit=any}\n$ false\n? 1\n$ true\n$ ls\nfile\n```\n";
     let chapter = chapter(text).expect("good");
@@ -103,7 +117,17 @@ fn every_mistake_is_reported_with_its_line() {
         (block("norun", "$ ls"), "`norun` needs `reason="),
         ("```console\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
         ("```console {node=h1 id=a}\n$ ls\n".into(), "c.md:2: the code block is not closed"),
-        ("- x\n  ```console {node=h1 id=a}\n  $ ls\n  ```\n".into(), "in the first column"),
+        ("> ```console {node=h1 id=a}\n> $ ls\n> ```\n".into(), "cannot be in a quotation"),
+        ("x\n\n    ```console {node=h1 id=a}\n    ```\n".into(), "c.md:4: Markdown does not read"),
+        ("x\n    ```console\n    $ ls\n    ```\n".into(), "c.md:3: Markdown does not read"),
+        (format!("<details>\n{}", block("node=h1 id=a", "$ ls")), "c.md:3: Markdown does not read"),
+        (format!("<!--\n{}-->", block("node=h1 id=a", "$ ls")), "c.md:3: Markdown does not read"),
+        (format!("```text\n{}", block("node=h1 id=a", "$ ls")), "c.md:3: this block is inside"),
+        (format!("~~~text\n{}", block("node=h1 id=a", "$ ls")), "c.md:3: this block is inside"),
+        ("```console,node=h1,id=a\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
+        ("```sh node=h1 id=a\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
+        ("```Console\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
+        ("- {{#include steps.md}}\n".into(), "c.md:2: `{{#include}}` of Markdown must stand"),
         ("```yaml {file=a.yaml}\nx: 1\n```\n".into(), "the body of a `file` block must be empty"),
         ("```yaml {file=a.yaml to=/x}\n```\n".into(), "`to` needs `node=`"),
         ("```yaml {file=../a.yaml}\n```\n".into(), "without `..`"),

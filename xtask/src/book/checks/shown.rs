@@ -44,7 +44,7 @@ pub(crate) fn differing(
     };
     let wanted: Vec<(&Block, Text)> = blocks()
         .flat_map(|block| {
-            let text = wanted(chapter, block, steps(block), files);
+            let text = wanted(block, steps(block), files);
             text.into_iter().chain(folded(block, files)).map(move |text| (block, text))
         })
         .collect();
@@ -94,7 +94,6 @@ fn unlike(wanted: &Text, there: &Text) -> Option<String> {
 
 /// The text that a page must show for a block. `None` for pictures and tables.
 fn wanted(
-    chapter: &Chapter,
     block: &Block,
     steps: &[StepRecord],
     files: &BTreeMap<String, FileRecord>,
@@ -118,7 +117,7 @@ fn wanted(
             let (place, text) = part(shown, files.get(&shown.path)?);
             return Some(Text { id: None, place, text });
         }
-        Action::NotRun(_) => chapter.source.lines[block.span.0 + 1..block.span.1].join("\n"),
+        Action::NotRun(_) => block.frame.body.join("\n"),
         Action::Topology { .. }
         | Action::Timeline { .. }
         | Action::Made { .. }
@@ -212,7 +211,7 @@ fn plain(html: &str) -> String {
     let text = TAG.replace_all(html, "");
     let text = text.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"");
     let text = text.replace("&#39;", "'").replace("&#x27;", "'").replace("&nbsp;", "\u{a0}");
-    text.replace("&amp;", "&")
+    text.replace("&#10;", "\n").replace("&amp;", "&")
 }
 
 #[cfg(test)]

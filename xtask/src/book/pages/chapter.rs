@@ -46,19 +46,20 @@ pub(crate) fn page(
         if let Some(block) = blocks.next_if(|block| block.span.0 == line) {
             line = block.span.1 + 1;
             if !block.hide {
-                text.push_str(&html(chapter, block, sources));
+                text.push_str(&in_place(block, &html(block, sources)));
                 continue;
             }
             // Hidden blocks share one collapsed section if only blank lines separate them.
             let mut steps = vec![block];
             while let Some(next) = blocks.next_if(|next| {
                 let between = &chapter.source.lines[line..next.span.0];
-                next.hide && between.iter().all(|line| line.trim().is_empty())
+                let is_sibling = next.frame.prefix == " ".repeat(block.frame.prefix.len());
+                next.hide && is_sibling && between.iter().all(|line| line.trim().is_empty())
             }) {
                 line = next.span.1 + 1;
                 steps.push(next);
             }
-            text.push_str(&hidden(&steps));
+            text.push_str(&in_place(block, &hidden(&steps)));
             continue;
         }
         let source = &chapter.source.lines[line];
@@ -70,6 +71,25 @@ pub(crate) fn page(
         line += 1;
     }
     Ok(text)
+}
+
+/// Indents the HTML of a block that is in a list, so that the list goes on after it. The text of a
+/// `<pre>` is put on one line, because indentation would show there.
+fn in_place(block: &Block, html: &str) -> String {
+    if block.frame.prefix.is_empty() {
+        return html.to_owned();
+    }
+    let (mut text, mut is_in_pre) = (block.frame.prefix.clone(), false);
+    for (number, line) in html.lines().enumerate() {
+        text.push_str(&if number == 0 || is_in_pre {
+            line.to_owned()
+        } else {
+            block.frame.indented(line)
+        });
+        is_in_pre = (is_in_pre || line.starts_with("<pre")) && !line.contains("</pre>");
+        text.push_str(if is_in_pre { "&#10;" } else { "\n" });
+    }
+    text
 }
 
 /// Renders a `provenance` block: tables with the details of the book's last full verification.
@@ -109,7 +129,7 @@ fn provenance_html(stamp: Option<&Stamp>) -> String {
     )
 }
 
-fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> String {
+fn html(block: &Block, sources: &Sources<'_>) -> String {
     let record = sources.record.blocks.iter().find(|one| Some(&one.id) == block.id.as_ref());
     let steps = record.map(|record| record.steps.as_slice()).unwrap_or_default();
     match &block.action {
@@ -139,7 +159,7 @@ fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> String {
         }
         Action::Provenance => provenance_html(sources.stamp),
         Action::NotRun(reason) => {
-            let body = &chapter.source.lines[block.span.0 + 1..block.span.1];
+            let body = &block.frame.body;
             let text = match block.language.as_str() {
                 "console" => commands(body.iter().map(String::as_str)),
                 _ => escape(&body.join("\n")),
@@ -281,4 +301,24 @@ fn file_html(block: &Block, shown: &Shown, files: &BTreeMap<String, FileRecord>)
         "{text}<details class=\"whole\"><summary>Show the whole file</summary>\n\n{whole}\
          </details>\n\n"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::book::chapter::tests::chapter;
+
+    #[test]
+    fn block_stays_inside_its_list_item() {
+        for start in ["1. Run:\n\n   ", "1. "] {
+            let text = format!("{start}```sh {{norun reason=x}}\n   a\n\n    b\n   ```\n");
+            let block = &chapter(&text).unwrap().blocks[0];
+            let html = in_place(block, &pre("", "h1", "sh", &block.frame.body.join("\n")));
+            let page = format!("{}{html}2. Done.\n", &start[..start.len() - 3]);
+            let mut shown = String::new();
+            pulldown_cmark::html::push_html(&mut shown, pulldown_cmark::Parser::new(&page));
+            assert_eq!((shown.matches("<ol").count(), shown.matches("<li>").count()), (1, 2));
+            assert!(shown.contains(">a&#10;&#10; b</code>"), "{shown}");
+        }
+    }
 }

@@ -43,11 +43,10 @@ pub(crate) fn edits(chapter: &Chapter, seen: &BTreeMap<usize, Seen>) -> Vec<Edit
                 continue;
             }
             let at = chapter.source.at(step.first);
-            let opening = &chapter.source.lines[block.span.0];
-            let mark = opening.trim_start_matches(['`', '~']);
-            let mark = &opening[..opening.len() - mark.len()];
+            let mark = &block.frame.mark;
             let frame = Frame { mark, commands: !matches!(console.mode, Mode::Stop { .. }) };
             let lines = quote::body(merged(console, step, &got.lines), frame);
+            let lines = lines.iter().map(|line| block.frame.indented(line)).collect();
             edits.push(Edit { at, remove: step.expected.len(), lines });
         }
     }

@@ -18,19 +18,9 @@ const RUNNER: &str = "1";
 /// The name of the cache file, in the folder for the book's generated files.
 const FILE: &str = "cache.json";
 
-/// An environment variable that identifies one run of `cargo xtask test`. The test run passes the
-/// variable to its `xtask` child processes, such as `book verify`.
-///
-/// `cargo xtask test` checks the projects in `examples/` first. Each example is also a chapter of
-/// the book. This variable lets `book verify` skip the examples that have just passed.
-pub(crate) const TEST_RUN: &str = "QUORATE_TEST_RUN";
-
 /// The results of chapters, by name.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Cache {
-    /// The run of `cargo xtask test` that wrote the file.
-    #[serde(default)]
-    test_run: Option<String>,
     chapters: BTreeMap<String, Known>,
 }
 
@@ -76,17 +66,13 @@ pub(crate) fn key(
 
 impl Cache {
     /// Reads the cache file, or returns an empty cache if that fails. CI must not rely on results
-    /// from earlier runs. So in CI, the file is used only if the current run of `cargo xtask test`
-    /// wrote it.
+    /// from earlier runs, so it always gets an empty cache.
     pub(crate) fn load(folder: &Path) -> Cache {
-        let test_run = std::env::var(TEST_RUN).ok();
-        let text = fs::read_to_string(folder.join(FILE)).unwrap_or_default();
-        let cache: Cache = serde_json::from_str(&text).unwrap_or_default();
-        let same = test_run.is_some() && cache.test_run == test_run;
-        if std::env::var_os("CI").is_some() && !same {
-            return Cache { test_run, ..Cache::default() };
+        if std::env::var_os("CI").is_some() {
+            return Cache::default();
         }
-        Cache { test_run, ..cache }
+        let text = fs::read_to_string(folder.join(FILE)).unwrap_or_default();
+        serde_json::from_str(&text).unwrap_or_default()
     }
 
     /// Returns the chapter's cached result, but only if that result was stored with the same `key`.

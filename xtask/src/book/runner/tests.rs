@@ -23,6 +23,8 @@ use crate::book::{records, runner};
 use crate::lab::Output;
 
 const RULES: &str = "[[rule]]\nname = 'id'\nregex = '(id-[0-9]+)'\nstem = 'ID'\nnumbered = true\n";
+static PARSED_RULES: std::sync::LazyLock<Rules> =
+    std::sync::LazyLock::new(|| Rules::parse(RULES).expect("good"));
 
 /// A search string and a list of prepared results. If a command contains the search string, the
 /// fake cluster returns the next result from the list. Each result holds an exit code and the
@@ -115,10 +117,9 @@ fn run_of<'a>(rules: &'a Rules, progress: &'a dyn Fn(&Block)) -> Run<'a> {
 }
 
 fn run(chapter: &Chapter, stage: &Fake) -> Outcome {
-    let rules = Rules::parse(RULES).expect("good");
     let ran = RefCell::new(Vec::new());
     let progress = |block: &Block| ran.borrow_mut().push(block.label());
-    let run = run_of(&rules, &progress);
+    let run = run_of(&PARSED_RULES, &progress);
     runner::chapter(chapter, stage, &run)
 }
 
@@ -218,8 +219,7 @@ fn hidden_stop_block_shows_no_empty_prompt() {
         .on("cat /tmp/.book/agent.out", &[(0, "ready")]);
     let seen = run(&chapter, &stage).seen;
     let record = bless::record(&chapter, &seen, &ChapterRecord::default(), &files());
-    let rules = Rules::parse(RULES).expect("good");
-    let sources = Sources { record: &record, files: &files(), rules: &rules, stamp: None };
+    let sources = Sources { record: &record, files: &files(), rules: &PARSED_RULES, stamp: None };
     let page = chapter::page(&chapter, &sources).expect("renders");
     let (_, hidden) = page.split_once("<details").expect("a hidden block");
     assert!(!hidden.contains('$'), "{hidden}");
@@ -324,8 +324,7 @@ fn outdated_record_is_reported_with_its_line() {
 fn the_page_shows_the_recorded_lines_and_no_pattern() {
     let chapter = good(&format!("# Title\n{BLESSED}"));
     let record = recorded(&chapter, "head <1> id-9\n\nx\nlast", &ChapterRecord::default());
-    let rules = Rules::parse(RULES).expect("good");
-    let sources = Sources { record: &record, files: &files(), rules: &rules, stamp: None };
+    let sources = Sources { record: &record, files: &files(), rules: &PARSED_RULES, stamp: None };
     let page = chapter::page(&chapter, &sources).expect("renders");
     assert!(!page.contains("[..]") && !page.contains("\n...\n"), "{page}");
     let start = page.find("<code").and_then(|at| page[at..].find('>').map(|end| at + end + 1));
@@ -353,8 +352,7 @@ fn generated_output_is_recorded_and_shown() {
     let record = bless::record(&chapter, &outcome.seen, &ChapterRecord::default(), &files());
     assert_eq!(record.blocks[0].steps[0].lines, ["as\ttext\t"]);
     assert_eq!(record.blocks[1].steps[0].lines, ["<svg>10.91.1.11</svg>"]);
-    let rules = Rules::parse(RULES).expect("good");
-    let sources = Sources { record: &record, files: &files(), rules: &rules, stamp: None };
+    let sources = Sources { record: &record, files: &files(), rules: &PARSED_RULES, stamp: None };
     let page = chapter::page(&chapter, &sources).expect("renders");
     for part in ["<code>as</code>", "data:image/svg+xml;base64,"] {
         assert!(page.contains(part), "{part} is not in {page}");
@@ -444,9 +442,8 @@ fn run_continues_after_the_unchanged_blocks() {
     let stage = Fake::default()
         .on("one", &[(0, "the member is id-4")])
         .on("two", &[(0, "of the members id-4 is before id-9")]);
-    let rules = Rules::parse(RULES).expect("good");
     let progress = |_: &Block| {};
-    let run = run_of(&rules, &progress);
+    let run = run_of(&PARSED_RULES, &progress);
     let mut left = Vec::new();
     runner::resume(&good(&text("none")), &stage, &run, &mut left);
     assert_eq!(left.len(), 2);
@@ -467,8 +464,7 @@ fn earlier_blocks_run_without_a_comparison() {
     let stage = Fake::default()
         .on("one", &[(1, "no: the member is id-4")])
         .on("two", &[(0, "id-4 is lost")]);
-    let rules = Rules::parse(RULES).expect("good");
-    let run = Run { blocks: 1..2, ..run_of(&rules, &|_| {}) };
+    let run = Run { blocks: 1..2, ..run_of(&PARSED_RULES, &|_| {}) };
     let outcome = runner::chapter(&chapter, &stage, &run);
     let report = reports(&outcome.drifts);
     assert!(report.contains("block b") && report.contains("+ [ID1] is lost"), "{report}");
@@ -502,10 +498,9 @@ fn standard_error_is_shown_separately_on_request() {
 #[test]
 fn provenance_page_shows_the_last_full_run() {
     let chapter = good("# How\n```table {provenance}\n```\n");
-    let rules = Rules::parse(RULES).expect("good");
     let files = BTreeMap::new();
     let record = bless::record(&chapter, &BTreeMap::new(), &ChapterRecord::default(), &files);
-    let sources = Sources { record: &record, files: &files, rules: &rules, stamp: None };
+    let sources = Sources { record: &record, files: &files, rules: &PARSED_RULES, stamp: None };
     let page = chapter::page(&chapter, &sources).expect("renders");
     assert!(page.contains("not checked again"), "{page}");
     let one = |name: &str, value: &str| BTreeMap::from([(name.to_owned(), value.to_owned())]);
@@ -542,8 +537,7 @@ fn first_bless_captures_from_unexpected_output() {
          ```console {node=h1 id=c capture='NONE:no (.*)'}\n$ three\n```\n",
     );
     let stage = Fake::default().on("one", &[(0, "the word 5.1")]).on("three", &[(0, "some")]);
-    let rules = Rules::parse(RULES).expect("good");
-    let run = Run { keep_going: true, ..run_of(&rules, &|_| {}) };
+    let run = Run { keep_going: true, ..run_of(&PARSED_RULES, &|_| {}) };
     let outcome = runner::chapter(&chapter, &stage, &run);
     let noted = stage.noted.lock().expect("not poisoned").clone();
     assert!(noted.iter().any(|text| text.ends_with("two 5.1")), "{noted:?}");

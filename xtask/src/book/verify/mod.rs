@@ -37,6 +37,9 @@ pub(crate) struct Options {
     /// Run only this chapter or example; may be given several times
     #[arg(long, value_name = "NAME")]
     pub(crate) chapter: Vec<String>,
+    /// Do not run this chapter or example; may be given several times
+    #[arg(long, value_name = "NAME")]
+    pub(crate) skip: Vec<String>,
     /// Run a chapter or example up to and including this code block. `cargo xtask book list` shows
     /// the IDs of the blocks
     #[arg(long, value_name = "ID")]
@@ -111,7 +114,7 @@ impl Played {
 /// Selects the pages to run according to the options. Unknown names are errors.
 pub(crate) fn chosen(pages: &[Page], options: &Options) -> anyhow::Result<Vec<Page>> {
     let names: Vec<&str> = pages.iter().map(|page| page.chapter.name.as_str()).collect();
-    for name in &options.chapter {
+    for name in options.chapter.iter().chain(&options.skip) {
         if !names.contains(&name.as_str()) {
             return Err(unknown("chapter", name, &names));
         }
@@ -127,7 +130,7 @@ pub(crate) fn chosen(pages: &[Page], options: &Options) -> anyhow::Result<Vec<Pa
     }
     let wanted = |page: &&Page| {
         let chapter = options.chapter.is_empty() || options.chapter.contains(&page.chapter.name);
-        chapter && named().all(|id| has(page, id))
+        chapter && !options.skip.contains(&page.chapter.name) && named().all(|id| has(page, id))
     };
     let chosen: Vec<Page> = pages.iter().filter(wanted).cloned().collect();
     let home = |id| Some((id, &pages.iter().find(|page| has(page, id))?.chapter.name));
@@ -211,10 +214,10 @@ pub(crate) fn verify(
         good = false;
     }
     if full && whole && here {
-        let wrong = overall(library, pages, &all, &memory)?;
+        let wrong = overall(library, &all, &memory)?;
         wrong.iter().for_each(|wrong| eprintln!("error: {wrong}"));
         good &= wrong.is_empty();
-        if good && memory.passed == 0 {
+        if good && memory.passed == 0 && options.skip.is_empty() {
             let stamp = stamp.into_inner().unwrap_or_else(PoisonError::into_inner);
             provenance::finish(library, stamp, all.iter().map(Played::parts))?;
         }
@@ -250,12 +253,7 @@ fn rounds(
 /// Checks the book as a whole. Each redaction rule that applies to all chapters must have matched
 /// some output. The book must also meet its size requirements. For example, it must have enough
 /// code blocks that run commands.
-fn overall(
-    library: &Library,
-    pages: &[Page],
-    all: &[Played],
-    memory: &Memory,
-) -> anyhow::Result<Vec<String>> {
+fn overall(library: &Library, all: &[Played], memory: &Memory) -> anyhow::Result<Vec<String>> {
     let fired: BTreeSet<&String> =
         all.iter().flat_map(|one| &one.outcome.fired).chain(&memory.fired).collect();
     let mut wrong = Vec::new();
@@ -266,6 +264,7 @@ fn overall(
             format!("redaction rule `{name}` matched nothing; remove it or limit its scope")
         }));
     }
+    let pages = library.pages()?;
     let chapters: Vec<_> = pages.iter().map(|page| &page.chapter).collect();
     let bounds = if library.is_own() { size::OURS } else { size::ANY };
     wrong.extend(size::missed(&chapters, &bounds));
@@ -600,13 +599,25 @@ mod tests {
     use super::*;
     use crate::book::chapter::tests::chapter;
 
+    fn page(name: &str) -> Page {
+        let text = format!("```console {{node=h1 id={name}-block}}\n$ one\n1\n```\n");
+        let chapter = Chapter { name: name.to_owned(), ..chapter(&text).unwrap() };
+        Page { path: format!("{name}.md"), chapter }
+    }
+
+    #[test]
+    fn skipped_chapter_must_exist_and_is_not_chosen() {
+        let without = |name: &str| {
+            let options = Options { skip: vec![name.to_owned()], ..Options::default() };
+            let pages = chosen(&[page("a"), page("b")], &options).ok()?;
+            Some(pages.into_iter().map(|page| page.path).collect::<Vec<_>>())
+        };
+        assert_eq!(without("a"), Some(vec!["b.md".to_owned()]));
+        assert_eq!(without("c"), None);
+    }
+
     #[test]
     fn block_of_another_chapter_is_an_error() {
-        let page = |name: &str| {
-            let text = format!("```console {{node=h1 id={name}-block}}\n$ one\n1\n```\n");
-            let chapter = Chapter { name: name.to_owned(), ..chapter(&text).unwrap() };
-            Page { path: format!("{name}.md"), chapter }
-        };
         let choose = |chapter: &[&str], from_block: Option<&str>| {
             let options = Options {
                 chapter: chapter.iter().map(|&name| name.to_owned()).collect(),

@@ -1,0 +1,283 @@
+//! Checks a deploy or a rollback before it is stored. The check covers the hosts that get their
+//! graph from deploys. It compiles the graph of each such host, and computes what would change.
+
+mod describe;
+mod parts;
+mod warnings;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io::IsTerminal as _;
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use self::parts::{Part, Parts};
+pub(super) use self::warnings::host_named;
+use super::show;
+use super::site::{Known, read_directory};
+use super::source::Source;
+use crate::cli::site::CommandError;
+use crate::deploy::preview::{self, HostPreview, Inputs, Programs, ResourceChange, Scene};
+use crate::deploy::progress::grouped;
+use crate::deploy::{Changes, Deploys};
+use crate::diag::{self, Diagnostic};
+use crate::ident::{HostName, shown_up_to};
+use crate::matching::ThisHost;
+use crate::store::Store;
+
+/// The maximum length of a problem with an export, in characters. It can quote another host.
+const PROBLEM_MAX: usize = 400;
+
+/// A mistake that prevents a deploy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Mistake {
+    hosts: Vec<String>,
+    file: String,
+    line: usize,
+    column: usize,
+    message: String,
+    help: Option<String>,
+}
+
+/// The result of a check.
+#[derive(Default)]
+pub(super) struct Checked {
+    /// The hosts that the checked deploy or rollback is meant for.
+    pub(super) hosts: Vec<HostName>,
+    pub(super) mistakes: Vec<Mistake>,
+    /// The mistakes as text for a terminal.
+    pub(super) report: String,
+    /// The warnings as text for a terminal.
+    pub(super) warnings: String,
+    /// Filled for [`Depth::Changes`].
+    pub(super) changes: BTreeMap<HostName, Vec<ResourceChange>>,
+    /// What each host tries by taking the deploy. Filled for [`Depth::Steps`].
+    pub(super) tries: BTreeMap<HostName, Changes>,
+    /// The deploys whose files are damaged.
+    pub(super) damaged: BTreeSet<u64>,
+    inputs: Inputs,
+}
+
+/// A change to check: a new deploy or a rollback.
+pub(super) struct Change<'a> {
+    pub(super) after: &'a Deploys,
+    /// The new deploy, which is not in the store yet: its deploy number and its files.
+    pub(super) new: Option<(u64, &'a Source)>,
+    pub(super) depth: Depth,
+}
+
+/// What a check computes. Only a comparison needs the files of the previous deploys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    Mistakes,
+    /// Also compares the graphs, for the user.
+    Changes,
+    /// Also compares the graphs, to select the hosts of each step. The comparison ignores the
+    /// deploy `begun`, which is an unfinished rollout of the same files.
+    Steps {
+        begun: Option<u64>,
+    },
+}
+
+/// The deploys of a host before and after the change.
+struct Switch {
+    before: Option<u64>,
+    after: Option<u64>,
+    /// Whether the change gives the host another deploy.
+    is_target: bool,
+}
+
+/// Checks a deploy or rollback, by compiling the graph that each host would run afterwards.
+///
+/// An old deploy never makes the check fail: the new one may be its correction.
+pub(super) async fn check(
+    store: &dyn Store,
+    known: &Known,
+    change: Change<'_>,
+) -> Result<Checked, CommandError> {
+    let follows = known.hosts.iter().filter(|(_, host)| host.follows());
+    let hosts: Vec<HostName> = follows.map(|(host, _)| host.clone()).collect();
+    let switches = hosts.iter().map(|host| (host, switch(known, &change, host)));
+    let switches: BTreeMap<&HostName, Switch> = switches.collect();
+    let new = change.new.map(|(id, source)| (id, Parts::of(source.directory.clone(), &hosts)));
+    let mut deploys: BTreeMap<u64, Parts> = new.into_iter().collect();
+    let needed = |(host, switch): (&&HostName, &Switch)| {
+        let gets_none = change.new.is_some_and(|(_, new)| new.directory.graph_file(host).is_none());
+        [switch.before.filter(|_| gets_none || change.depth != Depth::Mistakes), switch.after]
+    };
+    let (mut unreadable, mut damaged) = (String::new(), BTreeSet::new());
+    for id in switches.iter().flat_map(needed).flatten().collect::<BTreeSet<u64>>() {
+        if deploys.contains_key(&id) {
+            continue;
+        }
+        match read_directory(store, &known.deploys, id).await? {
+            Ok(directory) => drop(deploys.insert(id, Parts::of(directory, &hosts))),
+            Err(why) => {
+                unreadable += &format!("warning: cannot compare with deploy {id}: {why}\n");
+                damaged.insert(id);
+            }
+        }
+    }
+    let mut checked = compare(known, &change, &switches, &deploys);
+    checked.warnings.insert_str(0, &unreadable);
+    Ok(Checked { damaged, ..checked })
+}
+
+fn switch(known: &Known, change: &Change<'_>, name: &HostName) -> Switch {
+    let (host, assigned) = (&known.hosts[name], |all: &Deploys| Some(all.of_host(name)?.0));
+    let is_target = assigned(change.after) != assigned(&known.deploys);
+    // The store may have another deploy under the number of a lost one.
+    let lost = host.lost_deploy(&known.deploys);
+    let has = host.has(name, &known.deploys).filter(|id| Some(*id) != lost);
+    let before = match change.depth {
+        Depth::Steps { begun: Some(id) } if is_target && has == Some(id) => {
+            assigned(&known.deploys.without(&[id]))
+        }
+        _ => has,
+    };
+    Switch { before, after: if is_target { assigned(change.after) } else { has }, is_target }
+}
+
+fn compare(
+    known: &Known,
+    change: &Change<'_>,
+    switches: &BTreeMap<&HostName, Switch>,
+    deploys: &BTreeMap<u64, Parts>,
+) -> Checked {
+    let part = |id: Option<u64>, host| deploys.get(&id?)?.of_host(host);
+    let program = |id, host| part(id, host).and_then(|it| it.program.clone()).unwrap_or_default();
+    let (site, exports) = (known.site.clone(), known.exports.clone());
+    let inputs = deploys.values().flat_map(|parts| parts.inputs.clone()).collect();
+    let mut scene = Scene { site, exports, inputs, hosts: BTreeMap::new() };
+    let (mut checked, mut found) = (Checked::default(), Findings::default());
+    let mut emptied = Vec::new();
+    for (&host, &Switch { before, after, is_target }) in switches {
+        if is_target || change.new.is_none() {
+            checked.hosts.push(host.clone());
+        }
+        // Without the host's files, the preview uses the exports that the host has published.
+        if after.is_some_and(|id| !deploys.contains_key(&id)) {
+            continue;
+        }
+        let programs = Programs { before: program(before, host), after: program(after, host) };
+        scene.hosts.insert(host.clone(), programs);
+        let Some(parts) = after.and_then(|id| deploys.get(&id)).filter(|_| is_target) else {
+            continue;
+        };
+        let me = ThisHost { labels: known.site.labels(host), ..ThisHost::new(host.clone()) };
+        match parts.of_host(host) {
+            Some(part) => {
+                found.add(host, part, part.findings.iter().chain(&parts.review(part, &me)))
+            }
+            None => emptied.extend(part(before, host).map(|_| host.clone())),
+        }
+    }
+    let results = match change.depth {
+        Depth::Changes => preview::changes(&scene),
+        Depth::Mistakes | Depth::Steps { .. } => preview::problems(&scene),
+    };
+    let (mut problems, mut today) = (Vec::new(), None);
+    for (host, result) in results {
+        let Switch { after, is_target, .. } = switches[&host];
+        match (result, deploys.get(&after.unwrap_or_default()).and_then(|it| it.of_host(&host))) {
+            (Ok(HostPreview { changes, problems: texts }), _) => {
+                problems.extend(texts.into_iter().map(|text| (host.to_string(), text)));
+                checked.changes.insert(host, changes);
+            }
+            // Another host's errors count only if the new exports cause them.
+            (Err(_), _) if !is_target && fails_today(&mut today, &scene, switches, &host) => {}
+            (Err(mistakes), Some(part)) => {
+                // A missing input file would otherwise be reported twice.
+                let is_known = |one: &&Diagnostic| {
+                    part.findings.iter().any(|other| other.is_error() && other.span == one.span)
+                };
+                found.add(&host, part, mistakes.iter().filter(|one| !is_known(one)));
+            }
+            (Err(_), None) => {}
+        }
+    }
+    if matches!(change.depth, Depth::Steps { .. }) {
+        checked.tries = preview::own_changes(&scene);
+    }
+    (checked.mistakes, checked.report) = found.report(Diagnostic::is_error);
+    if let Some((id, source)) = change.new {
+        checked.warnings = found.report(|one| !one.is_error()).1;
+        checked.warnings += &warnings::of(&deploys[&id], &source.private, known);
+        if !emptied.is_empty() {
+            checked.warnings += &format!(
+                "warning: the directory has no graph file for {}; such a host stops managing its \
+                 resources, and withdraws its exports\n",
+                show::names(&emptied)
+            );
+        }
+    }
+    for (hosts, problem) in grouped(problems) {
+        checked.warnings +=
+            &format!("warning: on {hosts}: {}\n", shown_up_to(&problem, PROBLEM_MAX));
+    }
+    Checked { inputs: scene.inputs, ..checked }
+}
+
+/// Whether the graph of a host that keeps its deploy has errors without the change. `cache` keeps
+/// the hosts for which this is so.
+fn fails_today(
+    cache: &mut Option<BTreeSet<HostName>>,
+    scene: &Scene,
+    switches: &BTreeMap<&HostName, Switch>,
+    host: &HostName,
+) -> bool {
+    let failing = cache.get_or_insert_with(|| {
+        let mut today = scene.clone();
+        today.hosts.retain(|host, _| !switches[host].is_target);
+        let results = preview::problems(&today).into_iter();
+        results.filter_map(|(host, result)| result.is_err().then_some(host)).collect()
+    });
+    failing.contains(host)
+}
+
+/// The errors and warnings found so far. Each one is listed once, with all hosts that it affects.
+#[derive(Default)]
+struct Findings {
+    all: Vec<(Mistake, Diagnostic, Arc<str>)>,
+    /// Maps the file, line, column and message of each mistake to its index in `all`.
+    places: HashMap<(String, usize, usize, String), usize>,
+}
+
+impl Findings {
+    fn add<'a>(
+        &mut self,
+        host: &HostName,
+        part: &Part,
+        found: impl Iterator<Item = &'a Diagnostic>,
+    ) {
+        for one in found {
+            let (line, column, name) = (one.span.line, one.span.column, host.to_string());
+            let key = (part.name.clone(), line, column, one.message.clone());
+            if let Some((known, ..)) = self.places.get(&key).and_then(|at| self.all.get_mut(*at)) {
+                if known.hosts.last() != Some(&name) {
+                    known.hosts.push(name);
+                }
+                continue;
+            }
+            self.places.insert(key, self.all.len());
+            let (file, message, help) = (part.name.clone(), one.message.clone(), one.help.clone());
+            let mistake = Mistake { hosts: vec![name], file, line, column, message, help };
+            self.all.push((mistake, one.clone(), Arc::clone(&part.text)));
+        }
+    }
+
+    /// Returns the chosen findings, and a report to print on a terminal. Adjacent findings share
+    /// one section of the report if they are in the same file and affect the same hosts.
+    fn report(&self, is_chosen: impl Fn(&Diagnostic) -> bool) -> (Vec<Mistake>, String) {
+        let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+        let mut report = String::new();
+        let all: Vec<_> = self.all.iter().filter(|(_, one, _)| is_chosen(one)).collect();
+        for some in all.chunk_by(|(a, ..), (b, ..)| (&a.file, &a.hosts) == (&b.file, &b.hosts)) {
+            let Some((first, _, text)) = some.first() else { continue };
+            let found: Vec<Diagnostic> = some.iter().map(|(_, one, _)| one.clone()).collect();
+            report.push_str(&diag::render(&first.file, text, &found, colour));
+            report.push_str(&format!("  for {}\n", first.hosts.join(", ")));
+        }
+        (all.into_iter().map(|(mistake, ..)| mistake.clone()).collect(), report)
+    }
+}

@@ -1,0 +1,92 @@
+//! `quorate deploy get` writes the files of a stored deploy to a new directory.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use super::connection::Connected;
+use super::site::{read_deploys, read_directory};
+use super::source::shown_path;
+use super::{Answer, failed, show};
+use crate::agent::tell;
+use crate::cli::site::CommandError;
+use crate::deploy::Directory;
+use crate::deploy::contents::is_repository;
+
+/// Linux's limit on the length of a file name, in bytes.
+const NAME_BYTES_MAX: usize = 255;
+
+pub(super) async fn run(id: u64, path: &Path, json: bool, connected: &Connected) -> Answer {
+    let store = &*connected.store;
+    let files = read_directory(store, &read_deploys(store).await?, id).await?;
+    let files = files.map_err(|why| failed(format!("deploy {id}: {why}")))?;
+    let skipped = write(&files, path)?;
+    for (path, why) in &skipped {
+        tell(format_args!("warning: skipped {}: {why}\n", shown_path(path)));
+    }
+    let skipped: Vec<&str> = skipped.into_iter().map(|(path, _)| path).collect();
+    let text = match (json, skipped.len()) {
+        (true, _) => show::document(&serde_json::json!({"v": 1, "deploy": id, "skipped": skipped})),
+        (false, 0) => format!("deploy {id}  {files} written to {}\n", path.display()),
+        (false, count) => {
+            format!("deploy {id}  {files} written to {}, except for {count}\n", path.display())
+        }
+    };
+    Ok((text, 0))
+}
+
+/// Writes the files, and returns those that it skipped, each with the reason. Whoever stored the
+/// deploy chose the names.
+fn write<'a>(
+    files: &'a Directory,
+    path: &Path,
+) -> Result<Vec<(&'a str, &'static str)>, CommandError> {
+    let unwritable = |at: &Path, why: &std::io::Error| {
+        failed(format!("cannot write {}: {why}", shown_path(&at.display().to_string())))
+    };
+    let is_free = fs::read_dir(path).map_or(!path.exists(), |mut found| found.next().is_none());
+    if !is_free {
+        let shown = path.display();
+        return Err(failed(format!("{shown} exists and is not empty; choose a new directory")));
+    }
+    let mut skipped = Vec::new();
+    for below in files.paths() {
+        if below.split('/').any(is_repository) {
+            skipped.push((below, "version control data can run commands on this machine"));
+            continue;
+        }
+        if below.split('/').any(|name| name.len() > NAME_BYTES_MAX) {
+            skipped.push((below, "the name is too long for a file"));
+            continue;
+        }
+        let at = path.join(below);
+        let folder = at.parent().unwrap_or(path);
+        fs::create_dir_all(folder).map_err(|why| unwritable(folder, &why))?;
+        let bytes = files.read(below).unwrap_or_default();
+        fs::write(&at, bytes).map_err(|why| unwritable(&at, &why))?;
+        if files.is_executable(below) {
+            let mode = fs::Permissions::from_mode(0o755);
+            fs::set_permissions(&at, mode).map_err(|why| unwritable(&at, &why))?;
+        }
+    }
+    Ok(skipped)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::deploy::SourceFile;
+
+    #[test]
+    fn repository_data_and_impossible_names_are_skipped() {
+        let long = "n".repeat(300);
+        let paths = [".git/config", "a/.GIT/hooks/post-checkout", "a/.gitignore", &long];
+        let file = |path: &str| SourceFile { path: path.into(), executable: false, bytes: vec![] };
+        let files = Directory::new(paths.map(file).into()).unwrap();
+        let home = tempfile::tempdir().unwrap();
+        let skipped = write(&files, home.path()).ok().unwrap();
+        let skipped: Vec<&str> = skipped.into_iter().map(|(path, _)| path).collect();
+        assert_eq!(skipped, [paths[0], paths[1], &long]);
+        assert!(home.path().join("a/.gitignore").exists() && !home.path().join(".git").exists());
+    }
+}

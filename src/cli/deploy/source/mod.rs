@@ -1,0 +1,154 @@
+//! Reads the directory to deploy. `walk` lists its entries, with the patterns from `ignores` and
+//! the facts from `git`. This file then reads the contents.
+
+mod git;
+mod ignores;
+mod walk;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use self::git::Tracked;
+pub(super) use self::git::{checkout, lacks};
+use self::walk::{Entry, Listing};
+use super::{NOTHING_DEPLOYED, failed};
+use crate::cli::site::CommandError;
+use crate::deploy::contents::{Gap, Unwanted};
+use crate::deploy::{BYTES_MAX, Directory, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits};
+use crate::ident::{HostName, counted, shown_up_to};
+
+/// How many paths one message names. Nobody reads more.
+const NAMED_MAX: usize = 200;
+
+/// The files to deploy.
+pub(super) struct Source {
+    pub(super) directory: Directory,
+    /// The files that other users cannot read on this machine.
+    pub(super) private: BTreeSet<String>,
+}
+
+/// Reads a directory, or a single graph file. `notes` gets the lines for the user about entries
+/// that are left out or doubtful, also if the result is an error.
+pub(super) fn read<'a>(
+    path: &Path,
+    hosts: impl Iterator<Item = &'a HostName>,
+    allow_incomplete: bool,
+    notes: &mut String,
+) -> Result<Source, CommandError> {
+    let about = fs::metadata(path).map_err(|why| unreadable(path, &why))?;
+    if !about.is_dir() {
+        check_limits([(SITE_FILE, about.len().max(1))].into_iter()).map_err(failed)?;
+        let bytes = content(path).map_err(|why| unreadable(path, &why))?;
+        let file = SourceFile { path: SITE_FILE.to_owned(), executable: false, bytes };
+        let directory = Directory::new(vec![file]).map_err(failed)?;
+        return Ok(Source { directory, private: BTreeSet::new() });
+    }
+    let root = path.canonicalize().map_err(|why| unreadable(path, &why))?;
+    let listing = Listing::of(root.clone(), hosts);
+    notes.push_str(&left_out(&listing));
+    let sizes = listing.entries.iter().filter_map(|(path, entry)| match entry {
+        Entry::File { size, .. } => Some((path.as_str(), *size)),
+        _ => None,
+    });
+    let mut rejected = listing.rejected.clone();
+    // The files of an oversized directory are never loaded.
+    if let Err(why) = check_limits(sizes) {
+        let others = rejection(&rejected).map(|it| format!("{}\nerror: ", it.sentence));
+        return Err(failed(format!("{}{why}", others.unwrap_or_default())));
+    }
+    let (mut files, mut private) = (Vec::new(), BTreeSet::new());
+    for (path, entry) in &listing.entries {
+        let gap = match entry {
+            Entry::File { real, mode, .. } => {
+                let bytes = content(&root.join(real)).unwrap_or_else(|why| {
+                    rejected.insert(path.clone(), format!("cannot read it: {why}"));
+                    Vec::new()
+                });
+                let gap = match listing.index.get(real) {
+                    Some(Tracked::Conflict) => Some(Gap::Conflict),
+                    tracked => Gap::of_content(&bytes, tracked == Some(&Tracked::Link)),
+                };
+                let mut folders = real.match_indices('/').map(|(at, _)| &real[..at]);
+                if mode & 0o004 == 0 || folders.any(|folder| listing.closed.contains(folder)) {
+                    private.insert(path.clone());
+                }
+                files.push(SourceFile { path: path.clone(), executable: mode & 0o100 != 0, bytes });
+                gap
+            }
+            Entry::Gap(gap) => Some(*gap),
+            Entry::Link(_) => None,
+        };
+        match gap {
+            Some(gap) if !allow_incomplete && listing.uses().needs(path) => {
+                rejected.insert(path.clone(), format!("it {gap}, or pass --allow-incomplete"));
+            }
+            Some(gap) => notes.push_str(&format!("warning: {} {gap}\n", shown_path(path))),
+            None => {}
+        }
+    }
+    rejection(&rejected).map_or(Ok(()), Err)?;
+    Ok(Source { directory: Directory::new(files).map_err(failed)?, private })
+}
+
+/// Reads at most one byte more than a deploy may have. A pipe has no size to check beforehand.
+fn content(path: &Path) -> io::Result<Vec<u8>> {
+    let file = File::open(path)?;
+    let size = file.metadata()?.len().min(BYTES_MAX as u64);
+    let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or_default());
+    file.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn left_out(listing: &Listing) -> String {
+    let mut groups: BTreeMap<Unwanted, Vec<&String>> = BTreeMap::new();
+    listing.left_out.iter().for_each(|(path, why)| groups.entry(*why).or_default().push(path));
+    let line = |(why, all): (Unwanted, Vec<&String>)| format!("left out  {} ({why})\n", paths(all));
+    let mut lines: String = groups.into_iter().map(line).collect();
+    if !listing.ignored.is_empty() {
+        lines.push_str(&format!(
+            "warning: deploying {} that git ignores, as part of a directory that a resource uses: \
+             {}; to leave a file out, list it in .quorateignore\n",
+            counted(listing.ignored.len(), "file"),
+            paths(&listing.ignored)
+        ));
+    }
+    lines
+}
+
+fn rejection(rejected: &BTreeMap<String, String>) -> Option<CommandError> {
+    let line = |(path, why): (&String, &String)| format!("{}: {why}", shown_path(path));
+    match &rejected.iter().map(line).collect::<Vec<_>>()[..] {
+        [] => None,
+        [one] => Some(failed(format!("cannot deploy {one}"))),
+        all => Some(failed(format!(
+            "cannot deploy {} entries{NOTHING_DEPLOYED}\n  {}",
+            all.len(),
+            all.join("\n  ")
+        ))),
+    }
+}
+
+/// Prepares a path of a deploy for a terminal.
+pub(super) fn shown_path(path: &str) -> String {
+    shown_up_to(path, PATH_BYTES_MAX)
+}
+
+/// Lists paths of a deploy for a terminal.
+pub(super) fn paths<T: AsRef<str>>(all: impl IntoIterator<Item = T>) -> String {
+    let mut all = all.into_iter();
+    let named = all.by_ref().take(NAMED_MAX).map(|path| shown_path(path.as_ref()));
+    let named = named.collect::<Vec<_>>().join(", ");
+    match all.count() {
+        0 => named,
+        more => format!("{named}, and {more} more"),
+    }
+}
+
+fn unreadable(path: &Path, why: &io::Error) -> CommandError {
+    failed(format!("cannot read {}: {why}", shown_path(&path.display().to_string())))
+}
+
+#[cfg(test)]
+mod tests;

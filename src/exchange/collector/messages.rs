@@ -1,0 +1,122 @@
+//! The collector's messages, and how they affect the agent's health.
+
+use super::outcome::{HeldExport, ReasonCode};
+
+/// A message for the user about a rule or an export.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Message {
+    /// The complete text, which starts with the code. It is the first field, so that messages are
+    /// sorted by it.
+    text: String,
+    degrades: bool,
+    /// See [`HeldExport::template_failure`].
+    template_failure: Option<String>,
+}
+
+/// How a list of messages affects the agent's health and its report about a deploy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Problems {
+    /// The number of messages that degrade the health.
+    pub count: usize,
+    /// The resources whose templates failed. The error texts could contain secrets, so the list
+    /// omits them.
+    pub template_failures: Vec<String>,
+}
+
+impl Message {
+    /// Creates a message that consists of `code` and `text`.
+    pub(super) fn new(code: ReasonCode, text: &str) -> Self {
+        Message {
+            text: format!("{code} {text}"),
+            degrades: code.degrades(),
+            template_failure: None,
+        }
+    }
+
+    /// Reports that this host cannot read the export policy. Other messages with this code report
+    /// an export that is excluded on purpose, but this one degrades the health.
+    pub(super) fn unreadable_policy(why: &str) -> Self {
+        let text = format!(
+            "this host collects nothing new, because it cannot read the export policy: {why}"
+        );
+        Message { degrades: true, ..Message::new(ReasonCode::Xc14, &text) }
+    }
+
+    /// Reports an export that is not applied.
+    pub(super) fn of(held: &HeldExport) -> Self {
+        Message {
+            text: held.message.clone(),
+            degrades: held.code.degrades(),
+            template_failure: held.template_failure.clone(),
+        }
+    }
+}
+
+/// Returns the texts of the messages, and the problems that they report.
+pub(super) fn split(messages: Vec<Message>) -> (Vec<String>, Problems) {
+    let mut texts = Vec::with_capacity(messages.len());
+    let mut problems = Problems::default();
+    for Message { text, degrades, template_failure } in messages {
+        texts.push(text);
+        problems.count += usize::from(degrades);
+        problems.template_failures.extend(template_failure);
+    }
+    (texts, problems)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::exchange::collector::tests::run;
+    use crate::exchange::{Address, Content, DEFAULT_CHANNEL, Export};
+    use crate::ident::HostName;
+    use crate::spec::{Fields, HostSelector};
+
+    #[test]
+    fn collection_names_the_exports_whose_templates_failed() {
+        let graph = "graph: site
+collect:
+- {rule: r, kind: file, within: /srv/, set: {path: '/srv/{{ labels.role }}'}}
+";
+        let program = crate::yaml::parse(graph).0.unwrap();
+        let export = |name: &str, content| {
+            let address = Address {
+                channel: DEFAULT_CHANNEL.to_owned(),
+                kind: "file".to_owned(),
+                from: HostName::parse("web1").unwrap(),
+                name: name.to_owned(),
+            };
+            let (labels, to) = (BTreeMap::new(), HostSelector::everybody());
+            Arc::new(Export { address, content, revision: 1, labels, to })
+        };
+        let exports = [
+            export("a", Content::Fields(Fields::new())),
+            export("b", Content::Broken("torn".to_owned())),
+        ];
+        let me = HostName::parse("lb1").unwrap();
+        let found = run(&exports, &program.collect, &me, &program, &[]);
+        let template_failures = vec!["file[a] from web1".to_owned()];
+        assert_eq!(found.problems, Problems { count: 2, template_failures }, "{found:?}");
+    }
+
+    #[test]
+    fn only_unexpectedly_missing_exports_degrade_health() {
+        for (message, count) in [
+            (Message::new(ReasonCode::Xc01, "conflict"), 1),
+            (Message::new(ReasonCode::Xc08, "too few exports"), 1),
+            (Message::new(ReasonCode::Xc10, "invalid rule"), 1),
+            (Message::unreadable_policy("no JSON"), 1),
+            (Message::new(ReasonCode::Xc02, "local resource"), 0),
+            (Message::new(ReasonCode::Xc11, "different patterns"), 0),
+            (Message::new(ReasonCode::Xc12, "unknown kind"), 0),
+            (Message::new(ReasonCode::Xc13, "encrypted for other hosts"), 0),
+            (Message::new(ReasonCode::Xc14, "excluded"), 0),
+        ] {
+            let (texts, problems) = split(vec![message]);
+            assert_eq!(problems.count, count, "{texts:?}");
+        }
+    }
+}

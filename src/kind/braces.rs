@@ -1,0 +1,126 @@
+//! Warns about `{{ me.… }}` in a place that is no template. The text would stay as it is.
+
+use super::{FieldError, Kind};
+use crate::ident::ResourceId;
+use crate::spec::{Export, Fields, Value};
+
+const NOT_REPLACED: &str = "`{{ me.… }}` is not replaced in";
+
+/// Adds a warning for each such place in a resource that this host applies.
+pub(super) fn in_local(kind: &Kind, id: &ResourceId, fields: &Fields, found: &mut Vec<FieldError>) {
+    each_place(kind, id, fields, |field| {
+        let help = match field {
+            Some("content") if kind.name == "file" => {
+                "move the text to a file, and name that file in `template`"
+            }
+            _ => "declare the resource for each host, and select the host with `hosts`",
+        };
+        let message = format!("{NOT_REPLACED} {} of a local resource", named(field));
+        found.push(FieldError { field, message, help: Some(help.to_owned()) });
+    });
+}
+
+/// Adds a warning for each such place in an export, unless [`in_local`] covers it.
+pub(super) fn in_export(
+    kind: &Kind,
+    id: &ResourceId,
+    fields: &Fields,
+    export: &Export,
+    found: &mut Vec<FieldError>,
+) {
+    if export.terms.labels.values().any(|text| has_variable(text)) {
+        let message = format!("{NOT_REPLACED} the `labels` of an export");
+        let help = "a collect rule can read `host` and `host_labels` instead";
+        found.push(FieldError { field: None, message, help: Some(help.to_owned()) });
+    }
+    if export.hidden {
+        each_place(kind, id, fields, |field| {
+            let key = if field.is_some() { "set" } else { "as" };
+            let message = format!("{NOT_REPLACED} {} of an export", named(field));
+            let help = Some(format!("move the text to `export.{key}`"));
+            found.push(FieldError { field, message, help });
+        });
+    }
+}
+
+/// Calls `report` with each field that contains a variable, and with `None` if the name does.
+fn each_place(
+    kind: &Kind,
+    id: &ResourceId,
+    fields: &Fields,
+    mut report: impl FnMut(Option<&'static str>),
+) {
+    if has_variable(id.name()) {
+        report(None);
+    }
+    for (name, _) in fields.iter().filter(|(_, value)| contains_variable(value)) {
+        report(kind.fields.iter().map(|field| field.name).find(|own| *own == name));
+    }
+}
+
+fn named(field: Option<&str>) -> String {
+    field.map_or_else(|| "the name".to_owned(), |field| format!("the `{field}`"))
+}
+
+fn contains_variable(value: &Value) -> bool {
+    match value {
+        Value::Str(text) => has_variable(text),
+        Value::List(items) => items.iter().any(contains_variable),
+        Value::Map(entries) => entries.values().any(contains_variable),
+        Value::Bool(_) | Value::Int(_) => false,
+    }
+}
+
+/// Whether a `{{ … }}` starts with a variable of quorate. Any other `{{ … }}` may be template
+/// syntax for another program.
+fn has_variable(text: &str) -> bool {
+    text.as_bytes().contains(&b'{')
+        && text.split("{{").skip(1).any(|inside| {
+            let inside = inside.trim_start_matches('-').trim_start();
+            ["me.host", "me.labels", "me.facts", "me["].iter().any(|name| inside.starts_with(name))
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    fn warnings(resource: &str) -> Vec<String> {
+        let (program, found) = crate::yaml::parse(&format!("graph: g\nresources: {resource}\n"));
+        assert!(program.is_some(), "{found:?}");
+        found.into_iter().map(|found| found.message).collect()
+    }
+
+    #[test]
+    fn variable_outside_a_template_gets_a_warning() {
+        for (resource, place) in [
+            ("{file: [{name: '/{{ me.host }}', content: x}]}", "the name of a local resource"),
+            ("{file: [{name: a, path: '/{{me.host}}', content: x}]}", "`path` of a local resource"),
+            (
+                "{exec: [{name: a, cmd: /a, args: ['{{- me.host }}']}]}",
+                "`args` of a local resource",
+            ),
+            (
+                "{exec: [{name: a, cmd: /a, env: {A: '{{ me.host }}'}}]}",
+                "`env` of a local resource",
+            ),
+            ("{kv: [{name: '@@a', value: '{{ me.labels.a }}'}]}", "`value` of an export"),
+            (
+                "{noop: [{name: a, export: {labels: {a: '{{ me.host }}'}}}]}",
+                "`labels` of an export",
+            ),
+        ] {
+            let found = warnings(resource);
+            assert!(found.len() == 1 && found[0].ends_with(place), "{resource}: {found:?}");
+        }
+        let none = Vec::<String>::new();
+        assert_eq!(warnings("{exec: [{name: a, cmd: /a, args: ['{{ .Name }}']}]}"), none);
+        assert_eq!(warnings("{kv: [{name: a, export: {set: {value: '{{ me.host }}'}}}]}"), none);
+    }
+
+    #[test]
+    fn exported_password_gets_a_warning() {
+        for name in ["name: '@@a'", "name: a, export: true"] {
+            let found = warnings(&format!("{{password: [{{{name}}}]}}"));
+            assert!(found.len() == 1 && found[0].contains("makes its own"), "{found:?}");
+        }
+    }
+}

@@ -1,0 +1,433 @@
+//! Finds mistakes in a compiled template without evaluating it. The type of each expression follows
+//! from the variables of the scope: for example, every label is a text.
+
+use super::mismatch;
+use super::parse::{Expr, Line, Op, Part};
+use crate::diag;
+use crate::matching::{AtLine, CompileError, Finding, Scope};
+use crate::spec::Value;
+
+const ME: &[&str] = &["facts", "host", "labels"];
+const EXPORT: &[&str] = &["channel", "fields", "host", "host_labels", "kind", "labels", "name"];
+const LOOP: &[&str] = &["first", "index", "index0", "last", "length"];
+
+/// The most that is known about a value before the evaluation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Type {
+    Unknown,
+    /// The expression never has a value.
+    Undefined,
+    /// A boolean. It has a known value only if it tests whether an undefined name is defined.
+    Bool(Option<bool>),
+    Int,
+    Text,
+    List(Box<Type>),
+    /// A map from texts to texts.
+    Labels,
+    /// A map with exactly these keys.
+    Record(&'static [&'static str]),
+}
+
+impl Type {
+    fn of(value: &Value) -> Type {
+        match value {
+            Value::Bool(_) => Type::Bool(None),
+            Value::Int(_) => Type::Int,
+            Value::Str(_) => Type::Text,
+            Value::List(items) => {
+                let item = items.iter().map(Type::of).reduce(Type::either);
+                Type::List(Box::new(item.unwrap_or(Type::Unknown)))
+            }
+            Value::Map(_) => Type::Unknown,
+        }
+    }
+
+    /// The type of a variable, or of a key in a [`Type::Record`].
+    fn of_name(name: &str) -> Type {
+        match name {
+            "me" => Type::Record(ME),
+            "exports" => Type::List(Box::new(Type::Record(EXPORT))),
+            "labels" | "host_labels" => Type::Labels,
+            // Hosts have no facts.
+            "facts" => Type::Record(&[]),
+            "fields" => Type::Unknown,
+            "first" | "last" => Type::Bool(None),
+            "index" | "index0" | "length" => Type::Int,
+            _ => Type::Text,
+        }
+    }
+
+    fn either(self, other: Type) -> Type {
+        if self == other { self } else { Type::Unknown }
+    }
+
+    /// The type of the items that a loop over this value gets.
+    fn item(self) -> Type {
+        match self {
+            Type::List(item) => *item,
+            Type::Labels | Type::Record(_) => Type::Text,
+            _ => Type::Unknown,
+        }
+    }
+
+    /// The name of a scalar type, for messages.
+    fn scalar(&self) -> Option<&'static str> {
+        match self {
+            Type::Bool(_) => Some("true or false"),
+            Type::Int => Some("a number"),
+            Type::Text => Some("a string"),
+            _ => None,
+        }
+    }
+
+    fn truth(&self) -> Option<bool> {
+        if let Type::Bool(truth) = self { *truth } else { None }
+    }
+}
+
+/// Returns all findings, in the order of their lines.
+pub(in crate::matching) fn findings(parts: &[Line], scope: Scope) -> Vec<Finding> {
+    let mut found = Lint::run(parts, scope).found;
+    found.sort();
+    found.dedup();
+    found
+}
+
+/// Returns the first unknown variable that no `default` or `is defined` guards.
+pub(super) fn unknown_variable(parts: &[Line], scope: Scope) -> Option<AtLine<CompileError>> {
+    Lint::run(parts, scope).unknown
+}
+
+/// Whether the result may depend on the host.
+pub(in crate::matching) fn reads_me(parts: &[Line]) -> bool {
+    Lint::run(parts, Scope::Host).reads_me
+}
+
+#[derive(Default)]
+struct Lint<'t> {
+    /// The variables. If a name appears more than once, its last entry counts.
+    names: Vec<(&'t str, Type)>,
+    line: usize,
+    /// Whether the current expression is the operand of `default` or `is defined`.
+    is_guarded: bool,
+    /// Counts the tests for names that are never defined.
+    guards: usize,
+    /// Whether the template is one `{{ … }}`, whose result can be a list or a map.
+    is_value: bool,
+    reads_me: bool,
+    found: Vec<Finding>,
+    unknown: Option<AtLine<CompileError>>,
+}
+
+impl<'t> Lint<'t> {
+    fn run(parts: &'t [Line], scope: Scope) -> Self {
+        let names = scope.names().iter().map(|name| (*name, Type::of_name(name))).collect();
+        let is_value = matches!(parts, [(_, Part::Put(_))]);
+        let mut lint = Lint { names, is_value, ..Lint::default() };
+        lint.parts(parts);
+        lint
+    }
+
+    fn report(&mut self, always_fails: bool, message: impl Into<String>) {
+        self.found.push(Finding { line: self.line, message: message.into(), always_fails });
+    }
+
+    fn parts(&mut self, parts: &'t [Line]) {
+        for (line, part) in parts {
+            self.line = *line;
+            match part {
+                Part::Text(_) => {}
+                Part::Put(expr) => {
+                    let value = self.expr(expr);
+                    if matches!(value, Type::List(_) | Type::Labels | Type::Record(_))
+                        && !self.is_value
+                    {
+                        self.report(true, "a list or a map needs `| join` or `| tojson`");
+                    }
+                }
+                Part::Set(name, expr) => {
+                    let value = self.expr(expr);
+                    self.names.push((name, value));
+                }
+                Part::If(test, then, none) => {
+                    let ((_, skips), outer) = (self.condition(test), self.names.len());
+                    let mut set = Vec::new();
+                    for (branch, is_skipped) in [then, none].into_iter().zip(skips) {
+                        self.branch(is_skipped, |lint| lint.parts(branch));
+                        set.extend(self.names.drain(outer..).map(|(name, _)| name));
+                    }
+                    self.names.extend(set.into_iter().map(|name| (name, Type::Unknown)));
+                }
+                Part::For(all) => {
+                    let (guards, outer) = (self.guards, self.names.len());
+                    let item = self.expr(&all.list).item();
+                    self.names.push((&all.name, item));
+                    if let Some(filter) = &all.filter {
+                        self.expr(filter);
+                    }
+                    self.names.push(("loop", Type::Record(LOOP)));
+                    self.branch(self.guards > guards, |lint| lint.parts(&all.body));
+                    self.names.truncate(outer);
+                    self.parts(&all.none);
+                    self.names[outer..].iter_mut().for_each(|(_, value)| *value = Type::Unknown);
+                }
+            }
+        }
+    }
+
+    /// Checks a condition. Also returns whether it may guard its branch for true, and its branch
+    /// for false.
+    fn condition(&mut self, test: &'t Expr) -> (Type, [bool; 2]) {
+        let guards = self.guards;
+        let value = self.expr(test);
+        let skips = value.truth().map_or([self.guards > guards; 2], |truth| [!truth, truth]);
+        (value, skips)
+    }
+
+    /// Checks a branch. If a test for an undefined name keeps the evaluation out of the branch,
+    /// its findings are dropped.
+    fn branch<T>(&mut self, is_skipped: bool, check: impl FnOnce(&mut Self) -> T) -> T {
+        let (count, was_known) = (self.found.len(), self.unknown.is_none());
+        let result = check(self);
+        if is_skipped {
+            self.found.truncate(count);
+            self.unknown.take_if(|_| was_known);
+        }
+        result
+    }
+
+    /// The type of an expression whose value is needed.
+    fn expr(&mut self, expr: &'t Expr) -> Type {
+        match self.operand(expr) {
+            Type::Undefined if !self.is_guarded => Type::Unknown,
+            // `if me.facts` and `'os' in me.facts` are guards too.
+            Type::Record(keys @ []) => {
+                self.guards += 1;
+                Type::Record(keys)
+            }
+            other => other,
+        }
+    }
+
+    fn guarded(&mut self, expr: &'t Expr) -> Type {
+        let before = std::mem::replace(&mut self.is_guarded, true);
+        let value = self.operand(expr);
+        self.is_guarded = before;
+        value
+    }
+
+    fn operand(&mut self, expr: &'t Expr) -> Type {
+        match expr {
+            Expr::Is(value) => Type::of(value),
+            Expr::Name(name) => self.name(name),
+            Expr::Item(of) => self.item(expr, of),
+            Expr::Not(of) => Type::Bool(self.expr(of).truth().map(|truth| !truth)),
+            Expr::If(of) => {
+                let [test, then, none] = &**of;
+                let (_, skips) = self.condition(test);
+                let then = self.branch(skips[0], |lint| lint.expr(then));
+                then.either(self.branch(skips[1], |lint| lint.expr(none)))
+            }
+            Expr::Both(op @ (Op::And | Op::Or), of) => {
+                let (left, skips) = self.condition(&of[0]);
+                let decides = left.truth() == Some(*op == Op::Or);
+                let right = self.branch(skips[usize::from(*op == Op::Or)], |it| it.expr(&of[1]));
+                if decides { left } else { left.either(right) }
+            }
+            Expr::Both(op, of) => self.both(*op, of),
+            Expr::Defined(of) => Type::Bool((self.guarded(of) == Type::Undefined).then_some(false)),
+            Expr::Default(of) => match self.with_fallback(of) {
+                (Type::Undefined, _, Expr::Is(Value::Bool(truth))) => Type::Bool(Some(*truth)),
+                (Type::Undefined, fallback, _) => fallback,
+                // `me.labels.port | default(80)` is a text whenever the label is set.
+                (Type::Text, ..) => Type::Text,
+                (value, fallback, _) => value.either(fallback),
+            },
+            Expr::Pipe(pipe, of, given) => {
+                let of = self.expr(of);
+                given.iter().flatten().for_each(|argument| drop(self.expr(argument)));
+                match pipe.name {
+                    _ if of == Type::Undefined => of,
+                    "bool" => Type::Bool(None),
+                    "int" if given.iter().any(Option::is_some) => Type::Unknown,
+                    "int" | "length" => Type::Int,
+                    "first" | "last" => of.item(),
+                    "map" => Type::List(Box::new(Type::Unknown)),
+                    "rejectattr" | "selectattr" | "sort" | "unique" => {
+                        Type::List(Box::new(of.item()))
+                    }
+                    _ => Type::Text,
+                }
+            }
+        }
+    }
+
+    /// The types of a value and of its fallback. The fallback cannot fail while the value exists.
+    fn with_fallback(&mut self, [value, fallback]: &'t [Expr; 2]) -> (Type, Type, &'t Expr) {
+        let (value, count) = (self.guarded(value), self.found.len());
+        let other = self.expr(fallback);
+        for found in &mut self.found[count..] {
+            found.always_fails &= value == Type::Undefined;
+        }
+        (value, other, fallback)
+    }
+
+    fn name(&mut self, name: &str) -> Type {
+        self.reads_me |= name == "me";
+        if let Some((_, value)) = self.names.iter().rev().find(|(own, _)| *own == name) {
+            return value.clone();
+        }
+        if !self.is_guarded && self.unknown.is_none() {
+            let error = CompileError::UnknownVariable(name.to_owned());
+            self.unknown = Some(AtLine { line: self.line, error });
+        }
+        let known: Vec<&str> = self.names.iter().map(|(name, _)| *name).collect();
+        self.undefined(name, diag::nearest(name, known))
+    }
+
+    fn undefined(&mut self, path: &str, meant: Option<&str>) -> Type {
+        self.guards += usize::from(self.is_guarded);
+        let state = if self.is_guarded { "never defined" } else { "undefined" };
+        let hint = meant.map(|name| format!("; did you mean `{name}`?")).unwrap_or_default();
+        self.report(!self.is_guarded, format!("{path} is {state}{hint}"));
+        Type::Undefined
+    }
+
+    fn item(&mut self, whole: &Expr, [of, key]: &'t [Expr; 2]) -> Type {
+        let value = self.expr(of);
+        self.expr(key);
+        let is_negative = matches!(key, Expr::Both(Op::Minus, sides)
+            if matches!(**sides, [Expr::Is(Value::Int(0)), Expr::Is(Value::Int(1..))]));
+        if is_negative || matches!(key, Expr::Is(Value::Int(..0))) {
+            self.report(false, "a negative index is undefined, unlike in Jinja; use `| last`");
+            return Type::Unknown;
+        }
+        match (value, key) {
+            (Type::Undefined, _) => Type::Undefined,
+            (Type::Record(keys), Expr::Is(Value::Str(key))) if keys.contains(&key.as_str()) => {
+                Type::of_name(key)
+            }
+            (Type::Record(keys), Expr::Is(Value::Str(key))) => {
+                self.undefined(&whole.to_string(), diag::nearest(key, keys.iter().copied()))
+            }
+            (Type::Bool(_) | Type::Int | Type::Text, _)
+            | (Type::List(_), Expr::Is(Value::Str(_))) => self.undefined(&whole.to_string(), None),
+            (Type::Labels, _) => Type::Text,
+            (Type::List(item), _) => *item,
+            (Type::Unknown | Type::Record(_), _) => Type::Unknown,
+        }
+    }
+
+    fn both(&mut self, op: Op, sides: &'t [Expr; 2]) -> Type {
+        let (left, right) = (self.expr(&sides[0]), self.expr(&sides[1]));
+        let is_defaulted = sides.iter().any(|side| matches!(side, Expr::Default(_)));
+        let (op, right) = match (op, right) {
+            (Op::In, Type::List(item)) => (Op::Equal, *item),
+            other => other,
+        };
+        let has = |wanted: &Type| left == *wanted || right == *wanted;
+        let convert = if has(&Type::Int) { "`| int`" } else { "`| bool`" };
+        let is_number =
+            |side: &Expr| matches!(side, Expr::Is(Value::Str(text)) if text.parse::<i64>().is_ok());
+        let is_sum = matches!(op, Op::Plus | Op::Minus | Op::Times | Op::Over | Op::Rest);
+        match (op, left.scalar().zip(right.scalar())) {
+            (_, None) => {}
+            (Op::Equal, Some((a, b))) if a != b => self.report(
+                false,
+                format!("{a} never equals {b}; labels are strings, so convert with {convert}"),
+            ),
+            (Op::Less, _) if left == right && sides.iter().any(is_number) => self.report(
+                false,
+                "strings are ordered by their characters, so \"9\" is above \"10\"; use `| int`",
+            ),
+            (Op::Less, _) if left == right && left.scalar() != Type::Bool(None).scalar() => {}
+            (_, Some((a, b))) if (is_sum || op == Op::Less) && (&left, &right) != INTS => {
+                let help = match op {
+                    Op::Plus if left == right => "; join strings with `~`",
+                    _ if has(&Type::Text) => "; convert a string with `| int`",
+                    _ => "",
+                };
+                // A default of another type makes the operation work while the value is missing.
+                self.report(!is_defaulted, mismatch(a, b) + help);
+            }
+            _ => {}
+        }
+        match op {
+            Op::Join => Type::Text,
+            _ if is_sum => Type::Int,
+            _ => Type::Bool(None),
+        }
+    }
+}
+
+const INTS: (&Type, &Type) = (&Type::Int, &Type::Int);
+
+#[cfg(test)]
+mod tests {
+    use crate::matching::{Scope, Template};
+
+    /// Returns each finding as `error: …` or `warning: …`.
+    fn found(source: &str) -> Vec<String> {
+        let template = match Template::new(source, Scope::Gather) {
+            Ok(template) => template,
+            Err(why) => return vec![format!("invalid: {why}")],
+        };
+        let findings = template.findings(Scope::Gather).into_iter();
+        let level = |fails| if fails { "error" } else { "warning" };
+        findings.map(|found| format!("{}: {}", level(found.always_fails), found.message)).collect()
+    }
+
+    #[test]
+    fn each_mistake_has_one_finding() {
+        for (source, wanted) in [
+            ("{{ nosuch }}", "invalid: unknown variable nosuch"),
+            ("{{ nosuch | upper }}", "invalid: unknown variable nosuch"),
+            ("{% if a is not defined %}{{ a }}{% endif %}", "invalid: unknown variable a"),
+            ("{{ me.lables.a }}", "error: me.lables is undefined; did you mean `labels`?"),
+            ("{{ me.facts.ip }}", "error: me.facts.ip is undefined"),
+            ("{{ me.host.short }}", "error: me.host.short is undefined"),
+            ("{% set m = me %}{{ m.name }}", "error: m.name is undefined"),
+            ("{% for e in exports %}{{ e.ip }}{% endfor %}", "error: e.ip is undefined"),
+            ("{% for e in exports %}{{ loop.revindex }}{% endfor %}", "error: loop.revindex is"),
+            ("{{ nosuch | default(1) }}", "warning: nosuch is never defined"),
+            ("{{ me.ip.v4 | upper | default(1) }}", "warning: me.ip is never defined"),
+            ("{% if a is defined %}{{ a.b }}{% endif %}", "warning: a is never defined"),
+            ("{{ me.a if me.a is defined else 1 }}", "warning: me.a is never defined"),
+            ("{{ a is defined and a == 1 }}", "warning: a is never defined"),
+            ("{% if a | default(false) %}{{ a }}{% endif %}", "warning: a is never defined"),
+            ("{{ me.labels.tls == false }}", "warning: a string never equals true or false"),
+            ("{{ 80 != me.labels['port'] }}", "warning: a number never equals a string"),
+            ("{{ me.labels.port in [80, 443] }}", "warning: a string never equals a number"),
+            ("{{ me.labels.port | default(80) == 80 }}", "warning: a string never equals"),
+            ("{{ me.labels.cores > '4' }}", "warning: strings are ordered"),
+            ("{{ me.labels.cores > 4 }}", "error: this comparison or calculation"),
+            ("{{ me.labels.cores | default(1) * 2 }}", "warning: this comparison or calculation"),
+            ("{% if me.host and a is defined %}{{ a }}{% endif %}", "warning: a is never"),
+            ("{{ me.a if me.a | default('') != '' else 1 }}", "warning: me.a is never"),
+            ("{% for x in me.a | default([]) %}{{ me.a }}{% endfor %}", "warning: me.a is never"),
+            ("{{ me.labels.a | default(me.a) }}", "warning: me.a is undefined"),
+            ("a {{ me.labels }}", "error: a list or a map needs"),
+            ("{{ exports[-1].host }}", "warning: a negative index"),
+        ] {
+            let found = found(source);
+            assert!(found.len() == 1 && found[0].starts_with(wanted), "{source}: {found:?}");
+        }
+    }
+
+    #[test]
+    fn correct_templates_have_no_findings() {
+        for source in [
+            "{{ me.labels.a | default(8) }} {{ me.labels.b | int > 4 }} {{ me.host < 'm' }}",
+            "{% for e in exports | sort(attribute='host') if e.labels.a == '1' %}{{ e.fields.b.c \
+             }}{{ loop.index + 1 }}{% endfor %}",
+            "{% for key in me.labels %}{{ me.labels[key] ~ 1 }}{% endfor %}",
+            "{% if me.host == 'a' %}{% set n = 1 %}{% else %}{% set n = 'x' %}{% endif %}{{ n == 1 \
+             }}",
+            "{% if 'os' in me.facts %}{{ me.facts.os }}{% endif %}",
+            "{{ me.labels }}",
+            "{{ 'role' in me.labels }} {{ me.host in ['a'] }} {{ (exports | first).host }}",
+        ] {
+            assert_eq!(found(source), Vec::<String>::new(), "{source}");
+        }
+    }
+}

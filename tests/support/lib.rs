@@ -1,0 +1,48 @@
+//! Shared code for the test programs. It starts agents, and reads their visible results: files,
+//! output, exit codes and the status.
+//!
+//! A [`Site`] is the folder of one standalone agent. A [`host::Host`] adds a name and ports, so
+//! that its agent can be part of a cluster. Both start an [`Agent`]. A host can also run the
+//! cluster code inside the test process ([`in_process`]).
+
+mod agent;
+pub mod authority;
+pub mod etcd;
+pub mod host;
+pub mod in_process;
+pub mod process;
+mod program;
+mod site;
+mod wait;
+pub mod writer;
+
+pub use quorate::agent::status::{Role, State, Status};
+
+pub use self::agent::{Agent, StatusExt};
+pub use self::program::{PROGRAM, Said, WITH_FAULTS, quorate};
+pub use self::site::Site;
+pub use self::wait::{DEADLINE, assert_within, timed, wait_for, wait_with};
+
+/// Whether the whole text matches the pattern, in which `*` stands for anything.
+pub fn fits(text: &str, pattern: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let Some(mut rest) = parts.next().and_then(|first| text.strip_prefix(first)) else {
+        return false;
+    };
+    let mut last = "";
+    for part in parts {
+        let Some(at) = rest.find(part) else { return false };
+        rest = &rest[at + part.len()..];
+        last = part;
+    }
+    rest.is_empty() || (pattern.contains('*') && text.ends_with(last))
+}
+
+/// Ends a test that this machine cannot run. `cargo xtask test` reports the test as skipped.
+/// `cargo test` has no such result, so there the function returns, and the test must return too.
+pub fn skip(reason: &str) {
+    eprintln!("{reason}");
+    if std::env::var_os("XTASK_TEST_PROGRAM").is_some() {
+        std::process::exit(77);
+    }
+}

@@ -1,0 +1,89 @@
+//! The folder of one agent.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use crate::program::profile_directory;
+use crate::{Agent, PROGRAM, Said};
+
+/// A folder for one test, with a state directory in it.
+pub struct Site {
+    folder: tempfile::TempDir,
+}
+
+impl Site {
+    /// Creates an empty folder.
+    #[expect(clippy::new_without_default, reason = "a default should not create a folder")]
+    pub fn new() -> Self {
+        Site { folder: tempfile::tempdir().expect("a temporary folder") }
+    }
+
+    /// Creates an empty folder outside `/tmp`. The agent watches the parent folders of its files.
+    /// If it watched `/tmp`, it would wake up whenever another program creates a file there.
+    pub fn apart() -> Self {
+        let folder = tempfile::tempdir_in(profile_directory().with_file_name("tmp"));
+        Site { folder: folder.expect("a temporary folder") }
+    }
+
+    /// The folder.
+    pub fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// The state directory.
+    pub fn state(&self) -> PathBuf {
+        self.path("state")
+    }
+
+    /// The path of a file in the folder.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// Writes a file; `DIR` in the text becomes the folder's path.
+    pub fn write(&self, name: &str, text: &str) -> PathBuf {
+        let path = self.path(name);
+        // Write a temporary file and rename it, so that a reader never sees a partial file.
+        let draft = self.path(&format!(".{name}.new"));
+        std::fs::write(&draft, self.fill(text)).expect("a file");
+        std::fs::rename(&draft, &path).expect("a rename");
+        path
+    }
+
+    /// The text with `DIR` replaced by the folder's path.
+    pub fn fill(&self, text: &str) -> String {
+        text.replace("DIR", &self.folder.path().display().to_string())
+    }
+
+    /// The content of a file, if it exists.
+    pub fn read(&self, name: &str) -> Option<String> {
+        std::fs::read_to_string(self.path(name)).ok()
+    }
+
+    /// Starts the agent `h1` with `words` as further arguments.
+    pub fn agent(&self, words: &[&str]) -> Agent {
+        self.agent_with(None, words)
+    }
+
+    /// Like `agent`, but can set one more environment variable.
+    pub fn agent_with(&self, variable: Option<(&str, &str)>, words: &[&str]) -> Agent {
+        let mut command = PROGRAM.command();
+        command.args(["run", "--hostname", "h1", "--prefix"]).arg(self.state());
+        command.args(words.iter().map(|word| self.fill(word)));
+        command.envs(variable.map(|(name, value)| (name, self.fill(value))));
+        self.spawn(command)
+    }
+
+    /// Starts a command as the agent of this folder. Each start gets a log file of its own.
+    pub fn spawn(&self, command: Command) -> Agent {
+        static RUNS: AtomicU32 = AtomicU32::new(0);
+        let log = self.path(&format!("log.{}", RUNS.fetch_add(1, Ordering::Relaxed)));
+        Agent::spawn(command, self.state(), log)
+    }
+
+    /// Runs `quorate WORDS` for the agent of this folder.
+    pub fn ask(&self, words: &[&str]) -> Said {
+        Said::run(PROGRAM.command().args(words).arg("--prefix").arg(self.state()))
+    }
+}

@@ -1,0 +1,64 @@
+//! Counts the instructions of a run that has nothing to change. Unlike a time, this count hardly
+//! depends on the load of the machine, so it shows a rise in cost of a few percent.
+
+use std::ffi::OsString;
+use std::fs;
+
+use anyhow::Context;
+
+use super::workload::Shape;
+use super::{Plan, machine_limit, timed, tools};
+use crate::bench::table::Row;
+
+/// The number of files. It does not follow `--sizes`, so that all counts are comparable.
+const FILES: usize = 5000;
+
+/// Applies the files, and counts the instructions of a second run with valgrind.
+pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
+    let Some(valgrind) = tools::on_path("valgrind") else {
+        plan.notes.push("cannot count instructions: `valgrind` is not installed".to_owned());
+        return Ok(());
+    };
+    let folder = plan.fresh("instructions")?;
+    let target = folder.join("target");
+    fs::create_dir(&target)?;
+    let command = plan.ours.prepare(Shape::Flat, FILES, &folder, &target)?;
+    timed::timed(&command, &folder.join("log"))?;
+    machine_limit::verify(&target, FILES)?;
+
+    let profile = folder.join("profile");
+    let mut output = OsString::from("--callgrind-out-file=");
+    output.push(&profile);
+    let mut counted = vec![valgrind.into(), "--tool=callgrind".into(), output];
+    counted.extend(command);
+    timed::timed(&counted, &folder.join("log"))?;
+    machine_limit::verify(&target, FILES)?;
+
+    let profile = fs::read_to_string(profile).context("valgrind wrote no profile")?;
+    let count = total(&profile).context("valgrind's profile has no summary")?;
+    plan.add(vec![Row {
+        scenario: "instructions",
+        n: FILES,
+        unit: "millions",
+        ours: count as f64 / 1e6,
+        also: format!("{} per file, start-up included", count / FILES as u64),
+        ..Row::default()
+    }]);
+    Ok(())
+}
+
+/// Reads the number of instructions from a profile of callgrind.
+fn total(profile: &str) -> Option<u64> {
+    profile.lines().find_map(|line| line.strip_prefix("summary: "))?.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn total_is_read_from_the_summary_line() {
+        assert_eq!(total("events: Ir\nsummary: 214000123\n\nfn=(1) main\n"), Some(214_000_123));
+        assert_eq!(total("events: Ir\n"), None);
+    }
+}

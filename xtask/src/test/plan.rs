@@ -1,0 +1,475 @@
+//! Decides which tests a run includes, and how much of the machine each of them needs.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use anyhow::bail;
+
+use super::programs::{Built, Program};
+use crate::image::SUITES;
+
+/// The test programs whose tests start clusters, each with its tests in the quick tier. The quick
+/// tier has all tests of the other programs, except for [`SLOW`], timing tests and containers.
+const CLUSTER_SUBJECTS: [(&str, &[&str]); 6] = [
+    (
+        "cluster_commands",
+        &[
+            "changed::leave_works_for_own_host_and_for_another_one",
+            "kept::running_survivor_recovers_and_lost_hosts_rejoin",
+            "seen::status_is_equal_on_all_hosts_and_explains_the_spare",
+        ],
+    ),
+    (
+        "deploy",
+        &[
+            "changing::second_deploy_runs_only_resources_of_changed_files",
+            "killing::killed_agent_runs_old_or_new_deploy_as_a_whole",
+        ],
+    ),
+    (
+        "etcd",
+        &[
+            "restarted_cluster_keeps_members_and_data",
+            "spare_waits_at_desired_size_and_replaces_leaving_voter",
+            "three_agents_form_a_cluster",
+        ],
+    ),
+    ("etcd_tls", &["tokens::three_agents_join_by_tokens"]),
+    (
+        "exchange",
+        &[
+            "coming::withdrawn_file_is_removed_if_the_rule_says_so",
+            "presence::exports_of_killed_host_go_with_its_lease",
+            "three_agents_collect_the_files_of_all",
+        ],
+    ),
+    (
+        "life",
+        &[
+            "compat::deploys_of_released_version_open",
+            "compat::released_commands_flags_and_variables_exist",
+            "compat::state_of_released_version_opens",
+            "damage::member_rejoins_after_its_data_was_deleted",
+            "joining::hosts_with_the_same_seed_form_a_cluster",
+            "refusals::impossible_flags_are_rejected",
+        ],
+    ),
+];
+/// Tests without a cluster that the quick tier leaves out. Each computes for about 10 s or more in
+/// a debug build, and has a quicker test of the same code beside it.
+const SLOW: [&str; 9] = [
+    "agent::exchange::tests::too_large_export_does_not_block_the_others",
+    "book::checks::shown::tests::additional_line_on_a_page_is_reported",
+    "book::runner::redact::tests::redaction_is_idempotent",
+    "cluster::leader::decide::rules::model::policies_and_zones_never_break_an_invariant",
+    "cluster::shell::etcd::process::tests::etcd_log_uses_two_files_of_limited_size",
+    "exchange::publish::plan::tests::exports_of_one_host_are_limited_in_size",
+    "hosts_form_one_cluster_with_further_seeds",
+    "run_rejects_hostile_files_before_start",
+    "running_agent_keeps_its_graph_after_hostile_edits",
+];
+/// The example of the quick tier.
+const QUICK_EXAMPLE: &str = "etcd1";
+/// The chapter of the quick tier.
+const QUICK_CHAPTER: &str = "deploy";
+/// How many chapters of the book run at once.
+const CHAPTERS_AT_ONCE: u32 = 2;
+
+/// A part of all tests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tier {
+    /// The tests that the README's command runs.
+    Quick,
+    /// The tests that the quick tier leaves out.
+    Rest,
+    /// Both.
+    Full,
+}
+
+/// The tests that the user asked for.
+pub(super) struct Selection {
+    pub(super) tier: Tier,
+    /// Whether to add the slow tests.
+    pub(super) long: bool,
+    /// Selects the groups whose names contain this text.
+    pub(super) filter: Option<String>,
+}
+
+impl Selection {
+    fn has_group(&self, group: &str) -> bool {
+        self.filter.as_ref().is_none_or(|text| group.contains(text))
+    }
+}
+
+/// One process to run: a test, or a command of the toolkit that checks many things.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Job {
+    /// The row in the table of results.
+    pub(super) group: String,
+    /// The name of the test, or the toolkit's arguments.
+    pub(super) name: String,
+    pub(super) runner: Runner,
+    pub(super) load: Load,
+    pub(super) needs_engine: bool,
+    /// An environment variable that selects a longer version of the test, as (name, value).
+    pub(super) variable: Option<(&'static str, &'static str)>,
+    /// The test uses the etcd from this Debian release instead of the default etcd.
+    pub(super) suite: Option<&'static str>,
+}
+
+/// The program that runs a [`Job`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Runner {
+    /// A test program, and the directory of its package.
+    Tests { executable: PathBuf, directory: PathBuf },
+    /// The toolkit.
+    Toolkit,
+}
+
+/// How much of the machine a [`Job`] needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Load {
+    /// The job computes, or starts agents without a cluster.
+    Light,
+    /// The job runs this many clusters at once, as processes or in containers.
+    Clusters(u32),
+    /// The job limits elapsed time, so no other job may run meanwhile.
+    Alone,
+}
+
+impl Job {
+    fn test(built: &Built, name: &str) -> Job {
+        let Built { program, executable, .. } = built;
+        let mut modules: Vec<&str> = name.split("::").collect();
+        let function = modules.pop().unwrap_or(name);
+        let needs_engine = !program.is_of_agent() && function.starts_with("engine_");
+        let subject = if needs_engine { "containers" } else { group_of(program) };
+        // These two modules start clusters, although the rest of their programs does not.
+        let has_cluster =
+            matches!((subject, &modules[..]), ("toolkit", ["local"]) | ("surface", ["cluster"]));
+        let (group, load) = if modules.contains(&"figures") {
+            ("figures".to_owned(), Load::Alone)
+        } else if modules.last() == Some(&"timing") {
+            (format!("{subject} timing"), Load::Alone)
+        } else if needs_engine || quick_tests(subject).is_some() || has_cluster {
+            (subject.to_owned(), Load::Clusters(1))
+        } else {
+            (subject.to_owned(), Load::Light)
+        };
+        let runner =
+            Runner::Tests { executable: executable.clone(), directory: program.folder.clone() };
+        Job { group, name: name.into(), runner, load, needs_engine, variable: None, suite: None }
+    }
+
+    fn toolkit(group: &str, arguments: &str, load: Load) -> Job {
+        Job {
+            group: group.into(),
+            name: arguments.into(),
+            runner: Runner::Toolkit,
+            load,
+            needs_engine: !["heal", "browser"].contains(&group),
+            variable: None,
+            suite: None,
+        }
+    }
+
+    fn is_quick(&self) -> bool {
+        let listed = || quick_tests(&self.group).is_some_and(|tests| tests.contains(&&*self.name));
+        (self.load == Load::Light && !SLOW.contains(&&*self.name)) || listed()
+    }
+
+    /// Whether the job may start etcd.
+    pub(super) fn starts_cluster(&self) -> bool {
+        self.load != Load::Light
+    }
+
+    /// Whether the job may build `netshim` or the toolkit with mdBook, if they are missing.
+    pub(super) fn builds_tools(&self) -> bool {
+        self.needs_engine && self.runner != Runner::Toolkit
+    }
+}
+
+fn quick_tests(program: &str) -> Option<&'static [&'static str]> {
+    CLUSTER_SUBJECTS.iter().find(|(name, _)| *name == program).map(|(_, tests)| *tests)
+}
+
+fn group_of(program: &Program) -> &str {
+    match (program.is_of_agent(), program.kind.as_str()) {
+        (true, "test") => &program.name,
+        (true, _) => "unit",
+        (false, _) => "toolkit",
+    }
+}
+
+/// The jobs of a run.
+pub(super) struct Plan {
+    /// The jobs, in the order in which they start.
+    pub(super) jobs: Vec<Job>,
+    /// What the quick tier leaves out, such as `12 timing tests`. Empty for other tiers.
+    pub(super) left_out: Vec<String>,
+}
+
+/// Chooses the jobs of a run.
+///
+/// # Errors
+/// Fails if a list above names a test that does not exist, or if no job is selected.
+pub(super) fn plan(built: &[Built], selection: &Selection) -> anyhow::Result<Plan> {
+    let jobs_of = |built| Built::tests(built).map(move |name| Job::test(built, name));
+    let tests: Vec<Job> = built.iter().flat_map(jobs_of).collect();
+    let mut named = CLUSTER_SUBJECTS.iter().flat_map(|(_, names)| *names).chain(&SLOW);
+    let missing = named.find(|name| tests.iter().all(|job| job.name != **name));
+    if let Some(name) = missing.filter(|_| !built.is_empty()) {
+        bail!("there is no test {name}; correct the list in {}", file!());
+    }
+    let (quick, rest): (Vec<Job>, Vec<Job>) = tests.iter().cloned().partition(Job::is_quick);
+    let left_out = if selection.tier == Tier::Quick { describe(&rest) } else { Vec::new() };
+    // The book is the longest job, so it starts first.
+    let mut jobs = book_jobs(selection);
+    jobs.extend(match selection.tier {
+        Tier::Quick => quick,
+        Tier::Rest => rest,
+        Tier::Full => tests.clone(),
+    });
+    if selection.long {
+        jobs.extend(slow_jobs(&tests));
+    }
+    jobs.retain(|job| selection.has_group(&job.group));
+    if jobs.is_empty() {
+        bail!("no test is selected; `cargo xtask test --help` lists the options");
+    }
+    Ok(Plan { jobs, left_out })
+}
+
+/// Returns the jobs for the book and the examples.
+fn book_jobs(selection: &Selection) -> Vec<Job> {
+    let job = |group, command: &str, clusters| {
+        let arguments = format!("{command} --no-cache --jobs {clusters}");
+        Job::toolkit(group, &arguments, Load::Clusters(clusters))
+    };
+    let skip = match selection.tier {
+        Tier::Quick => {
+            return vec![
+                job("book", &format!("book verify --chapter {QUICK_CHAPTER}"), 1),
+                job("examples", &format!("examples run {QUICK_EXAMPLE}"), 1),
+            ];
+        }
+        Tier::Rest => format!(" --skip {QUICK_CHAPTER} --skip {QUICK_EXAMPLE}"),
+        Tier::Full => String::new(),
+    };
+    // Every example is also a chapter, so a run of the book includes the examples.
+    let (group, command) = if selection.has_group("book") {
+        ("book", "book verify")
+    } else {
+        ("examples", "examples run")
+    };
+    vec![job(group, &format!("{command} --again{skip}"), CHAPTERS_AT_ONCE)]
+}
+
+/// Returns the jobs that `--long` adds.
+fn slow_jobs(tests: &[Job]) -> Vec<Job> {
+    let mut jobs = vec![
+        Job::toolkit("heal", "bench heal", Load::Alone),
+        Job::toolkit("chaos", "chaos --seeds 1..20", Load::Alone),
+        Job::toolkit("browser", "book build --browser --plain", Load::Alone),
+    ];
+    for job in tests {
+        if job.group == "exchange" && job.name.contains("killed_host") {
+            let variable = Some(("QUORATE_LEASES", "whole"));
+            jobs.push(Job { group: "leases".into(), load: Load::Alone, variable, ..job.clone() });
+        }
+        let recovers = job.name.contains("recover") || job.name.contains("auth");
+        let subject = match job.group.as_str() {
+            "etcd" | "etcd_tls" => "store",
+            "etcd timing" | "etcd_tls timing" => "store timing",
+            "cluster_commands" | "life" if recovers => "recovery",
+            _ => continue,
+        };
+        jobs.extend(SUITES.map(|suite| Job {
+            group: format!("{subject} {suite}"),
+            suite: Some(suite),
+            ..job.clone()
+        }));
+    }
+    jobs
+}
+
+fn describe(rest: &[Job]) -> Vec<String> {
+    let count = |is_meant: fn(&Job) -> bool| rest.iter().filter(|job| is_meant(job)).count();
+    let clusters = count(|job| matches!(job.load, Load::Clusters(_)));
+    let containers = count(|job| matches!(job.load, Load::Clusters(_)) && job.needs_engine);
+    vec![
+        format!("{} tests of clusters", clusters - containers),
+        format!("{containers} tests in containers"),
+        format!("{} timing tests", count(|job| job.load == Load::Alone)),
+        format!("{} slow tests without a cluster", count(|job| job.load == Load::Light)),
+        format!("all examples and chapters except {QUICK_EXAMPLE} and {QUICK_CHAPTER}"),
+    ]
+}
+
+/// The filter matches no group. Holds the names of the groups.
+#[derive(Debug)]
+pub(super) struct UnknownGroup(Vec<String>);
+
+impl fmt::Display for UnknownGroup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "no group of tests has this name; choose one of {}", self.0.join(", "))
+    }
+}
+
+/// Whether the selection needs the test programs. The book and the examples do not.
+///
+/// # Errors
+/// Fails if the filter cannot match a group. The user thus learns of a typo before the build.
+pub(super) fn needs_programs(
+    programs: &[Program],
+    selection: &Selection,
+) -> Result<bool, UnknownGroup> {
+    let mut groups: Vec<String> = programs.iter().map(|it| group_of(it).to_owned()).collect();
+    groups.sort();
+    groups.dedup();
+    groups.extend(["containers", "figures", "timing"].map(Into::into));
+    let mut commands = vec!["examples", "book"];
+    if selection.long {
+        let subjects = ["store", "store timing", "recovery"];
+        groups.extend(SUITES.iter().flat_map(|suite| subjects.map(|it| format!("{it} {suite}"))));
+        groups.push("leases".into());
+        commands.extend(["heal", "chaos", "browser"]);
+    }
+    if groups.iter().any(|group| selection.has_group(&format!("{group} timing"))) {
+        return Ok(true);
+    }
+    if commands.iter().any(|group| selection.has_group(group)) {
+        return Ok(false);
+    }
+    groups.extend(commands.into_iter().map(Into::into));
+    Err(UnknownGroup(groups))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::book::library::Library;
+    use crate::paths;
+
+    fn built() -> Vec<Built> {
+        let built = |folder: &str, kind: &str, name: &str, tests: &[&str]| Built {
+            program: Program {
+                folder: paths::root().join(folder),
+                kind: kind.into(),
+                name: name.into(),
+            },
+            executable: name.into(),
+            list: tests.iter().map(|test| format!("{test}: test\n")).collect(),
+        };
+        let mut all = vec![
+            built("", "lib", "quorate", &["engine::tests::engine_stops", "a::timing::is_fast"]),
+            built("", "test", "cli", &["help"]),
+            built("", "test", "hostile", &SLOW),
+            built("xtask", "bin", "xtask", &["bench::timing::tests::sums", "lab::engine_lab"]),
+            built("xtask", "test", "engine_cluster", &["figures::engine_up", "local::up"]),
+            built("xtask", "test", "engine_cluster", &["timing::engine_delay"]),
+            built("", "test", "etcd", &["slow", "timing::forms"]),
+        ];
+        all.extend(CLUSTER_SUBJECTS.map(|(name, tests)| built("", "test", name, tests)));
+        all
+    }
+
+    fn selection(tier: Tier, long: bool, filter: Option<&str>) -> Selection {
+        Selection { tier, long, filter: filter.map(Into::into) }
+    }
+
+    fn jobs(tier: Tier, long: bool, filter: Option<&str>) -> Vec<Job> {
+        plan(&built(), &selection(tier, long, filter)).unwrap().jobs
+    }
+
+    #[test]
+    fn name_of_a_test_decides_its_group_and_load() {
+        let jobs = jobs(Tier::Full, false, None);
+        for (name, group, load, needs_engine) in [
+            ("engine::tests::engine_stops", "unit", Load::Light, false),
+            ("a::timing::is_fast", "unit timing", Load::Alone, false),
+            ("help", "cli", Load::Light, false),
+            ("bench::timing::tests::sums", "toolkit", Load::Light, false),
+            ("lab::engine_lab", "containers", Load::Clusters(1), true),
+            ("figures::engine_up", "figures", Load::Alone, true),
+            ("local::up", "toolkit", Load::Clusters(1), false),
+            ("timing::engine_delay", "containers timing", Load::Alone, true),
+            ("slow", "etcd", Load::Clusters(1), false),
+            ("timing::forms", "etcd timing", Load::Alone, false),
+        ] {
+            let job = jobs.iter().find(|job| job.name == name).unwrap();
+            assert_eq!((&*job.group, job.load, job.needs_engine), (group, load, needs_engine));
+        }
+    }
+
+    #[test]
+    fn quick_tier_and_rest_run_each_test_once() {
+        let tests = |tiers: &[Tier]| {
+            let jobs = tiers.iter().flat_map(|tier| jobs(*tier, false, None));
+            let tests = jobs.filter(|job| job.runner != Runner::Toolkit);
+            let mut names: Vec<String> = tests.map(|job| job.name).collect();
+            names.sort();
+            names
+        };
+        assert_eq!(tests(&[Tier::Quick, Tier::Rest]), tests(&[Tier::Full]));
+        assert_eq!(tests(&[Tier::Full]).len(), built().iter().flat_map(Built::tests).count());
+        assert_eq!(
+            jobs(Tier::Rest, false, None)[0].name,
+            "book verify --again --skip deploy --skip etcd1 --no-cache --jobs 2"
+        );
+    }
+
+    #[test]
+    fn quick_tier_says_what_it_leaves_out() {
+        let plan = plan(&built(), &selection(Tier::Quick, false, None)).unwrap();
+        assert!(plan.jobs.iter().all(|job| job.load != Load::Alone));
+        let expected = [
+            "2 tests of clusters",
+            "1 tests in containers",
+            "4 timing tests",
+            "9 slow tests without a cluster",
+            "all examples and chapters except etcd1 and deploy",
+        ];
+        assert_eq!(plan.left_out, expected);
+    }
+
+    #[test]
+    fn quick_tier_must_not_name_a_missing_test() {
+        let mut built = built();
+        built.retain(|built| built.program.name != "etcd_tls");
+        let failure = plan(&built, &selection(Tier::Quick, false, None)).err().unwrap();
+        assert!(failure.to_string().starts_with("there is no test tokens::"));
+    }
+
+    #[test]
+    fn long_option_only_adds_jobs() {
+        let short = jobs(Tier::Full, false, None);
+        let long = jobs(Tier::Full, true, None);
+        assert!(short.len() < long.len());
+        assert_eq!(long[..short.len()], short[..]);
+    }
+
+    #[test]
+    fn filter_can_select_every_group() {
+        let programs: Vec<Program> = built().into_iter().map(|built| built.program).collect();
+        let examples = jobs(Tier::Full, false, Some("examples"));
+        for job in jobs(Tier::Full, true, None).into_iter().chain(examples) {
+            let selection = selection(Tier::Full, true, Some(&job.group));
+            let is_test = job.runner != Runner::Toolkit;
+            assert!(needs_programs(&programs, &selection).unwrap() || !is_test, "{job:?}");
+            assert!(jobs(Tier::Full, true, Some(&job.group)).contains(&job), "{job:?}");
+        }
+        let needs =
+            |text| needs_programs(&programs, &selection(Tier::Full, false, Some(text))).ok();
+        assert_eq!([needs("book"), needs("lfie")], [Some(false), None]);
+    }
+
+    #[test]
+    fn every_example_is_a_chapter() {
+        let library = Library::own();
+        let pages = library.pages().unwrap();
+        for name in library.examples().unwrap() {
+            assert!(pages.iter().any(|page| page.chapter.name == name), "{name}");
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Runs the jobs of a plan. All jobs share one budget of clusters, and timing tests run alone at
+//! the end.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use futures_util::future::try_join_all;
+use tokio::process::Command;
+use tokio::sync::Semaphore;
+
+use super::outcome::{Counts, Outcome};
+use super::plan::{Job, Load, Runner};
+use super::watchdog::{self, Limit, OnStop};
+use crate::interrupt::Stop;
+use crate::paths;
+
+/// The budget of clusters for each processor. A cluster spends most of its time waiting for timers,
+/// but needs the processor in time for its heartbeats.
+const CLUSTERS_PER_PROCESSOR: usize = 2;
+/// The largest budget. Beyond it, the disk and the container engine are the bottleneck.
+const CLUSTERS_MAX: usize = 8;
+/// A test counts as hung after this time. The slowest test takes about two minutes on a busy
+/// machine.
+const TEST_LIMIT: Duration = Duration::from_mins(8);
+/// Like [`TEST_LIMIT`], for a command of the toolkit, such as the check of the whole book.
+const COMMAND_LIMIT: Duration = Duration::from_mins(60);
+/// A job that takes at least this long gets a line in the output, even if it passes.
+const NOTABLE: Duration = Duration::from_secs(1);
+/// If more tests fail, the cause is not chance, and none gets a second try.
+const SECOND_TRIES_MAX: usize = 12;
+
+/// The programs and directories that tests use.
+pub(super) struct TestEnvironment {
+    /// The agent to test. With `None`, the toolkit builds one when it needs it.
+    pub(super) agent: Option<PathBuf>,
+    /// The etcd program of each Debian release, or the reason why it is missing. The key `None`
+    /// stands for the default etcd.
+    pub(super) etcds: BTreeMap<Option<&'static str>, Result<PathBuf, String>>,
+    /// The address of the container engine, if one listens.
+    pub(super) engine: Option<String>,
+    /// Whether a missing engine fails a job, instead of skipping it.
+    pub(super) requires_engine: bool,
+    /// The directory for the temporary files of all jobs.
+    pub(super) temporary: tempfile::TempDir,
+}
+
+/// Runs the jobs, and returns their outcomes in the same order. With `second_tries`, a failed test
+/// of a cluster runs again, alone.
+///
+/// # Errors
+/// Fails if a job cannot start. After Ctrl-C, ends the running jobs and then fails.
+pub(super) async fn run(
+    jobs: &[Job],
+    environment: &TestEnvironment,
+    second_tries: bool,
+    stop: &Stop,
+) -> anyhow::Result<Vec<Outcome>> {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    let clusters = (processors * CLUSTERS_PER_PROCESSOR).min(CLUSTERS_MAX);
+    // Some light jobs wait, so one job more than processors keeps the machine busy.
+    let mut outcomes = within_budget(jobs, processors + 1, clusters, |job| async move {
+        if stop.requested() {
+            return Ok(Outcome::default());
+        }
+        run_job(job, environment, stop).await
+    })
+    .await?;
+    let failures = outcomes.iter().filter(|outcome| outcome.counts.failed > 0).count();
+    if second_tries && failures <= SECOND_TRIES_MAX {
+        for (job, outcome) in jobs.iter().zip(&mut outcomes) {
+            // The toolkit repeats failed chapters by itself.
+            let is_repeated = job.starts_cluster() && job.runner != Runner::Toolkit;
+            if is_repeated && outcome.counts.failed > 0 && !stop.requested() {
+                println!("second try of {}", job.name);
+                outcome.add_second_try(&job.name, &run_job(job, environment, stop).await?);
+            }
+        }
+    }
+    if stop.requested() { Err(stop.error()) } else { Ok(outcomes) }
+}
+
+/// Calls `run` for each job, with at most `light` light jobs and `clusters` clusters at once.
+async fn within_budget<'a, T, F: Future<Output = anyhow::Result<T>>>(
+    jobs: &'a [Job],
+    light: usize,
+    clusters: usize,
+    run: impl Fn(&'a Job) -> F,
+) -> anyhow::Result<Vec<T>> {
+    let budgets = [Semaphore::new(light), Semaphore::new(clusters)];
+    let (alone, together): (Vec<_>, Vec<_>) =
+        jobs.iter().enumerate().partition(|(_, job)| job.load == Load::Alone);
+    let (budgets, run) = (&budgets, &run);
+    let mut results = try_join_all(together.into_iter().map(|(index, job)| async move {
+        let _share = match job.load {
+            Load::Clusters(count) => budgets[1].acquire_many(count).await?,
+            Load::Light | Load::Alone => budgets[0].acquire().await?,
+        };
+        anyhow::Ok((index, run(job).await?))
+    }))
+    .await?;
+    for (index, job) in alone {
+        results.push((index, run(job).await?));
+    }
+    results.sort_by_key(|(index, _)| *index);
+    Ok(results.into_iter().map(|(_, result)| result).collect())
+}
+
+/// Runs one job. Prints its whole output if it fails.
+async fn run_job(job: &Job, environment: &TestEnvironment, stop: &Stop) -> anyhow::Result<Outcome> {
+    if let Some(outcome) = cannot_run(job, environment) {
+        return Ok(outcome);
+    }
+    let mut command = command(job, environment)?;
+    // Jobs in containers share a directory, because it holds the locks of their clusters. In a
+    // shared directory, the files of one job would wake the agents of another.
+    let shared = environment.temporary.path();
+    let own = tempfile::Builder::new().prefix("t").rand_bytes(4).tempdir_in(shared)?;
+    command.env("TMPDIR", if job.needs_engine { shared } else { own.path() });
+    let (time, on_stop) = match job.runner {
+        Runner::Tests { .. } if job.needs_engine => (TEST_LIMIT, OnStop::Finish),
+        Runner::Tests { .. } => (TEST_LIMIT, OnStop::Kill),
+        Runner::Toolkit => (COMMAND_LIMIT, OnStop::Interrupt),
+    };
+    let started = Instant::now();
+    let ended = watchdog::run(command, Limit { time, stop, on_stop }).await?;
+    if stop.requested() {
+        return Ok(Outcome::default());
+    }
+    let outcome = Outcome::of(ended.status, &ended.output, started.elapsed());
+    let Job { group, name, .. } = job;
+    let seconds = outcome.took.as_secs_f64();
+    if outcome.counts.failed > 0 {
+        println!("\n{}\nFAILED {seconds:5.1} s  {group}: {name}", ended.output.trim());
+    } else if outcome.counts.skipped > 0 {
+        println!("skipped         {group}: {name}");
+    } else if outcome.took >= NOTABLE {
+        println!("ok     {seconds:5.1} s  {group}: {name}");
+    }
+    Ok(outcome)
+}
+
+/// Returns the outcome of a job for which the machine lacks something.
+fn cannot_run(job: &Job, environment: &TestEnvironment) -> Option<Outcome> {
+    let outcome = |counts, note| Some(Outcome { counts, notes: vec![note], ..Outcome::default() });
+    if job.needs_engine && environment.engine.is_none() {
+        let counts = if environment.requires_engine { Counts::FAILED } else { Counts::SKIPPED };
+        return outcome(counts, "no container engine answers; see `cargo xtask doctor`".into());
+    }
+    match (job.suite, environment.etcds.get(&job.suite)) {
+        (Some(_), Some(Err(why))) => outcome(Counts::SKIPPED, format!("no etcd: {why}")),
+        _ => None,
+    }
+}
+
+fn command(job: &Job, environment: &TestEnvironment) -> anyhow::Result<Command> {
+    let mut command;
+    match &job.runner {
+        Runner::Tests { executable, directory } => {
+            command = Command::new(executable);
+            command.args(["--exact", &job.name, "--nocapture"]).current_dir(directory);
+        }
+        Runner::Toolkit => {
+            command = Command::new(paths::program()?);
+            command.args(job.name.split(' ')).current_dir(paths::root());
+        }
+    }
+    command.envs(environment.agent.iter().map(|agent| ("QUORATE_AGENT", agent)));
+    if job.needs_engine {
+        command.envs(environment.engine.iter().map(|address| ("DOCKER_HOST", address)));
+    } else if let Some(Ok(etcd)) = environment.etcds.get(&job.suite) {
+        command.env("QUORATE_ETCD", etcd);
+    }
+    command.envs(job.variable);
+    Ok(command)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    fn job(load: Load, needs_engine: bool) -> Job {
+        let runner = Runner::Toolkit;
+        let name = String::new();
+        Job { group: name.clone(), name, runner, load, needs_engine, variable: None, suite: None }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn jobs_keep_their_budgets_and_timing_tests_run_alone() {
+        let loads = [Load::Alone, Load::Clusters(2), Load::Clusters(1), Load::Light];
+        let jobs: Vec<Job> = loads.iter().cycle().take(40).map(|load| job(*load, false)).collect();
+        let running = RefCell::new(Vec::new());
+        let seen = within_budget(&jobs, 2, 3, |job| async {
+            running.borrow_mut().push(job.load);
+            let seen = running.borrow().clone();
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let position = running.borrow().iter().position(|load| *load == job.load);
+            running.borrow_mut().remove(position.unwrap());
+            Ok(seen)
+        });
+        let seen = seen.await.unwrap();
+        let clusters = |load: &Load| if let Load::Clusters(count) = load { *count } else { 0 };
+        let light = |loads: &Vec<Load>| loads.iter().filter(|load| **load == Load::Light).count();
+        assert_eq!(seen.iter().map(|loads| loads.iter().map(clusters).sum()).max(), Some(3_u32));
+        assert_eq!(seen.iter().map(light).max(), Some(2));
+        for (job, loads) in jobs.iter().zip(&seen) {
+            assert_eq!(loads.last(), Some(&job.load));
+            assert!(loads.len() == 1 || !loads.contains(&Load::Alone), "{loads:?}");
+        }
+    }
+
+    #[test]
+    fn job_without_its_engine_is_skipped_or_fails() {
+        for (requires_engine, expected) in [(false, Counts::SKIPPED), (true, Counts::FAILED)] {
+            let environment = TestEnvironment {
+                agent: None,
+                etcds: BTreeMap::new(),
+                engine: None,
+                requires_engine,
+                temporary: tempfile::tempdir().unwrap(),
+            };
+            let outcome = cannot_run(&job(Load::Clusters(1), true), &environment);
+            assert_eq!(outcome.map(|outcome| outcome.counts), Some(expected));
+            assert!(cannot_run(&job(Load::Clusters(1), false), &environment).is_none());
+        }
+    }
+}
