@@ -1,7 +1,5 @@
 //! Tests `cluster roll`, which restarts all agents. A client keeps writing during the restarts.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
 use super::hosts::{hosts, of, up, writer};
@@ -19,11 +17,11 @@ fn roll_of_single_voter_needs_allow_gap() {
     let dry = hosts[0].cluster(&["roll", "--allow-gap", "--dry-run"]);
     assert_eq!(dry.out, "would restart: h1\n", "{}", dry.all());
     let before = hosts[0].cluster(&["status", "--json"]).json();
-    // Wait for the next second, because start times have a resolution of one second.
-    std::thread::sleep(Duration::from_secs(1));
-    let said = hosts[0].cluster(&["roll", "--allow-gap", "--pause", "0"]);
-    assert_eq!(said.code, 0, "{}", said.all());
-    assert_eq!(said.out, "restarted: h1\n");
+    // Start times have a resolution of one second, so some of these agents restart in their first.
+    for _ in 0..3 {
+        let said = hosts[0].cluster(&["roll", "--allow-gap", "--pause", "0"]);
+        assert_eq!(said.exits(0).out, "restarted: h1\n");
+    }
     let report = hosts[0].cluster(&["status", "--json"]).json();
     assert_eq!(report["cluster"]["uuid"], before["cluster"]["uuid"], "{report}");
 }

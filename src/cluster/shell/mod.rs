@@ -237,7 +237,7 @@ struct Context {
     host: String,
     instance: String,
     machine: String,
-    /// Start time in seconds since 1970, for display.
+    /// Start time in seconds since 1970. `cluster roll` sees a restart by a change of this time.
     started: u64,
     addresses: Addresses,
     /// The URLs on which this host listens, with host names resolved to IP addresses.
@@ -343,6 +343,19 @@ impl Listen {
 }
 
 impl Context {
+    /// Hands a command to the agent's loop. Returns false if the agent is already stopping.
+    ///
+    /// A restart waits for the end of the second in which the agent started. Otherwise, the next
+    /// agent could get the same start time, and nobody would notice the restart.
+    async fn pass_on(&self, order: AgentOrder) -> bool {
+        while order == AgentOrder::Restart && now_seconds() == self.started {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            let gone = Duration::from_nanos(now.subsec_nanos().into());
+            tokio::time::sleep(Duration::from_secs(1) - gone).await;
+        }
+        self.orders.try_send(order).is_ok()
+    }
+
     /// Sets the role of this host. Logs the role if the role or the reason has changed.
     fn say(&self, role: Role, reason: Option<String>) {
         self.status.send_if_modified(|status| {

@@ -30,7 +30,7 @@ pub(super) async fn run(agent: Arc<Context>) {
             if !take(agent.store.as_ref(), entry).await {
                 tokio::time::sleep(AGAIN).await;
             } else if let Some(record) = keys::read(&entry.value) {
-                obey(&agent, &record);
+                obey(&agent, &record).await;
             }
             continue;
         }
@@ -58,7 +58,7 @@ async fn take(store: &dyn Store, command: &Entry) -> bool {
     }
 }
 
-fn obey(agent: &Context, record: &OrderRecord) {
+async fn obey(agent: &Context, record: &OrderRecord) {
     let Some(order) = AgentOrder::parse(&record.what) else {
         tracing::warn!(
             by = %record.by,
@@ -68,7 +68,7 @@ fn obey(agent: &Context, record: &OrderRecord) {
         return;
     };
     tracing::info!(by = %record.by, order = %order.as_str(), "command received from another host");
-    if agent.orders.try_send(order).is_err() {
+    if !agent.pass_on(order).await {
         tracing::info!("ignoring a command from another host: this agent is already stopping");
     }
 }

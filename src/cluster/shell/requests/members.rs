@@ -31,8 +31,9 @@ pub(super) async fn leave(agent: &Context, host: Option<&str>, dry: bool) -> Ser
 /// Asks the agent of a host to restart.
 pub(super) async fn restart(agent: &Context, host: &str) -> Served {
     if host == agent.host {
-        let sent = agent.orders.try_send(AgentOrder::Restart);
-        sent.map_err(|_| Answer::Refused(ENDING.into()))?;
+        if !agent.pass_on(AgentOrder::Restart).await {
+            return Err(Answer::Refused(ENDING.into()));
+        }
     } else {
         let known = context(agent).await?;
         order(agent, &known, host, AgentOrder::Restart).await.map_err(Answer::Failed)?;
