@@ -313,9 +313,11 @@ async fn answer(args: Args) -> Answer {
     match verb {
         None => {
             let directory = directory.unwrap_or_default();
+            source::must_exist(&directory)?;
             submit::run(&directory, submit, &output, &connection.open().await?).await
         }
         Some(Verb::Plan { directory, on, allow_incomplete, json, connection }) => {
+            source::must_exist(&directory)?;
             plan(&directory, &on, (allow_incomplete, json), &connection.open().await?).await
         }
         Some(Verb::Status { check, json, connection }) => {

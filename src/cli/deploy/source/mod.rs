@@ -29,6 +29,11 @@ pub(super) struct Source {
     pub(super) private: BTreeSet<String>,
 }
 
+/// Rejects a mistyped path. Unlike [`read`], this needs no answer from the cluster.
+pub(super) fn must_exist(path: &Path) -> Result<(), CommandError> {
+    fs::metadata(path).map(drop).map_err(|why| unreadable(path, &why))
+}
+
 /// Reads a directory, or a single graph file. `notes` gets the lines for the user about entries
 /// that are left out or doubtful, also if the result is an error.
 pub(super) fn read<'a>(
