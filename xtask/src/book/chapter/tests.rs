@@ -127,6 +127,8 @@ fn every_mistake_is_reported_with_its_line() {
         ("```console,node=h1,id=a\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
         ("```sh node=h1 id=a\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
         ("```Console\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
+        ("Run this: ```console {node=h1 id=a}\n".into(), "c.md:2: Markdown does not read"),
+        ("{{ #include steps.md }}\n".into(), "c.md:2: `{{#include}}` of Markdown must stand"),
         ("- {{#include steps.md}}\n".into(), "c.md:2: `{{#include}}` of Markdown must stand"),
         ("```yaml {file=a.yaml}\nx: 1\n```\n".into(), "the body of a `file` block must be empty"),
         ("```yaml {file=a.yaml to=/x}\n```\n".into(), "`to` needs `node=`"),

@@ -60,13 +60,18 @@ fn opening(line: &str) -> Option<&str> {
     let is_marker = |c: char| c.is_whitespace() || c.is_ascii_digit() || "-*+.)".contains(c);
     let starts_line = before.chars().all(is_marker) || before.trim_end().ends_with('>');
     let is_inline_code = info.contains("```");
-    (starts_line && !is_inline_code && (info.contains('{') || is_for_toolkit(info))).then_some(mark)
+    // After other text, as in a footnote, only a complete list of attributes is a sure sign.
+    let has_attributes = info.trim_end().ends_with('}') && is_for_toolkit(info);
+    let is_meant = has_attributes || starts_line && (info.contains('{') || is_for_toolkit(info));
+    (is_meant && !is_inline_code).then_some(mark)
 }
 
 /// Whether mdBook would include a Markdown file here. [`Source`] has replaced all the includes that
 /// the toolkit supports.
 fn includes_markdown(line: &str) -> bool {
-    let Some((before, rest)) = line.split_once("{{#include") else { return false };
-    let target = rest.split(['}', ':']).next().unwrap_or_default();
-    !before.ends_with('\\') && target.trim().ends_with(".md")
+    line.match_indices("{{").any(|(at, _)| {
+        let rest = line[at + 2..].trim_start().strip_prefix("#include");
+        let target = rest.and_then(|rest| rest.split(['}', ':']).next());
+        !line[..at].ends_with('\\') && target.is_some_and(|it| it.trim().ends_with(".md"))
+    })
 }
