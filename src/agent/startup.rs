@@ -460,8 +460,10 @@ fn explain_new_name(
 fn config(settings: &Settings, flags: ClusterSettings, state_dir: PathBuf) -> cluster::Config {
     let host = settings.host.clone();
     let named = settings.named;
+    let exits = settings.max_runtime.is_some() || settings.converged.is_some_and(|it| it.exit);
     let graph = match &settings.input {
-        Input::Yaml(path) if read::is_stream(path) => cluster::GraphSource::Stream,
+        _ if exits => cluster::GraphSource::Once,
+        Input::Yaml(path) if read::is_stream(path) => cluster::GraphSource::Once,
         Input::Yaml(_) => cluster::GraphSource::File,
         Input::Empty => cluster::GraphSource::Deploys,
     };

@@ -1,5 +1,5 @@
 //! A full disk or a missing name at the start delays the cluster, but not the work on the host.
-//! Each test starts its agents in a mount namespace of their own, so it runs only as root.
+//! Agents that need a mount namespace of their own run only as root.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -99,4 +99,14 @@ fn graph_is_applied_until_the_disk_has_space() {
         }
         assert_eq!(agent.log().matches(cause).count(), 1, "{}", agent.log());
     }
+}
+
+#[test]
+fn agent_that_exits_by_itself_does_not_wait_for_its_address() {
+    let host = Host::new("h1");
+    let graph = host.write("site.yaml", GRAPH).display().to_string();
+    let words = host.words_for(&[], &["--converged-timeout", "0", "yaml", &graph]);
+    // This network is reserved for documentation, so no machine has the address.
+    let words: Vec<String> = words.iter().map(|it| it.replace("127.0.0.1", "192.0.2.1")).collect();
+    Said::run(&mut host.command(&words)).exits(3).says("192.0.2.1");
 }

@@ -71,8 +71,9 @@ pub struct Config {
 pub enum GraphSource {
     /// From a file.
     File,
-    /// From standard input or a pipe, which can be read only once.
-    Stream,
+    /// From a pipe, which can be read only once, or for an agent that exits by itself. Such an
+    /// agent cannot wait for the network.
+    Once,
     /// From the cluster's deploys.
     Deploys,
 }

@@ -160,7 +160,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
 fn can_work_alone(graph: GraphSource, folder: &state_folder::StateFolder) -> bool {
     match graph {
         GraphSource::File => true,
-        GraphSource::Stream => false,
+        GraphSource::Once => false,
         GraphSource::Deploys => folder.identity().is_of_cluster(),
     }
 }
