@@ -61,6 +61,21 @@ fn local() -> Finding {
     Finding { what: "local", fine, needed: false, text }
 }
 
+/// Checks whether nodes can run Debian with systemd. `missing` names a missing tool.
+fn debian(missing: Option<&str>, cgroup: &str, rootless: bool) -> Finding {
+    let (fine, text) = match (missing, cgroup, rootless) {
+        (Some(problem), _, _) => (false, problem.to_owned()),
+        (None, "2", _) | (None, "1", false) => {
+            (true, format!("systemd with cgroup {cgroup}: cluster up --os debian"))
+        }
+        (None, "1", true) => {
+            (false, "systemd in a rootless engine needs cgroup 2; run the engine as root".into())
+        }
+        _ => (false, "systemd needs cgroups, and the engine reports none; enable them".into()),
+    };
+    Finding { what: "debian", fine, needed: false, text }
+}
+
 /// There are two ways to delay packets: with the kernel's `netem`, or with `netshim` if the kernel
 /// lacks `netem`. `doctor` tests both ways and reports them in one line.
 const DELAY: &str = "delay";
@@ -207,6 +222,8 @@ async fn engine() -> (Vec<Finding>, Option<String>) {
             let text =
                 format!("memory {memory}, cpu {cpu}, processes {pids}, cgroup {}", machine.cgroup);
             findings.push(finding("limits", memory && cpu && pids, false, text));
+            let missing = crate::image::missing_debian_tool();
+            findings.push(debian(missing, &machine.cgroup, machine.rootless));
             findings.push(finding("storage", true, false, machine.storage));
             let megabytes = machine.memory / 1_000_000;
             let text = format!(
@@ -256,6 +273,21 @@ mod tests {
         ] {
             let seen = init(named, &trial);
             assert_eq!((seen.fine, seen.needed), (fine, needed), "{seen:?}");
+        }
+    }
+
+    #[test]
+    fn debian_needs_its_tools_and_writable_cgroups() {
+        for (missing, cgroup, rootless, fine) in [
+            (None, "1", false, true),
+            (None, "2", false, true),
+            (None, "2", true, true),
+            (None, "1", true, false),
+            (None, "", false, false),
+            (Some("no mmdebstrap"), "2", false, false),
+        ] {
+            let seen = debian(missing, cgroup, rootless);
+            assert_eq!((seen.fine, seen.needed), (fine, false), "{seen:?}");
         }
     }
 

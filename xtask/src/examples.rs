@@ -79,7 +79,8 @@ pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
         }
     }
     let (nodes, voters) = (chapter.header.nodes, chapter.header.voters);
-    Ok(Example { page: path, nodes, voters, agent: chapter.header.agents.of_node(), files })
+    let agent = chapter.header.agents.of_node();
+    Ok(Example { page: path, nodes, voters, agent, debian: chapter.header.debian.clone(), files })
 }
 
 /// Returns the value of `name=value` in the opening line of a Markdown code block. The line must

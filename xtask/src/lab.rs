@@ -30,6 +30,7 @@ use crate::cluster::status::Goal;
 use crate::cluster::{find, lock, plan};
 use crate::engine::{Container, Engine, ExecRequest};
 use crate::image::{self, Given};
+pub(crate) use crate::image::{Debian, package_name};
 use crate::interrupt::{Hangup, Stop};
 use crate::paths::Exit;
 use crate::ui::Ui;
@@ -61,6 +62,8 @@ pub(crate) struct LabSpec {
     pub(crate) lease: Lease,
     /// Whether each node runs an agent, and in which mode.
     pub(crate) agent: Agent,
+    /// The settings of Debian, if the nodes run it.
+    pub(crate) debian: Option<Debian>,
     /// Files to copy into the nodes before any node starts.
     pub(crate) files: Vec<NodeFile>,
     /// The folder in which the nodes' logs are saved if the cluster does not become ready.
@@ -107,7 +110,7 @@ impl Lab {
     ///
     /// # Errors
     /// Fails if no container engine responds, or if the image cannot be built.
-    pub(crate) fn promised(name: &str, nodes: u8) -> anyhow::Result<Lab> {
+    pub(crate) fn promised(name: &str, nodes: u8, debian: Option<&Debian>) -> anyhow::Result<Lab> {
         watch_signals();
         remember(name);
         let spec = LabSpec {
@@ -116,14 +119,16 @@ impl Lab {
             voters: nodes,
             lease: Lease::Book,
             agent: Agent::Running,
+            debian: debian.cloned(),
             files: Vec::new(),
             logs: None,
         };
         let prepare = async {
             let engine = Engine::connect().await?;
             let given = Given::from_environment();
-            let mut image = image::prepare(&engine, &given, &Ui::new(true, true)).await?;
-            image::ensure(&engine, &mut image).await?;
+            let ui = Ui::new(true, true);
+            let mut image = image::prepare(&engine, &given, debian, &ui).await?;
+            image::ensure(&engine, &mut image, &ui).await?;
             anyhow::Ok(engine)
         };
         match runtime()?.block_on(prepare) {
@@ -266,22 +271,24 @@ async fn make(spec: &LabSpec) -> anyhow::Result<Engine> {
     let given = Given::from_environment();
     let _lock = lock::lock(&spec.name)?;
     let stop = &ENDING.1;
-    let mut image = stop.race(image::prepare(&engine, &given, &ui)).await?;
+    let debian = spec.debian.as_ref();
+    let mut image = stop.race(image::prepare(&engine, &given, debian, &ui)).await?;
     let wanted = Wanted {
         cluster: spec.name.clone(),
         nodes: spec.nodes,
         voters: spec.voters,
         lease: spec.lease,
         agent: spec.agent,
+        debian: debian.is_some(),
         internal: false,
         persist: false,
-        memory: limits::MEMORY,
+        memory: debian.map_or(limits::MEMORY, |_| limits::DEBIAN_MEMORY),
         nano_cpus: limits::NANO_CPUS,
         site: Site::default(),
         image: image.tag.clone(),
         image_key: image.key.clone(),
     };
-    stop.race(image::ensure(&engine, &mut image)).await?;
+    stop.race(image::ensure(&engine, &mut image, &ui)).await?;
     let mut files: BTreeMap<String, Vec<crate::engine::FileEntry>> = BTreeMap::new();
     for file in &spec.files {
         let entries = copy::entries(&file.path, &file.bytes, 0o644);
@@ -316,7 +323,7 @@ pub(crate) fn image_key() -> anyhow::Result<String> {
     runtime()?.block_on(async {
         let engine = Engine::connect().await?;
         let given = Given::from_environment();
-        Ok(image::prepare(&engine, &given, &Ui::new(true, true)).await?.key)
+        Ok(image::prepare(&engine, &given, None, &Ui::new(true, true)).await?.key)
     })
 }
 
@@ -499,6 +506,7 @@ mod tests {
             voters: 1,
             lease: Lease::Book,
             agent: Agent::Manual,
+            debian: None,
             files: vec![file("h2", "/srv/deep/x", "two\n")],
             logs: None,
         })

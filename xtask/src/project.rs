@@ -23,12 +23,16 @@ pub(crate) const EMPTY_GRAPH: &str = "graph: site\n";
 pub(crate) const TOKEN: &str = "/etc/quorate/token";
 /// The agent's state directory in a node.
 pub(crate) const STATE: &str = "/var/lib/quorate";
+/// The first process of a Debian node. Its arguments are the command of the agent's service.
+pub(crate) const NODE_INIT: &str = "/usr/local/sbin/node-init";
 /// The agent's socket in a node.
 pub(crate) const SOCKET: &str = "/var/lib/quorate/agent.sock";
 
 /// The name of the container image for nodes. Without the prefix `localhost/`, Podman would look up
 /// the name in registries.
 pub(crate) const NODE_IMAGE: &str = "localhost/quorate-node";
+/// The name of the container image for nodes with Debian and systemd.
+pub(crate) const DEBIAN_IMAGE: &str = "localhost/quorate-debian";
 /// The name of the image with the network tools. Helper containers use these tools to inject faults
 /// such as packet loss.
 pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";

@@ -245,7 +245,7 @@ fn one(row: Row, args: &Args, folder: &Path, file: &Path) -> anyhow::Result<()> 
     let seed = row.seed;
     let events = schedule::plan(seed, &args.frame());
     let name = format!("chaos-{:04x}-{}", std::process::id() & 0xffff, seed % 1000);
-    let lab = Lab::promised(&name, args.nodes)?;
+    let lab = Lab::promised(&name, args.nodes, None)?;
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = runtime.block_on(play(&name, seed, &events, args));

@@ -12,7 +12,7 @@ use super::plan::labels::Lease;
 use super::plan::measure::Measure;
 use super::plan::objects::{Agent, Wanted};
 use super::plan::{addresses, compose, cuts, limits, names};
-use crate::image::{Given, Prepared};
+use crate::image::{self, Debian, Given, Prepared};
 use crate::ui::Ui;
 
 /// The arguments of `cargo xtask cluster`.
@@ -155,6 +155,13 @@ pub(crate) enum Verb {
     },
 }
 
+/// An operating system for the nodes.
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Os {
+    /// Debian 13 with systemd and a package repository
+    Debian,
+}
+
 /// The settings of a new cluster.
 #[derive(clap::Args)]
 pub(crate) struct Shape {
@@ -165,15 +172,23 @@ pub(crate) struct Shape {
     /// Number of voters [default: 3, or all nodes if there are fewer]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(names::MOST_NODES)))]
     pub(crate) voters: Option<u8>,
+    /// Boot this system in the nodes, and run the agent as its service [default: only the agent]
+    #[arg(long, value_enum)]
+    os: Option<Os>,
+    /// More packages for the nodes' repository, besides nginx, haproxy, curl, dbus and etcd-server
+    #[arg(long, value_name = "A,B", requires = "os", value_delimiter = ',')]
+    #[arg(value_parser = image::package_name)]
+    packages: Vec<String>,
     /// Cut the cluster off from other networks, and publish no ports
     #[arg(long)]
     pub(crate) internal: bool,
     /// Run the agents without TLS
     #[arg(long)]
     pub(crate) insecure: bool,
-    /// Memory limit of each node, in bytes or with the suffix k, m or g
-    #[arg(long, value_name = "SIZE", default_value = "256m", value_parser = limits::memory)]
-    pub(crate) memory: i64,
+    /// Memory limit of each node, in bytes or with the suffix k, m or g [default: 256m; 1g with
+    /// --os]
+    #[arg(long, value_name = "SIZE", value_parser = limits::memory)]
+    pub(crate) memory: Option<i64>,
     /// Number of processors that each node may use, such as 0.5 or 2
     #[arg(long, value_name = "N", default_value = "1", value_parser = limits::cpus)]
     pub(crate) cpus: i64,
@@ -190,6 +205,11 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
+    /// The settings of Debian, if the nodes run it.
+    pub(crate) fn debian(&self) -> Option<Debian> {
+        self.os.map(|Os::Debian| Debian { packages: self.packages.clone() })
+    }
+
     /// Builds the settings of the requested cluster, with `image` as the nodes' image.
     pub(crate) fn wanted(&self, cluster: &str, image: &Prepared) -> Wanted {
         self.of_image(cluster, (&image.tag, &image.key))
@@ -198,15 +218,18 @@ impl Shape {
     /// Builds the settings of the requested cluster. `tag` is the tag of the nodes' image, and
     /// `key` is a digest of that image's build inputs.
     fn of_image(&self, cluster: &str, (tag, key): (&str, &str)) -> Wanted {
+        let debian = self.os.is_some();
+        let memory = if debian { limits::DEBIAN_MEMORY } else { limits::MEMORY };
         Wanted {
             cluster: cluster.to_owned(),
             nodes: self.nodes,
             voters: self.voters.unwrap_or(3).min(self.nodes),
             lease: Lease::Keep,
             agent: if self.insecure { Agent::Insecure } else { Agent::Running },
+            debian,
             internal: self.internal,
             persist: false,
-            memory: self.memory,
+            memory: self.memory.unwrap_or(memory),
             nano_cpus: self.cpus,
             site: Site { subnet: self.subnet, ports: self.publish_base },
             image: tag.to_owned(),
@@ -219,6 +242,7 @@ impl Shape {
 #[command(after_help = "\
 Examples:
   cargo xtask cluster up                                 three nodes
+  cargo xtask cluster up --os debian                     with systemd and apt
   cargo xtask cluster up --deploy examples/deploy/site   deploy this directory")]
 pub(crate) struct Up {
     #[command(flatten)]
@@ -262,7 +286,7 @@ pub(crate) struct Up {
 }
 
 impl Up {
-    /// If `--example` is given, copies the node count and the voter count from that example.
+    /// If `--example` is given, copies the nodes' number and system from that example.
     ///
     /// # Errors
     /// Fails if the example does not exist.
@@ -270,6 +294,10 @@ impl Up {
         let Some(name) = &self.example else { return Ok(()) };
         let example = examples(name)?;
         (self.shape.nodes, self.shape.voters) = (example.nodes, Some(example.voters));
+        if let Some(debian) = &example.debian {
+            self.shape.os = Some(Os::Debian);
+            self.shape.packages.extend_from_slice(&debian.packages);
+        }
         self.described = Some(example);
         Ok(())
     }

@@ -247,9 +247,9 @@ async fn bring_back(
 ) -> anyhow::Result<ExitCode> {
     let start = Instant::now();
     let _lock = lock::lock(&global.name)?;
-    let mut image = image::prepare(engine, &shape.given, ui).await?;
+    let mut image = image::prepare(engine, &shape.given, shape.debian().as_ref(), ui).await?;
     let wanted = shape.wanted(&global.name, &image);
-    let loaded = stop.race(image::ensure(engine, &mut image)).await?;
+    let loaded = stop.race(image::ensure(engine, &mut image, ui)).await?;
     image::report(ui, &image, &loaded, start);
     nodes::snapshot::restore(engine, &wanted, file, stop, ui).await?;
     let ours = find::cluster(engine, &global.name).await?;
@@ -276,7 +276,7 @@ async fn bring_up(
         return plan(engine, global, &up, ui).await;
     }
     let lock = lock::lock(&global.name)?;
-    let mut image = image::prepare(engine, &up.shape.given, ui).await?;
+    let mut image = image::prepare(engine, &up.shape.given, up.shape.debian().as_ref(), ui).await?;
     let wanted = up.wanted(&global.name, (&image.tag, &image.key));
     let mut listed = nodes::up::sweep(engine, &wanted.cluster).await?;
     if up.recreate && matches!(plan::plan(&wanted, &listed), Err(plan::Conflict::Differs(_))) {
@@ -300,7 +300,7 @@ async fn bring_up(
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let loaded = stop.race(image::ensure(engine, &mut image)).await?;
+    let loaded = stop.race(image::ensure(engine, &mut image, ui)).await?;
     image::report(ui, &image, &loaded, start);
     let wait = (!up.no_wait).then_some(up.wait);
     let manner = UpOptions {
@@ -343,7 +343,7 @@ fn print_made(view: &status::View, global: &Global, ui: &Ui) {
 /// Prints the steps of `up` without running them.
 async fn plan(engine: &Engine, global: &Global, up: &Up, ui: &Ui) -> anyhow::Result<ExitCode> {
     let listed = find::all(engine).await?;
-    let planned = image::planned(engine, &up.shape.given, ui).await?;
+    let planned = image::planned(engine, &up.shape.given, up.shape.debian().as_ref(), ui).await?;
     let (wanted, first) = match planned {
         Planned::Known(image) => (up.wanted(&global.name, (&image.tag, &image.key)), Vec::new()),
         Planned::Unknown(mut steps) => {

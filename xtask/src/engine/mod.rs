@@ -76,6 +76,8 @@ pub(crate) struct Machine {
     pub(crate) memory: i64,
     /// The cgroup version: `1` or `2`.
     pub(crate) cgroup: String,
+    /// Whether the engine runs without root.
+    pub(crate) rootless: bool,
     /// Storage driver.
     pub(crate) storage: String,
     /// The init program in containers. Empty if there is none.
@@ -247,6 +249,9 @@ pub(crate) struct ContainerSpec {
     pub(crate) memory: i64,
     /// The CPU limit, in billionths of a processor.
     pub(crate) nano_cpus: i64,
+    /// Whether the command boots systemd. Such a container gets the rights that systemd needs.
+    #[serde(default)]
+    pub(crate) systemd: bool,
     /// The container's labels.
     pub(crate) labels: Labels,
 }
@@ -317,6 +322,7 @@ impl Engine {
             cpus: info.ncpu.unwrap_or_default(),
             memory: info.mem_total.unwrap_or_default(),
             cgroup: info.cgroup_version.map(|v| v.to_string()).unwrap_or_default(),
+            rootless: info.security_options.iter().flatten().any(|name| name == "name=rootless"),
             storage: info.driver.unwrap_or_default(),
             init: info.init_binary.unwrap_or_default(),
             limits: [

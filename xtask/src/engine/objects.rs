@@ -12,6 +12,8 @@ use super::{
 
 /// Maximum number of processes in a node. It is enough for etcd, the agent and a shell.
 const PIDS: i64 = 200;
+/// Like [`PIDS`], for a node with systemd. systemd allows each service 15 % of this number.
+const SYSTEMD_PIDS: i64 = 4096;
 /// Limits the size and number of each node's log files, so that they cannot fill the disk.
 const LOG_OPTIONS: [(&str, &str); 2] = [("max-size", "5m"), ("max-file", "2")];
 
@@ -398,7 +400,7 @@ fn host_config(spec: &ContainerSpec) -> models::HostConfig {
         HashMap::from([(format!("{inside}/tcp"), Some(vec![binding]))])
     });
     let log_options = LOG_OPTIONS.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    models::HostConfig {
+    let plain = models::HostConfig {
         memory: Some(spec.memory),
         nano_cpus: Some(spec.nano_cpus),
         pids_limit: Some(PIDS),
@@ -413,5 +415,24 @@ fn host_config(spec: &ContainerSpec) -> models::HostConfig {
             config: Some(HashMap::from(log_options)),
         }),
         ..Default::default()
+    };
+    if spec.systemd { with_systemd(plain) } else { plain }
+}
+
+/// Changes the settings of a container, so that systemd can be its first process.
+fn with_systemd(plain: models::HostConfig) -> models::HostConfig {
+    let tmpfs = [("/run", "exec,mode=755"), ("/run/lock", "mode=1777")];
+    models::HostConfig {
+        init: Some(false),
+        pids_limit: Some(SYSTEMD_PIDS),
+        // The container sees only its own cgroups, with both versions of cgroups.
+        cgroupns_mode: Some(models::HostConfigCgroupnsModeEnum::PRIVATE),
+        tmpfs: Some(tmpfs.map(|(path, options)| (path.to_owned(), options.to_owned())).into()),
+        cap_drop: None,
+        // systemd mounts file systems. Without `SYS_PTRACE`, `usermod` overlooks running processes.
+        cap_add: Some(vec!["SYS_ADMIN".to_owned(), "SYS_PTRACE".to_owned()]),
+        // The engine's AppArmor profile forbids all mounts.
+        security_opt: Some(vec!["apparmor=unconfined".to_owned()]),
+        ..plain
     }
 }

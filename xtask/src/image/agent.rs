@@ -194,6 +194,7 @@ mod tests {
             "xtask/netshim/src/main.rs",
             "xtask/src/main.rs",
             "xtask/start/src/main.rs",
+            "xtask/tests/debian/main.rs",
             "xtask/tests/engine_cluster/main.rs",
         ] {
             assert_eq!(self::mark(source), mark, "{source}");

@@ -21,6 +21,15 @@ pub(crate) const LABELS: [(&str, &str); 1] = [("dev.quorate.schema", "1")];
 pub(crate) const ENVIRONMENT: [&str; 2] =
     ["PATH=/usr/sbin:/usr/bin:/sbin:/bin", "QUORATE_IMAGE=node"];
 
+/// How the engine runs the containers of an image.
+#[derive(Debug)]
+pub(crate) struct Runtime {
+    /// Environment variables, each as `NAME=value`.
+    pub(crate) environment: &'static [&'static str],
+    /// The signal that asks the first process to end.
+    pub(crate) stop_signal: &'static str,
+}
+
 /// An archive and its key, which is a digest of its content.
 pub(crate) struct Built {
     /// A digest of the image's layers and architecture, as twelve hex digits.
@@ -36,7 +45,7 @@ pub(crate) struct Built {
 pub(crate) fn build(contents: &Contents, arch: &str) -> anyhow::Result<Built> {
     let layers = [tar(&contents.base)?, tar(&contents.agent)?];
     let digests = layers.each_ref().map(|layer| hex(Sha256::digest(layer)));
-    let key = hex(Sha256::digest(format!("{}{}{arch}", digests[0], digests[1])))[..12].to_owned();
+    let key = key(format!("{}{}{arch}", digests[0], digests[1]).as_bytes());
     let tags = [format!("{NODE_IMAGE}:{key}"), format!("{NODE_IMAGE}:latest")];
     let bytes = pack(contents, arch, &key, &tags)?;
     Ok(Built { key, bytes })
@@ -52,8 +61,25 @@ pub(crate) fn pack(
     key: &str,
     tags: &[String],
 ) -> anyhow::Result<Vec<u8>> {
-    let layers = [tar(&contents.base)?, tar(&contents.agent)?];
-    let digests = layers.each_ref().map(|layer| hex(Sha256::digest(layer)));
+    let layers = vec![tar(&contents.base)?, tar(&contents.agent)?];
+    let runtime = Runtime { environment: &ENVIRONMENT, stop_signal: "SIGTERM" };
+    pack_layers(layers, &runtime, arch, key, tags)
+}
+
+/// Like [`pack`], for layers that are already tar archives. The lowest layer comes first.
+///
+/// # Errors
+/// Fails if a path does not fit into a tar archive.
+pub(crate) fn pack_layers(
+    layers: Vec<Vec<u8>>,
+    runtime: &Runtime,
+    arch: &str,
+    key: &str,
+    tags: &[String],
+) -> anyhow::Result<Vec<u8>> {
+    let digests: Vec<String> = layers.iter().map(|layer| hex(Sha256::digest(layer))).collect();
+    let ids: Vec<String> = digests.iter().map(|digest| format!("sha256:{digest}")).collect();
+    let paths: Vec<String> = digests.iter().map(|digest| format!("{digest}/layer.tar")).collect();
     let mut labels: serde_json::Map<String, serde_json::Value> =
         LABELS.iter().map(|(name, value)| ((*name).to_owned(), json!(value))).collect();
     labels.insert(IMAGE_KEY.to_owned(), json!(key));
@@ -62,27 +88,24 @@ pub(crate) fn pack(
         "os": "linux",
         "created": "1970-01-01T00:00:00Z",
         "config": {
-            "Env": ENVIRONMENT,
+            "Env": runtime.environment,
             "Cmd": ["/bin/sh"],
             "WorkingDir": "/",
-            "StopSignal": "SIGTERM",
+            "StopSignal": runtime.stop_signal,
             "Labels": labels,
         },
         "rootfs": {
             "type": "layers",
-            "diff_ids": digests.each_ref().map(|digest| format!("sha256:{digest}")),
+            "diff_ids": ids,
         },
-        "history": [
-            {"created": "1970-01-01T00:00:00Z", "created_by": "etcd, busybox and their libraries"},
-            {"created": "1970-01-01T00:00:00Z", "created_by": "the agent"},
-        ],
+        "history": vec![json!({"created": "1970-01-01T00:00:00Z"}); layers.len()],
     });
     let config = serde_json::to_vec(&config)?;
     let config_name = format!("{}.json", hex(Sha256::digest(&config)));
     let manifest = json!([{
         "Config": config_name,
         "RepoTags": tags,
-        "Layers": digests.each_ref().map(|digest| format!("{digest}/layer.tar")),
+        "Layers": paths,
     }]);
     let mut entries = Entries::new();
     for (digest, layer) in digests.iter().zip(layers) {
@@ -92,6 +115,11 @@ pub(crate) fn pack(
     entries.insert(config_name, Entry::File(0o644, config));
     entries.insert("manifest.json".to_owned(), Entry::File(0o644, serde_json::to_vec(&manifest)?));
     Ok(tar(&entries)?)
+}
+
+/// A digest of `bytes`, as twelve hex digits.
+pub(crate) fn key(bytes: &[u8]) -> String {
+    hex(&Sha256::digest(bytes)[..6])
 }
 
 fn hex(bytes: impl AsRef<[u8]>) -> String {

@@ -67,9 +67,8 @@ async fn unpack(home: &Path, packages: &[&str], lists: Option<&str>) -> Result<(
     // Dropping `work` removes this temporary folder, so an interrupted download leaves nothing
     // behind.
     let work = tempfile::Builder::new().prefix("node.").tempdir_in(parent).map_err(cannot)?;
-    for folder in ["lists/partial", "cache/archives/partial", "debs", "root", "sources"] {
-        std::fs::create_dir_all(work.path().join(folder)).map_err(cannot)?;
-    }
+    apt_folders(work.path()).map_err(cannot)?;
+    std::fs::create_dir(work.path().join("root")).map_err(cannot)?;
     // Give apt an empty list of installed packages. It can then download any version, even if this
     // machine has another version installed.
     std::fs::write(work.path().join("status"), "").map_err(cannot)?;
@@ -109,7 +108,15 @@ fn gone(failure: std::io::Error) -> std::io::Result<()> {
     }
 }
 
-async fn apt(work: &Path, own_lists: bool, arguments: &[&str]) -> Result<(), String> {
+/// Creates the folders that [`apt`] needs below `work`.
+pub(super) fn apt_folders(work: &Path) -> std::io::Result<()> {
+    let folders = ["lists/partial", "cache/archives/partial", "debs", "sources"];
+    folders.iter().try_for_each(|folder| std::fs::create_dir_all(work.join(folder)))
+}
+
+/// Runs `apt-get` with its state below `work`. The file `status` there lists the installed
+/// packages. With `own_lists`, the folder `sources` replaces this machine's package sources.
+pub(super) async fn apt(work: &Path, own_lists: bool, arguments: &[&str]) -> Result<(), String> {
     let mut command = Command::new("apt-get");
     if own_lists {
         let folder = work.join("sources");
@@ -129,7 +136,8 @@ async fn apt(work: &Path, own_lists: bool, arguments: &[&str]) -> Result<(), Str
     finish(command).await
 }
 
-async fn finish(mut command: Command) -> Result<(), String> {
+/// Runs a program to its end. An error holds the last line that the program printed.
+pub(super) async fn finish(mut command: Command) -> Result<(), String> {
     let name = command.as_std().get_program().to_string_lossy().into_owned();
     let ended = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
     let output = ended.map_err(|e| match e.kind() {
@@ -145,10 +153,13 @@ async fn finish(mut command: Command) -> Result<(), String> {
 
 /// Whether this machine can download packages.
 pub(crate) fn possible() -> bool {
+    is_installed("apt-get") && is_installed("dpkg-deb")
+}
+
+/// Whether `program` is in `PATH`.
+pub(super) fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let has =
-        |program: &str| std::env::split_paths(&path).any(|folder| folder.join(program).is_file());
-    has("apt-get") && has("dpkg-deb")
+    std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use crate::ui::Ui;
 
 mod agent;
 mod archive;
+mod debian;
 mod elf;
 mod fetch;
 mod files;
@@ -31,6 +32,7 @@ mod tools;
 
 pub(crate) use agent::{optimised as optimised_agent, shim};
 pub(crate) use archive::{IMAGE_KEY, LABELS};
+pub(crate) use debian::{Debian, missing_tool as missing_debian_tool, package_name};
 pub(crate) use elf::{c_library, cut};
 pub(crate) use fetch::{SUITES, arch, etcd_of_release};
 pub(crate) use sources::Given;
@@ -68,6 +70,7 @@ pub(crate) struct Prepared {
     /// The image's tar archive, which is built as a side effect of computing the digest. `None` if
     /// the digest came from the cache.
     archive: Option<Vec<u8>>,
+    debian: Option<Debian>,
 }
 
 /// The result of loading an image for the nodes. The nodes can be containers or plain processes.
@@ -88,8 +91,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
             return plan(&engine, &build.given, &ui);
         }
         let start = Instant::now();
-        let mut image = prepare(&engine, &build.given, &ui).await?;
-        let loaded = ensure(&engine, &mut image).await?;
+        let mut image = prepare(&engine, &build.given, None, &ui).await?;
+        let loaded = ensure(&engine, &mut image, &ui).await?;
         // The Compose files use the tag `latest`. If the engine already had this image, the tag may
         // point to an image that was loaded later.
         engine.tag_image(&image.tag, NODE_IMAGE, "latest").await?;
@@ -142,7 +145,12 @@ pub(crate) enum Planned {
 }
 
 /// A dry run of [`prepare`]. Reports missing programs instead of building or fetching them.
-pub(crate) async fn planned(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<Planned> {
+pub(crate) async fn planned(
+    engine: &Engine,
+    given: &Given,
+    debian: Option<&Debian>,
+    ui: &Ui,
+) -> anyhow::Result<Planned> {
     let arch = if engine.is_local() { fetch::arch() } else { &engine.about().arch };
     let found = sources::find(given, arch)?;
     let complete = if engine.is_local() { found.etcd.is_some() } else { found.complete() };
@@ -152,15 +160,23 @@ pub(crate) async fn planned(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::
     let fresh = agent::fresh(given).is_some();
     steps.extend((!fresh).then(|| format!("build the agent: {}", agent::COMMAND)));
     match steps.is_empty() {
-        true => Ok(Planned::Known(prepare(engine, given, ui).await?)),
+        true => Ok(Planned::Known(prepare(engine, given, debian, ui).await?)),
         false => Ok(Planned::Unknown(steps)),
     }
 }
 
 /// Finds the programs for the nodes' image, and computes the digest that identifies the image. If
 /// necessary, this function builds the agent and fetches missing programs. The call is quick if
-/// nothing has changed since the last build.
-pub(crate) async fn prepare(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<Prepared> {
+/// nothing has changed since the last build. With `debian`, the image holds Debian and systemd.
+pub(crate) async fn prepare(
+    engine: &Engine,
+    given: &Given,
+    debian: Option<&Debian>,
+    ui: &Ui,
+) -> anyhow::Result<Prepared> {
+    if debian.is_some() {
+        debian::check(engine)?;
+    }
     if engine.is_local() {
         return plain::prepare(given, ui).await;
     }
@@ -186,6 +202,9 @@ pub(crate) async fn prepare(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::
         busybox: programs.busybox,
         agent: Some(agent),
     };
+    if let Some(debian) = debian {
+        return debian::prepare(debian, given);
+    }
     if let Some(key) = stamp::recall(&given, &arch) {
         return Ok(named(key, given, None));
     }
@@ -236,13 +255,21 @@ async fn etcd_of(given: &Given, ui: &Ui) -> anyhow::Result<PathBuf> {
 }
 
 /// Loads the image if the engine does not have it. Then removes old images that no node uses.
-pub(crate) async fn ensure(engine: &Engine, image: &mut Prepared) -> anyhow::Result<Loaded> {
+pub(crate) async fn ensure(
+    engine: &Engine,
+    image: &mut Prepared,
+    ui: &Ui,
+) -> anyhow::Result<Loaded> {
     if let Some(size) = engine.image_size(&image.tag).await? {
         return Ok(Loaded { size, fresh: false });
     }
-    let loaded = match engine.is_local() {
-        true => plain::ensure(engine, image).await?,
-        false => load(engine, image).await?,
+    let loaded = match &image.debian {
+        Some(debian) => {
+            debian::load(engine, debian, image, ui).await?;
+            Loaded { size: engine.image_size(&image.tag).await?.unwrap_or_default(), fresh: true }
+        }
+        None if engine.is_local() => plain::ensure(engine, image).await?,
+        None => load(engine, image).await?,
     };
     old::remove(engine, &image.tag).await;
     Ok(loaded)
@@ -266,7 +293,7 @@ async fn load(engine: &Engine, image: &mut Prepared) -> anyhow::Result<Loaded> {
 }
 
 fn named(key: String, given: Given, archive: Option<Vec<u8>>) -> Prepared {
-    Prepared { tag: format!("{NODE_IMAGE}:{key}"), key, given, archive }
+    Prepared { tag: format!("{NODE_IMAGE}:{key}"), key, given, archive, debian: None }
 }
 
 fn build(given: &Given, arch: &str) -> anyhow::Result<archive::Built> {

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 
 use super::archive::IMAGE_KEY;
 use crate::engine::{Answer, Container, Engine, Image};
-use crate::project::{LOCAL_IMAGE, NODE_IMAGE, TOOLS_IMAGE};
+use crate::project::{DEBIAN_IMAGE, LOCAL_IMAGE, NODE_IMAGE, TOOLS_IMAGE};
 
 /// How many of the newest unused images are kept.
 const KEPT: usize = 2;
 /// The names, without tags, of the images that this toolkit builds.
-const NAMES: [&str; 3] = [NODE_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];
+const NAMES: [&str; 4] = [NODE_IMAGE, DEBIAN_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];
 
 /// Returns the tags of the images that can be removed: node images and helper images that no
 /// container uses. The newest unused images of each kind are kept. [`KEPT`] says how many.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use anyhow::Context as _;
 use sha2::{Digest, Sha256};
 
 use super::{Given, Loaded, Prepared, agent, fetch, sources, stamp};
@@ -30,24 +31,27 @@ pub(super) async fn prepare(given: &Given, ui: &Ui) -> anyhow::Result<Prepared> 
     given.etcd = Some(etcd);
     given.etcdctl = found.etcdctl;
     given.agent = Some(agent);
-    let seen: Vec<_> = programs(&given).values().filter_map(|path| stamp::look(path)).collect();
+    let key = key(&given)?;
+    Ok(Prepared { tag: format!("{LOCAL_IMAGE}:{key}"), key, given, archive: None, debian: None })
+}
+
+/// The digest of the agent, etcd and etcdctl. Reads the programs only if one of them has changed.
+pub(super) fn key(given: &Given) -> anyhow::Result<String> {
+    let seen: Vec<_> = programs(given).values().filter_map(|path| stamp::look(path)).collect();
     let known: Option<(Vec<stamp::Seen>, String)> = stamp::read(KEY);
-    let key = match known.filter(|(then, _)| *then == seen) {
-        Some((_, key)) => key,
-        None => {
-            let key = digest(&given)?;
-            stamp::write(KEY, &(&seen, &key));
-            key
-        }
-    };
-    Ok(Prepared { tag: format!("{LOCAL_IMAGE}:{key}"), key, given, archive: None })
+    if let Some((_, key)) = known.filter(|(then, _)| *then == seen) {
+        return Ok(key);
+    }
+    let key = digest(given)?;
+    stamp::write(KEY, &(&seen, &key));
+    Ok(key)
 }
 
 fn digest(given: &Given) -> anyhow::Result<String> {
     let mut digest = Sha256::new();
     for (name, path) in programs(given) {
         digest.update(name);
-        digest.update(std::fs::read(path)?);
+        digest.update(std::fs::read(&path).with_context(|| path.display().to_string())?);
     }
     Ok(digest.finalize()[..6].iter().map(|byte| format!("{byte:02x}")).collect())
 }

@@ -60,6 +60,7 @@ pub(super) fn from_one_to_another(bench: &mut Bench) -> anyhow::Result<()> {
         voters: NODES,
         lease: Lease::Book,
         agent: Agent::Insecure,
+        debian: None,
         files: vec![keep("h2")],
         logs: None,
     })?;

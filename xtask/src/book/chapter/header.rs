@@ -3,12 +3,23 @@
 use std::time::Duration;
 
 use crate::book::problem::{At, Problem};
-use crate::lab::Agent;
+use crate::lab::{self, Agent, Debian};
 use crate::project::CHAPTER_HEADER;
 
 /// The keys of a header.
-pub(crate) const KEYS: [&str; 9] =
-    ["language", "nodes", "voters", "agent", "cluster", "isolation", "needs", "timeout", "title"];
+pub(crate) const KEYS: [&str; 11] = [
+    "language",
+    "nodes",
+    "voters",
+    "agent",
+    "os",
+    "packages",
+    "cluster",
+    "isolation",
+    "needs",
+    "timeout",
+    "title",
+];
 /// The version of the syntax for chapter headers and block attributes. Adding a keyword does not
 /// need a new version.
 pub(crate) const LANGUAGE: u8 = 1;
@@ -93,6 +104,8 @@ pub(crate) struct Header {
     pub(crate) voters: u8,
     /// How the agents are started.
     pub(crate) agents: Agents,
+    /// The settings of Debian, if the nodes run it.
+    pub(crate) debian: Option<Debian>,
     /// How the cluster is created.
     pub(crate) making: Making,
     /// Features that the machine must have. On other machines, the chapter is not run.
@@ -107,6 +120,7 @@ pub(crate) fn parse(line: &str, at: &At) -> Result<Header, Vec<Problem>> {
         nodes: 1,
         voters: 1,
         agents: Agents::Running,
+        debian: None,
         making: Making::Nothing,
         needs: Vec::new(),
         timeout: DEFAULT_TIMEOUT,
@@ -120,11 +134,14 @@ pub(crate) fn parse(line: &str, at: &At) -> Result<Header, Vec<Problem>> {
     header.making = Making::Fresh;
     let mut problems = Vec::new();
     let mut voters = None;
+    let mut offered = Vec::new();
     for (key, value) in &table {
         let wrong = match key.as_str() {
             "nodes" => count(value).map(|n| header.nodes = n),
             "voters" => count(value).map(|n| voters = Some(n)),
             "agent" => word(value, &AGENTS).map(|agents| header.agents = agents),
+            "os" => word(value, &[("debian", ())]),
+            "packages" => packages(value).map(|names| offered = names),
             // `cluster` and `isolation` are two names for the same setting.
             "cluster" | "isolation" => {
                 word(value, &[("fresh", Making::Fresh), ("page", Making::Page)])
@@ -146,6 +163,11 @@ pub(crate) fn parse(line: &str, at: &At) -> Result<Header, Vec<Problem>> {
     if table.contains_key("cluster") && table.contains_key("isolation") {
         let text = "header keys `cluster` and `isolation` mean the same; remove one";
         problems.push(Problem::new(at.clone(), text));
+    }
+    if table.contains_key("os") {
+        header.debian = Some(Debian { packages: offered });
+    } else if table.contains_key("packages") {
+        problems.push(Problem::new(at.clone(), "header key `packages` needs `os = \"debian\"`"));
     }
     header.voters = voters.unwrap_or(header.nodes.min(5));
     if header.voters > header.nodes {
@@ -179,6 +201,12 @@ fn word<T: Copy>(value: &toml::Value, words: &[(&str, T)]) -> Result<T, String> 
 fn needs(value: &toml::Value) -> Result<Vec<Need>, String> {
     let list = value.as_array().ok_or("expected a list, like [\"partition\"]")?;
     list.iter().map(|one| word(one, &Need::ALL)).collect()
+}
+
+fn packages(value: &toml::Value) -> Result<Vec<String>, String> {
+    const EXPECTED: &str = "expected a list, like [\"postgresql\"]";
+    let list = value.as_array().ok_or(EXPECTED)?;
+    list.iter().map(|name| lab::package_name(name.as_str().ok_or(EXPECTED)?)).collect()
 }
 
 fn language(value: &toml::Value) -> Result<(), String> {
@@ -225,6 +253,13 @@ mod tests {
     }
 
     #[test]
+    fn header_asks_for_debian_with_packages() {
+        let header = read("<!-- quorate: packages = [\"cron\"], os = \"debian\" -->");
+        assert_eq!(header.expect("parses").debian, Some(Debian { packages: vec!["cron".into()] }));
+        assert_eq!(read("<!-- quorate: nodes = 2 -->").expect("parses").debian, None);
+    }
+
+    #[test]
     fn each_mistake_in_a_header_is_named() {
         for (line, expected) in [
             ("<!-- quorate: node = 3 -->", "unknown header key `node`; did you mean `nodes`?"),
@@ -240,6 +275,10 @@ mod tests {
                 "<!-- quorate: needs = [\"gain\"] -->",
                 "expected engine or partition or delay or loss or rate",
             ),
+            ("<!-- quorate: os = \"fedora\" -->", "header key `os`: expected debian"),
+            ("<!-- quorate: packages = [\"cron\"] -->", "`packages` needs `os = \"debian\"`"),
+            ("<!-- quorate: os = \"debian\", packages = \"cron\" -->", "expected a list"),
+            ("<!-- quorate: os = \"debian\", packages = [\"-o\"] -->", "not the name of a"),
             ("<!-- quorate: language = 2 -->", "only chapter format 1 is supported"),
             (
                 "<!-- quorate: cluster = \"page\", isolation = \"page\" -->",

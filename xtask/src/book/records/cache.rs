@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::FileRecord;
 use crate::book::chapter::block::{Chapter, Place};
 use crate::book::chapter::digest;
+use crate::lab::Debian;
 
 /// The runner's version, which is part of every cache key. Increase it when you change how chapters
 /// are run or compared.
@@ -58,6 +59,7 @@ pub(crate) fn key(
     if chapter.blocks.iter().any(|block| block.place == Place::Host) {
         parts.push(around.toolkit.clone());
     }
+    parts.extend(chapter.header.debian.as_ref().map(Debian::recipe));
     parts.push(digest(&chapter.source.lines));
     parts.extend(files.iter().map(|(path, file)| format!("{path} {}", file.digest)));
     parts.extend(inputs.iter().map(|(path, digest)| format!("host {path} {digest}")));

@@ -71,13 +71,14 @@ impl Real {
         let name = cluster_name(&chapter.name, std::process::id());
         let header = &chapter.header;
         if header.making != Making::Fresh {
-            let lab = Lab::promised(&name, header.nodes)?;
+            let lab = Lab::promised(&name, header.nodes, header.debian.as_ref())?;
             return Ok(Real { lab, root, subnet: Mutex::new(None) });
         }
         let agent = header.agents.of_node();
         let (nodes, voters) = (header.nodes, header.voters);
         let (lease, files, logs) = (Lease::Book, Vec::new(), Some(logs));
-        let lab = Lab::up(LabSpec { name, nodes, voters, lease, agent, files, logs })?;
+        let debian = header.debian.clone();
+        let lab = Lab::up(LabSpec { name, nodes, voters, lease, agent, debian, files, logs })?;
         let hosts = lab.exec("h1", "cat /etc/hosts", Duration::from_secs(10))?;
         Ok(Real { subnet: Mutex::new(subnet_of(&hosts.lines)), lab, root })
     }

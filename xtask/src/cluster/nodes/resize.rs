@@ -62,6 +62,7 @@ fn wanted(cluster: &str, ours: &Listed) -> Wanted {
         voters: u8::try_from(ours.voters()).unwrap_or(u8::MAX),
         lease: if get(&labels, labels::LEASE) == "book" { Lease::Book } else { Lease::Keep },
         agent: Agent::parse(of_first(labels::AGENT)),
+        debian: of_first(labels::OS) == "debian",
         internal: true,
         persist: get(&labels, labels::PERSIST) == "yes",
         memory: get(&labels, labels::MEMORY).parse().unwrap_or(limits::MEMORY),
@@ -270,7 +271,7 @@ pub(crate) async fn remove(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Tells a node's agent to leave its cluster. The container ends when the agent has left.
+/// Tells a node's agent to leave its cluster, and waits until it has left.
 async fn leave(
     engine: &Engine,
     cluster: &str,
@@ -284,8 +285,8 @@ async fn leave(
         );
         return Err(Exit::error(Exit::CONFLICT, text));
     }
-    match tokio::time::timeout(LEAVE, engine.interrupt(&container.id)).await {
-        Ok(done) => Ok(done?),
+    match tokio::time::timeout(LEAVE, interrupt_agent(engine, container)).await {
+        Ok(done) => done,
         Err(_) => {
             let text = format!(
                 "{host} did not leave the cluster within {} s. See its log: cargo xtask cluster{} \
@@ -296,6 +297,19 @@ async fn leave(
             Err(Exit::error(Exit::TIMED_OUT, text))
         }
     }
+}
+
+/// Sends SIGINT to a node's agent, and waits until the agent has ended.
+async fn interrupt_agent(engine: &Engine, container: &Container) -> anyhow::Result<()> {
+    if get(&container.labels, labels::OS).is_empty() {
+        return Ok(engine.interrupt(&container.id).await?);
+    }
+    let script = "systemctl kill --signal INT --kill-whom main quorate || exit; \
+                  pidwait --parent 1 --exact quorate; true";
+    let output = command::shell(engine, &container.id, script, 2 * LEAVE).await?;
+    let why = output.lines.join("; ");
+    anyhow::ensure!(output.exit == 0, "the agent cannot leave: {why}; start it, or add --force");
+    Ok(())
 }
 
 #[cfg(test)]
@@ -336,6 +350,7 @@ mod tests {
             any(5),
             Wanted { internal: true, ..any(3) },
             Wanted { persist: true, ..any(3) },
+            Wanted { debian: true, ..any(3) },
             Wanted { memory: 64 << 20, nano_cpus: 1, ..any(3) },
             Wanted { agent: Agent::Manual, lease: Lease::Book, voters: 1, ..any(2) },
             Wanted { agent: Agent::Empty, ..any(3) },

@@ -11,7 +11,7 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::sync::OnceCell;
 
 use super::{down, token};
-use crate::cluster::inside::copy;
+use crate::cluster::inside::{command, copy};
 use crate::cluster::network::{partition, unplug};
 use crate::cluster::plan::addresses::{Place, Site};
 use crate::cluster::plan::labels::Owner;
@@ -374,7 +374,26 @@ impl<'a> Run<'a> {
         self.engine.power(&id, Power::Start).await.map_err(|failure| {
             let what = format!("{} does not start: {failure}", spec.host);
             Exit::error(Exit::FAILED, what)
-        })
+        })?;
+        match self.manner.wait {
+            Some(wait) if spec.systemd => self.stop.race(self.booted(&id, &spec.host, wait)).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until systemd in a node can start services.
+    async fn booted(&self, id: &str, host: &str, wait: Duration) -> anyhow::Result<()> {
+        // Nothing tells a process outside the node that systemd has opened its socket.
+        let script =
+            "until systemctl is-active --quiet basic.target 2>/dev/null; do sleep 0.1; done";
+        if command::shell(self.engine, id, script, wait).await.is_ok_and(|done| done.exit == 0) {
+            return Ok(());
+        }
+        let mut text = format!("systemd does not start in {host}; run cargo xtask doctor");
+        for line in crate::cluster::inside::logs::all(self.engine, id).await.unwrap_or_default() {
+            text.push_str(&format!("\n{host} | {}", line.text));
+        }
+        Err(Exit::error(Exit::FAILED, text))
     }
 
     async fn marker(&self) -> anyhow::Result<()> {

@@ -170,6 +170,7 @@ fn wanted(nodes: u8, voters: u8) -> Wanted {
         lease: Lease::Keep,
         // Run without TLS, because Compose cannot give join tokens to the nodes.
         agent: Agent::Insecure,
+        debian: false,
         internal: false,
         persist: false,
         memory: limits::MEMORY,

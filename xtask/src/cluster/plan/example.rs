@@ -1,6 +1,7 @@
 //! Describes the cluster and the initial files that each example in `examples/` needs.
 
 use super::objects::Agent;
+use crate::image::Debian;
 
 /// Finds the description of an example by name, or fails if there is none.
 pub(crate) type Examples = fn(&str) -> anyhow::Result<Example>;
@@ -16,6 +17,8 @@ pub(crate) struct Example {
     pub(crate) voters: u8,
     /// Whether the nodes already run an agent when the example begins, and in which mode.
     pub(crate) agent: Agent,
+    /// The settings of Debian, if the nodes run it.
+    pub(crate) debian: Option<Debian>,
     /// The files that are copied into the nodes at the start.
     pub(crate) files: Vec<Placed>,
 }

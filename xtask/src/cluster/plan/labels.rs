@@ -83,6 +83,9 @@ pub(crate) const TIMER: &str = "dev.quorate.timer";
 /// - `manual`: no agent runs until a user starts one.
 pub(crate) const AGENT: &str = "dev.quorate.agent";
 
+/// The label that is `debian` on a node with Debian and systemd. Other nodes do not have it.
+pub(crate) const OS: &str = "dev.quorate.os";
+
 /// The format version that this toolkit writes into the label [`SCHEMA`].
 pub(crate) const SCHEMA_NOW: &str = "1";
 

@@ -3,6 +3,8 @@
 /// Default memory limit of a node. The limit includes the space that etcd preallocates for its
 /// write-ahead log.
 pub(crate) const MEMORY: i64 = 256 << 20;
+/// Default memory limit of a Debian node. Such a node also runs apt and services.
+pub(crate) const DEBIAN_MEMORY: i64 = 1 << 30;
 /// The default CPU limit of a node, in billionths of a processor.
 pub(crate) const NANO_CPUS: i64 = 1_000_000_000;
 /// Number of nodes that are created at the same time. A higher number is not faster on two cores.

@@ -7,7 +7,7 @@ use super::addresses::{Place, Site};
 use super::labels::{Lease, Owner};
 use super::{labels, names};
 use crate::engine::{ContainerSpec, Labels, NetworkSpec};
-use crate::project::{AGENT_PATH, GRAPH, STATE, TOKEN};
+use crate::project::{AGENT_PATH, GRAPH, NODE_INIT, STATE, TOKEN};
 
 /// Port on which each node's etcd serves clients.
 pub(crate) const CLIENT_PORT: u16 = 2379;
@@ -41,6 +41,8 @@ pub(crate) struct Wanted {
     pub(crate) lease: Lease,
     /// Whether and how the nodes run an agent.
     pub(crate) agent: Agent,
+    /// Whether the nodes boot Debian, and run the agent as a service of systemd.
+    pub(crate) debian: bool,
     /// Whether the cluster's network is isolated from the outside. An isolated network cannot
     /// publish ports.
     pub(crate) internal: bool,
@@ -111,6 +113,9 @@ impl Wanted {
         labels.insert(labels::IMAGE_KEY.to_owned(), self.image_key.clone());
         labels.insert(labels::SPEC.to_owned(), self.node_digest(number, place));
         labels.insert(labels::AGENT.to_owned(), self.agent.as_str().to_owned());
+        if self.debian {
+            labels.insert(labels::OS.to_owned(), "debian".to_owned());
+        }
         ContainerSpec {
             name: names::container(&self.cluster, &host),
             image: self.image.clone(),
@@ -121,6 +126,7 @@ impl Wanted {
             state: self.persist.then(|| (names::state(&self.cluster, &host), STATE.to_owned())),
             memory: self.memory,
             nano_cpus: self.nano_cpus,
+            systemd: self.debian,
             labels,
             host,
         }
@@ -178,6 +184,10 @@ impl Wanted {
 
     fn command(&self, number: u8, place: &Place, seeds: &[String]) -> Vec<String> {
         match self.agent {
+            Agent::Manual if self.debian => vec![NODE_INIT.to_owned()],
+            _ if self.debian => {
+                [vec![NODE_INIT.to_owned()], self.agent_command(number, place, seeds)].concat()
+            }
             // `sleep` would ignore a stop signal if it ran as PID 1. Here it runs under the
             // container engine's init process, so the signal ends it immediately.
             Agent::Manual => ["/bin/sleep", "2147483647"].map(str::to_owned).to_vec(),
@@ -268,6 +278,7 @@ pub(crate) mod tests {
             voters: nodes.min(3),
             lease: Lease::Keep,
             agent: Agent::Running,
+            debian: false,
             internal: false,
             persist: false,
             memory: 256 << 20,
@@ -365,6 +376,7 @@ pub(crate) mod tests {
             Wanted { nano_cpus: 1, ..base.clone() },
             Wanted { internal: true, ..base.clone() },
             Wanted { persist: true, ..base.clone() },
+            Wanted { debian: true, ..base.clone() },
             Wanted { agent: Agent::Manual, ..base.clone() },
             Wanted { agent: Agent::Insecure, ..base.clone() },
             Wanted { agent: Agent::Empty, ..base.clone() },

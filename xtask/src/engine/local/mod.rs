@@ -129,6 +129,7 @@ impl Local {
             cpus: i64::try_from(cpus).unwrap_or(i64::MAX),
             memory: kilobytes.unwrap_or(0_i64).saturating_mul(1024),
             cgroup: String::new(),
+            rootless: false,
             storage: self.root.display().to_string(),
             init: "cargo xtask".to_owned(),
             limits: [false; 3],
@@ -466,6 +467,7 @@ mod tests {
             state: None,
             memory: 0,
             nano_cpus: 0,
+            systemd: false,
             labels: Labels::from([("a".to_owned(), "b".to_owned())]),
         }
     }

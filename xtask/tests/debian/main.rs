@@ -1,0 +1,13 @@
+//! These tests run the agent on nodes with Debian and systemd.
+//!
+//! The name of each test starts with `engine_`, because it needs a container engine. So only the
+//! full tier runs these tests. A node takes seconds to start, so related cases share one test.
+
+#![expect(clippy::unwrap_used, reason = "all of this is test, the helpers included")]
+
+mod nodes;
+mod support;
+
+// Reading this variable makes cargo rebuild the program when the checkout's path changes; see
+// `.cargo/config.toml`.
+const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
