@@ -88,7 +88,7 @@ pub(super) fn render(status: &Status, filter: &Filter, now_ms: u64) -> String {
             }
             other => other.clone(),
         };
-        let message = resource.error.as_deref().or(outcome.as_deref());
+        let message = resource.error.as_deref().or(resource.note.as_deref()).or(outcome.as_deref());
         let message = message.map(replace_control_characters);
         notes.push(message.or(waits).unwrap_or_default());
     }

@@ -43,6 +43,7 @@ Main keys of a resource:
   error:         why the resource failed
   blocked_by:    the resources that block this one
   outcome:       what the last run changed, or would have changed
+  note:          why a running resource waits; otherwise the key is absent
   from:          the hosts that export the resource
   next_retry_ms: the time of the next retry, in Unix milliseconds
   retries_left:  how many retries remain, or null if they are unlimited

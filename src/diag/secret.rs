@@ -58,14 +58,6 @@ const HARMLESS: [&str; 53] = [
     "within",
 ];
 
-/// Names of resource kinds, such as `timer`. Logs may show the YAML lines that are nested under a
-/// key with such a name.
-///
-/// A log message can quote lines from a graph file. A nested line is shown only if each enclosing
-/// key is in [`HARMLESS`] or in this list. Without this list, logs would hide all resources of
-/// these kinds. Other kinds, such as `file`, are already in [`HARMLESS`].
-const KINDS: [&str; 8] = ["gzip", "msg", "password", "print", "tar", "test", "timer", "value"];
-
 /// How far back, in bytes, to search for the YAML keys under which a line is nested.
 const ABOVE_BYTES: usize = 64 * 1024;
 
@@ -89,15 +81,18 @@ pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<us
 
 /// Whether the line may be part of a secret value that starts further up. The function walks up
 /// through the YAML keys that enclose the line, using their indentation. The line is safe to show
-/// only if each of these keys is in [`HARMLESS`] or is a resource kind from [`KINDS`].
+/// only if each of these keys is in [`HARMLESS`] or names a resource kind. Every key directly below
+/// `resources` names a kind.
 ///
 /// The parameter `is_text` means that the line has no `key:` of its own. For such a line, the
-/// nearest enclosing key must be in [`HARMLESS`]. A key from [`KINDS`] is not enough.
+/// nearest enclosing key must be in [`HARMLESS`]. The name of a kind is not enough.
 fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
     let own = Indent::of(line);
     let mut limit = own.limit();
     let from = before.floor_char_boundary(before.len().saturating_sub(ABOVE_BYTES));
     let mut is_covered = false;
+    // The last key that was found is harmless only as the name of a kind.
+    let mut expects_resources = false;
     for above in before[from..].lines().rev() {
         if limit == 0 {
             break;
@@ -108,12 +103,15 @@ fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
         let indent = Indent::of(above);
         if indent.field < limit {
             let fields = fields(above);
-            let is_secret = |(name, value): &(&str, usize)| {
-                let is_kind = KINDS.contains(name) && above[*value..].trim().is_empty();
-                !HARMLESS.contains(name) && (!is_kind || (is_text && !is_covered))
-            };
-            if fields.iter().any(is_secret) {
+            if std::mem::take(&mut expects_resources) && !above.starts_with("resources:") {
                 return true;
+            }
+            if fields.iter().any(|(name, _)| !HARMLESS.contains(name)) {
+                let is_bare_key = indent.item.is_none() && above.trim_end().ends_with(':');
+                if !is_bare_key || (is_text && !is_covered) {
+                    return true;
+                }
+                expects_resources = true;
             }
             is_covered |= !fields.is_empty();
             limit = indent.limit();
@@ -124,7 +122,7 @@ fn is_part_of_a_secret(before: &str, line: &str, is_text: bool) -> bool {
     // The loop found no key that makes the line secret. To be safe, still hide the line if the
     // search reached its limit (`ABOVE_BYTES`) before finding the outermost key. Also hide a line
     // that has neither a `key:` of its own nor an enclosing key.
-    (limit > 0 && from > 0) || (is_text && !is_covered)
+    expects_resources || (limit > 0 && from > 0) || (is_text && !is_covered)
 }
 
 /// The indentation of a YAML line.

@@ -58,6 +58,7 @@ fn concerns_only_itself(before: &Vertex, after: &Vertex) -> bool {
         && before.origin == after.origin
         && before.meta.autoedge == after.meta.autoedge
         && before.resource.hints() == after.resource.hints()
+        && before.resource.relations() == after.resource.relations()
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
 //! Automatic edges: each path gets an edge from the nearest managed directory that contains it.
+//! The module `related` finds the other edges.
 //!
 //! An automatic edge never replaces a declared edge, and is left out if it would create a cycle.
 
@@ -9,17 +10,23 @@ use std::path::PathBuf;
 use petgraph::algo::kosaraju_scc;
 use petgraph::graph::{DiGraph, NodeIndex};
 
-use super::{Edge, EdgeOrigin, Graph, Origin};
+use super::{Edge, EdgeOrigin, Graph, Origin, related};
 use crate::ident::ResourceId;
-use crate::kind::Hints;
+use crate::kind::{Hints, Relations};
 
 /// Adds the automatic edges. An edge that would create a cycle is skipped. Returns one message for
 /// each skipped edge. The same graph always gets the same edges.
 pub fn add(graph: &mut Graph) -> Vec<String> {
     let managed = managed(graph);
-    let wanted = wanted(graph, &managed);
+    let mut wanted = wanted(graph, &managed);
+    let related = related::edges(&managed);
+    let pair = |(from, to): (usize, usize)| (managed[from].id.clone(), managed[to].id.clone());
+    let is_declared = |ends: &(usize, usize)| graph.edges.contains_key(&pair(*ends));
+    wanted.extend(related.iter().map(|edge| edge.ends).filter(|ends| !is_declared(ends)));
     let named = || wanted.iter().map(|(from, to)| (managed[*from].id, managed[*to].id));
-    let tangles = Tangles::of(graph, named());
+    // Edges from directories alone cannot form a cycle, because each leads to a longer path.
+    let can_have_cycle = !graph.edges.is_empty() || !related.is_empty();
+    let tangles = if can_have_cycle { Tangles::of(graph, named()) } else { Tangles::default() };
     let mut before: BTreeMap<&ResourceId, Vec<&ResourceId>> = BTreeMap::new();
     for (from, to) in graph.edges.keys().filter(|(from, to)| tangles.share(from, to)) {
         before.entry(to).or_default().push(from);
@@ -40,26 +47,31 @@ pub fn add(graph: &mut Graph) -> Vec<String> {
     // Sort the edges by resource ID, so that the map below can be built in one pass.
     made.sort_unstable();
     let edge = Edge { notify: false, origin: EdgeOrigin::Automatic, name: None };
-    let ends = |(from, to): (usize, usize)| (managed[from].id.clone(), managed[to].id.clone());
-    let mut made: BTreeMap<_, _> = made.into_iter().map(|it| (ends(it), edge.clone())).collect();
+    let mut made: BTreeMap<_, _> = made.into_iter().map(|it| (pair(it), edge.clone())).collect();
+    let refreshing = related.iter().filter(|edge| edge.notify).map(|edge| pair(edge.ends));
+    let refreshing: Vec<_> = refreshing.collect();
     graph.edges.append(&mut made);
+    for ends in refreshing {
+        graph.edges.entry(ends).and_modify(|edge| edge.notify = true);
+    }
     left_out
 }
 
-/// A resource that manages a path and can therefore get automatic edges.
-struct Managed<'a> {
+/// A resource that has a path or relations, and can therefore get automatic edges.
+pub(super) struct Managed<'a> {
     id: &'a ResourceId,
-    path: PathBuf,
+    pub(super) path: Option<PathBuf>,
     directory: bool,
+    pub(super) relations: Option<Box<Relations>>,
     origin: &'a Origin,
 }
 
 impl Managed<'_> {
-    /// Whether an automatic edge from this directory to `other` is allowed. If the directory was
+    /// Whether an automatic edge from this resource to `other` is allowed. If this resource was
     /// collected from another host, `other` must have been collected from the same host. An edge
-    /// makes `other` wait for the directory. So without this rule, a failing directory from one
+    /// makes `other` wait for this resource. So without this rule, a failing resource from one
     /// host could block local resources and the resources from all other hosts.
-    fn may_hold(&self, other: &Managed<'_>) -> bool {
+    pub(super) fn may_hold(&self, other: &Managed<'_>) -> bool {
         match (self.origin, other.origin) {
             (Origin::Local, _) => true,
             (Origin::Collected { .. }, Origin::Local) => false,
@@ -70,30 +82,34 @@ impl Managed<'_> {
     }
 }
 
-/// All resources that manage a path and have `autoedge` enabled, sorted by ID.
+/// All resources that have a path or relations, and have `autoedge` enabled, sorted by ID.
 fn managed(graph: &Graph) -> Vec<Managed<'_>> {
     let taking_part = graph.vertices.iter().filter(|(_, vertex)| vertex.meta.autoedge);
     let managed = taking_part.filter_map(|(id, vertex)| {
         let Hints { path, directory } = vertex.resource.hints();
-        path.map(|path| Managed { id, path, directory, origin: &vertex.origin })
+        let relations = vertex.resource.relations().map(Box::new);
+        let takes_part = path.is_some() || relations.is_some();
+        takes_part.then_some(Managed { id, path, directory, relations, origin: &vertex.origin })
     });
     managed.collect()
 }
 
-/// Returns the automatic edges as pairs of indices into `managed`. Leaves out edges that are
+/// Returns the edges from directories as pairs of indices into `managed`. Leaves out edges that are
 /// already declared.
 fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
     // The paths are normalised, so they can be compared as text. A comparison of path components
     // takes far longer.
     let mut directories: HashMap<&OsStr, usize> = HashMap::new();
     for (at, one) in managed.iter().enumerate().filter(|(_, one)| one.directory) {
-        directories.entry(one.path.as_os_str()).or_insert(at);
+        if let Some(path) = &one.path {
+            directories.entry(path.as_os_str()).or_insert(at);
+        }
     }
     if directories.is_empty() {
         return Vec::new();
     }
     let ends = |(at, one): (usize, &Managed<'_>)| {
-        let mut above = one.path.ancestors().skip(1);
+        let mut above = one.path.as_ref()?.ancestors().skip(1);
         let holds = |at: &&usize| managed[**at].may_hold(one);
         let parent = *above.find_map(|above| directories.get(above.as_os_str()).filter(holds))?;
         let declared = !graph.edges.is_empty()
@@ -109,17 +125,13 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
 /// An edge can create a cycle only if both ends are in the same component. So an edge between two
 /// components does not need the slow search for a cycle. Without this shortcut, adding the edges
 /// would take quadratic time when many files depend on a long chain of resources.
+#[derive(Default)]
 struct Tangles<'a>(BTreeMap<&'a ResourceId, usize>);
 
 type Ends<'a> = (&'a ResourceId, &'a ResourceId);
 
 impl<'a> Tangles<'a> {
     fn of(graph: &'a Graph, wanted: impl Iterator<Item = Ends<'a>>) -> Self {
-        // Automatic edges alone cannot form a cycle, because each goes from a directory to a path
-        // below it. So there is nothing to do if the graph has no other edges.
-        if graph.edges.is_empty() {
-            return Tangles(BTreeMap::new());
-        }
         let mut all: DiGraph<&ResourceId, ()> = DiGraph::new();
         let nodes: BTreeMap<&ResourceId, NodeIndex> =
             graph.vertices.keys().map(|id| (id, all.add_node(id))).collect();
@@ -145,8 +157,8 @@ impl<'a> Tangles<'a> {
 }
 
 /// Whether `first` runs before `last`. The search starts at `last` and follows the edges backwards.
-/// The starting point is always a directory, which has few predecessors but can have thousands of
-/// files as successors. So searching backwards is cheap.
+/// The starting point is usually a directory, which has few predecessors but can have thousands
+/// of files as successors. So searching backwards is cheap.
 fn runs_before(
     before: &BTreeMap<&ResourceId, Vec<&ResourceId>>,
     first: &ResourceId,

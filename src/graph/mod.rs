@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::ident::{HostName, ResourceId};
-use crate::kind::Resource;
+use crate::kind::{GraphView, Name, Resource};
 use crate::spec::{Fields, Meta, Receive};
 
 mod amend;
@@ -16,6 +16,7 @@ mod cycle;
 mod inputs;
 mod program;
 mod rank;
+mod related;
 
 pub use amend::{amend, amend_collected};
 pub(crate) use compile::compile_counting;
@@ -121,7 +122,7 @@ pub struct Edge {
 pub enum EdgeOrigin {
     /// The graph file declares the edge.
     Declared,
-    /// The edge leads from a managed directory to a path inside it.
+    /// The agent derived the edge, for example from a directory and a path inside it.
     Automatic,
 }
 
@@ -145,6 +146,23 @@ impl Graph {
     pub(crate) fn copied_directories(&self) -> BTreeSet<PathBuf> {
         let copying = self.vertices.values().filter(|vertex| vertex.resource.copies_directory());
         copying.filter_map(|vertex| vertex.resource.hints().path).collect()
+    }
+}
+
+impl GraphView for Graph {
+    fn provided(&self) -> Vec<Name> {
+        let applied = self.vertices.values().filter(|vertex| !vertex.meta.noop);
+        let relations = applied.filter_map(|vertex| vertex.resource.relations());
+        relations.flat_map(|relations| relations.provides).collect()
+    }
+
+    fn notifying_paths(&self, id: &ResourceId) -> Vec<PathBuf> {
+        let edges = self.edges.iter().filter(|((_, to), edge)| edge.notify && to == id);
+        edges.filter_map(|((from, _), _)| self.vertices.get(from)?.resource.hints().path).collect()
+    }
+
+    fn autogroup(&self, id: &ResourceId) -> bool {
+        self.vertices.get(id).is_none_or(|vertex| vertex.meta.autogroup)
     }
 }
 

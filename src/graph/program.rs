@@ -147,9 +147,15 @@ impl ResourceSpec {
     }
 
     /// Returns the warnings about this resource's fields.
-    pub fn doubts(&self, kinds: &[&Kind]) -> Vec<Diagnostic> {
+    pub fn warnings(&self, kinds: &[&Kind]) -> Vec<Diagnostic> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
-        kind.doubts(&self.id, &self.fields).into_iter().map(|found| self.warning(found)).collect()
+        kind.warnings(&self.id, &self.fields).into_iter().map(|found| self.warning(found)).collect()
+    }
+
+    /// The former name of [`ResourceSpec::warnings`].
+    #[deprecated(note = "use `warnings`")]
+    pub fn doubts(&self, kinds: &[&Kind]) -> Vec<Diagnostic> {
+        self.warnings(kinds)
     }
 
     /// Returns the warnings about exporting this resource.

@@ -167,9 +167,9 @@ impl<'a> OpenDirectory<'a> {
     /// The path must stay inside the directory `at.within`. The cached handle is reused if neither
     /// `at.within` nor the path of the parent directory has changed since the last call. If either
     /// has changed, a new handle replaces the cached one.
-    pub(super) fn along(at: ConfinedPath<'a>, ways: &OpenDirectories) -> io::Result<Self> {
+    pub(super) fn along(at: ConfinedPath<'a>, directories: &OpenDirectories) -> io::Result<Self> {
         let (parent, name) = split(at.path);
-        let Some(hand) = &ways.0 else { return OpenDirectory::to(at) };
+        let Some(hand) = &directories.0 else { return OpenDirectory::to(at) };
         let mut kept = hand.lock();
         if let Some(kept) = &*kept
             && kept.path.as_os_str() == parent.as_os_str()

@@ -44,12 +44,12 @@ pub(super) static KIND: Kind = Kind {
     // Collecting a `gzip` resource from another host is dangerous, because the resource can read
     // every file that the agent can read.
     power: Power::Powerful,
-    keeps,
+    managed_object,
     aspects,
     ..Kind::new("gzip", FIELDS, build)
 };
 
-fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
+fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {
     Some(clean(text(fields, "path").unwrap_or(id.name())))
 }
 

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::ident::{ResourceId, encode_segment};
 use crate::spec::Fields;
+use crate::spec::rule::Consent;
 use crate::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
 
 /// The timeout for reading and writing the key. It is the same as in mgmt.
@@ -50,11 +51,18 @@ pub(super) static KIND: Kind = Kind {
     power: Power::Content,
     inverse,
     subject,
-    keeps,
+    managed_object,
     aspects,
-    rival,
+    flapping_cause,
+    consents,
     ..Kind::new("kv", FIELDS, build)
 };
+
+fn consents(_: &Fields, whole: &Fields) -> super::Consents {
+    let risk = "a `kv` resource without a value deletes its key";
+    let deletes = !whole.contains_key("value");
+    Vec::from_iter(deletes.then(|| (Consent::Remove, risk.to_owned())))
+}
 
 /// Returns the fields for a `kv` resource that removes the key from the store. A `kv` without a
 /// `value` removes its key, so the result omits `value`. It keeps only `key` and `mapped`.
@@ -71,7 +79,7 @@ fn subject(id: &ResourceId, fields: &Fields) -> Option<String> {
     Some(if mapped { format!("{key}/") } else { key })
 }
 
-fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
+fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {
     let key = text(fields, "key").unwrap_or(id.name());
     let own = if flag(fields, "mapped") { " of this host" } else { "" };
     Some(format!("the key `{key}`{own}"))
@@ -90,7 +98,7 @@ fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     }
 }
 
-fn rival(_: &Fields) -> Option<&'static str> {
+fn flapping_cause(_: &Fields) -> Option<&'static str> {
     Some("another host sets the same key to another value; set it on only one host")
 }
 

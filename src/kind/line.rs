@@ -63,9 +63,9 @@ pub(super) static KIND: Kind = Kind {
     power: Power::Powerful,
     inverse,
     subject,
-    keeps,
+    managed_object,
     aspects,
-    rival,
+    flapping_cause,
     ..Kind::new("line", FIELDS, build)
 };
 
@@ -82,7 +82,7 @@ fn subject(_: &ResourceId, fields: &Fields) -> Option<String> {
     Some(str_field(fields, "content")?.trim().to_owned())
 }
 
-fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
+fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {
     Some(clean(text(fields, "file").unwrap_or(id.name())))
 }
 
@@ -95,7 +95,7 @@ fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     vec![Aspect::Part(line.to_owned(), present)]
 }
 
-fn rival(_: &Fields) -> Option<&'static str> {
+fn flapping_cause(_: &Fields) -> Option<&'static str> {
     Some(OTHER_WRITER)
 }
 

@@ -16,6 +16,7 @@ use process::Line;
 use tokio_util::sync::CancellationToken;
 
 use crate::ident::{HostName, ResourceId};
+use crate::spec::rule::Consent;
 use crate::spec::{Export, Fields, Value};
 use crate::store::Store;
 
@@ -40,6 +41,8 @@ mod own_moves;
 mod password;
 mod print;
 pub mod process;
+mod relations;
+mod source;
 mod tar;
 mod test;
 #[cfg(test)]
@@ -55,6 +58,8 @@ pub(crate) use self::directory::led_to;
 pub use self::directory_turn::DirectoryTurns;
 pub use self::managed_object::{Aspect, Conflict, conflict};
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
+pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configuration_of};
+pub use self::source::{Reporter, Source};
 
 /// The prefix of all temporary files that the agent creates next to managed files.
 pub(crate) const TEMPORARY: &str = directory::TEMPORARY;
@@ -85,6 +90,36 @@ pub struct FieldDef {
     /// The help text: one sentence in lower case.
     pub doc: &'static str,
 }
+
+impl FieldDef {
+    /// A field of the type [`FieldType::Str`].
+    pub const fn text(name: &'static str, doc: &'static str) -> Self {
+        FieldDef { name, ty: FieldType::Str, doc }
+    }
+
+    /// A field of the type [`FieldType::Bool`].
+    pub const fn flag(name: &'static str, doc: &'static str) -> Self {
+        FieldDef { name, ty: FieldType::Bool, doc }
+    }
+
+    /// A field of the type [`FieldType::Int`].
+    pub const fn int(name: &'static str, doc: &'static str) -> Self {
+        FieldDef { name, ty: FieldType::Int, doc }
+    }
+
+    /// A field of the type [`FieldType::StrList`].
+    pub const fn list(name: &'static str, doc: &'static str) -> Self {
+        FieldDef { name, ty: FieldType::StrList, doc }
+    }
+
+    /// A field of the type [`FieldType::StrMap`].
+    pub const fn map(name: &'static str, doc: &'static str) -> Self {
+        FieldDef { name, ty: FieldType::StrMap, doc }
+    }
+}
+
+/// What a collect rule must list under `allow`, each with the risk for the error message.
+pub(crate) type Consents = Vec<(Consent, String)>;
 
 /// How much harm a resource of this kind could do to a host that collects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,10 +160,18 @@ pub struct Kind {
     pub(crate) power: Power,
     pub(crate) inverse: fn(&Fields) -> Option<Fields>,
     pub(crate) subject: fn(&ResourceId, &Fields) -> Option<String>,
-    pub(crate) keeps: fn(&ResourceId, &Fields) -> Option<String>,
+    pub(crate) managed_object: fn(&ResourceId, &Fields) -> Option<String>,
     pub(crate) aspects: fn(&ResourceId, &Fields) -> Vec<Aspect>,
-    pub(crate) rival: fn(&Fields) -> Option<&'static str>,
-    pub(crate) doubts: fn(&ResourceId, &Fields) -> Vec<FieldError>,
+    pub(crate) flapping_cause: fn(&Fields) -> Option<&'static str>,
+    pub(crate) warnings: fn(&ResourceId, &Fields) -> Vec<FieldError>,
+    /// The consents that a collect rule needs besides `power`. The first argument holds the fields
+    /// that the exporting host chose, and the second holds all fields.
+    pub(crate) consents: fn(&Fields, &Fields) -> Consents,
+    /// Whether a change can remove the cause of other failures, as a package does that brings the
+    /// owner of a file. Failed resources then run again, if their kind `checks_first`.
+    pub(crate) unblocks: bool,
+    /// Whether a run changes nothing if all is right, so that one more run does no harm.
+    pub(crate) checks_first: bool,
     /// A warning for every export of this kind, and the advice that goes with it.
     pub(crate) export_warning: Option<(&'static str, &'static str)>,
     pub(crate) build: Build,
@@ -148,10 +191,13 @@ impl Kind {
             power: Power::Inert,
             inverse: |_| None,
             subject: |_, _| None,
-            keeps: |_, _| None,
+            managed_object: |_, _| None,
             aspects: |_, _| Vec::new(),
-            rival: |_| None,
-            doubts: |_, _| Vec::new(),
+            flapping_cause: |_| None,
+            warnings: |_, _| Vec::new(),
+            consents: |_, _| Vec::new(),
+            unblocks: false,
+            checks_first: true,
             export_warning: None,
             build,
         }
@@ -220,8 +266,8 @@ impl Kind {
     /// Names the object that the resource writes to: a file, or a key in the store. Resources that
     /// return the same name are checked for conflicts with each other. For example, all `line`
     /// resources of one file return the path of that file.
-    pub fn keeps(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
-        (self.keeps)(id, fields)
+    pub fn managed_object(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
+        (self.managed_object)(id, fields)
     }
 
     /// Returns the properties that the resource wants its file or key to have, such as the content
@@ -234,14 +280,14 @@ impl Kind {
     /// hint names the likely cause: another program or host undoes the change. Returns `None` if
     /// frequent changes can be normal, for example when the resource copies a file that is often
     /// updated.
-    pub fn rival(&self, fields: &Fields) -> Option<&'static str> {
-        (self.rival)(fields)
+    pub fn flapping_cause(&self, fields: &Fields) -> Option<&'static str> {
+        (self.flapping_cause)(fields)
     }
 
     /// Returns a warning for each field that probably does not mean what the user expects. Each
     /// warning suggests a fix. Warnings do not prevent the resource from being built.
-    pub fn doubts(&self, id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
-        let mut warnings = (self.doubts)(id, fields);
+    pub fn warnings(&self, id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
+        let mut warnings = (self.warnings)(id, fields);
         braces::in_local(self, id, fields, &mut warnings);
         warnings
     }
@@ -296,6 +342,8 @@ pub enum Watch {
     Every(Duration),
     /// A command that is kept running. Each line of its output is an event, and so is its exit.
     Command(Line),
+    /// Events that the kind supplies itself.
+    Source(Arc<dyn Source>),
 }
 
 /// The path that a resource manages. The graph uses it to order resources automatically, for
@@ -373,11 +421,13 @@ pub struct Context {
     pub mover: MoveAnnouncer,
     /// Caches the handle of an open directory. The next resource that runs on the same thread can
     /// then reuse the handle.
-    pub ways: OpenDirectories,
+    pub directories: OpenDirectories,
     /// If set, the resource's path must be inside this directory. The directory's path is absolute
     /// and normalized. A collect rule can set this directory, so that an exporting host cannot
     /// choose a path outside it.
     pub within: Option<Arc<Path>>,
+    /// The place of the resource in its graph.
+    pub in_graph: InGraph,
     /// If this token is cancelled, the resource kills its child processes and returns soon.
     pub cancel: CancellationToken,
 }
@@ -512,6 +562,16 @@ pub trait Resource: Send + Sync + Debug {
     fn hints(&self) -> Hints {
         Hints::default()
     }
+    /// The names and paths that order this resource against others.
+    fn relations(&self) -> Option<Relations> {
+        None
+    }
+    /// A digest of the state on the machine, for a resource whose failed changes cause events. After
+    /// a failed run, the agent drops the resource's events while the digest stays the same. Runs on
+    /// the agent's loop, so it must be quick.
+    fn observe(&self) -> Option<u64> {
+        None
+    }
     /// Whether the engine treats the resource as changed whenever one of its watches reports an
     /// event. For example, a timer counts as changed on every tick.
     fn event_is_change(&self) -> bool {
@@ -560,6 +620,14 @@ fn passed_on(cx: &Context) -> Outcome {
     }
 }
 
+/// Fails unless the agent runs as root. `action` completes the sentence "only root can".
+pub fn needs_root(action: &str) -> Result<(), String> {
+    if nix::unistd::Uid::effective().is_root() {
+        return Ok(());
+    }
+    Err(format!("only root can {action}; run the agent as root"))
+}
+
 /// Reads a field as text.
 pub fn str_field<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
     match fields.get(name) {
@@ -570,7 +638,7 @@ pub fn str_field<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
 
 /// All kinds, in the order of their names.
 pub fn all() -> &'static [&'static Kind] {
-    static ALL: [&Kind; 13] = [
+    static ALL: &[&Kind] = &[
         &exec::KIND,
         &file::KIND,
         &gzip::KIND,
@@ -585,7 +653,7 @@ pub fn all() -> &'static [&'static Kind] {
         &timer::KIND,
         &value::KIND,
     ];
-    &ALL
+    ALL
 }
 
 /// The kind with exactly this name.

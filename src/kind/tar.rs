@@ -62,12 +62,12 @@ pub(super) static KIND: Kind = Kind {
     inputs: |_| &["inputs"],
     // A `tar` resource from another host is dangerous: it can read any file the agent can read.
     power: Power::Powerful,
-    keeps,
+    managed_object,
     aspects,
     ..Kind::new("tar", FIELDS, build)
 };
 
-fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
+fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {
     Some(clean(text(fields, "path").unwrap_or(id.name())))
 }
 

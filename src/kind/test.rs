@@ -61,7 +61,8 @@ const RANGES: [(&str, i64, i64); 8] = [
 ];
 
 /// The kind `test`.
-pub(super) static KIND: Kind = Kind { sends: SENDS, ..Kind::new("test", FIELDS, build) };
+pub(super) static KIND: Kind =
+    Kind { checks_first: false, sends: SENDS, ..Kind::new("test", FIELDS, build) };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);

@@ -70,8 +70,13 @@ pub(super) fn context_on(store: Arc<dyn Store>) -> Context {
         outbox: super::SentValues::default(),
         managed: super::PathsInGraph::default(),
         mover: super::MoveAnnouncer::default(),
-        ways: super::OpenDirectories::default(),
+        directories: super::OpenDirectories::default(),
         within: None,
+        in_graph: super::InGraph {
+            id: ResourceId::new("test", "test"),
+            graph: Arc::new(crate::graph::Graph::default()),
+            notes: super::Notes::default(),
+        },
         cancel: CancellationToken::new(),
     }
 }

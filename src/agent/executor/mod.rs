@@ -2,6 +2,7 @@
 //! commands.
 
 pub(crate) mod disk_sync;
+mod failed_changes;
 pub(crate) mod flapping;
 pub(crate) mod log_once;
 pub(crate) mod outcome;
@@ -20,6 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use self::disk_sync::{DiskSync, Synced};
+use self::failed_changes::FailedChanges;
 use self::log_once::LoggedResults;
 use self::pending_refreshes::SavedRefreshes;
 use self::received::{ReceivedValues, ResourceForRun};
@@ -31,7 +33,9 @@ use super::watch::{CommandEvents, FileWatcherError, WatchEvent};
 use crate::engine::{Command, Engine, Event, Options, Timestamp, VertexId};
 use crate::graph::{Graph, Vertex};
 use crate::ident::{HostName, ResourceId};
-use crate::kind::{Context, OpenDirectories, PathsInGraph, Resource, SentValues, Watch};
+use crate::kind::{
+    Context, InGraph, Notes, OpenDirectories, PathsInGraph, Resource, SentValues, Watch,
+};
 use crate::metrics::Counters;
 use crate::spec::Fields;
 use crate::store::follow::FollowEvent;
@@ -52,6 +56,9 @@ pub(super) struct Executor {
     pub(super) counters: Counters,
     /// The data that resources need while they run, such as the host name and the store.
     pub(super) surroundings: RunSurroundings,
+    /// Why running resources wait.
+    pub(super) notes: Notes,
+    failed_changes: FailedChanges,
     sources: EventSources,
     received: ReceivedValues,
     logged: LoggedResults,
@@ -191,6 +198,8 @@ impl Executor {
             clock: Clock::new(),
             counters: Counters::default(),
             surroundings,
+            notes: Notes::default(),
+            failed_changes: FailedChanges::default(),
             sources,
             received: ReceivedValues::default(),
             logged: LoggedResults::default(),
@@ -383,7 +392,7 @@ impl Executor {
             warn_unwatched(&vertex, error.as_ref());
             self.feed(Event::Watching { vertex: vertex.clone(), error }).await;
         }
-        if happened {
+        if happened && self.failed_changes.admits_event(&vertex) {
             self.feed(Event::Touched(vertex)).await;
         }
     }
@@ -471,6 +480,7 @@ impl Executor {
             Command::Unwatch(vertex) => {
                 self.watches.remove(&vertex).await;
                 self.received.forget(&vertex);
+                self.failed_changes.forget(&vertex);
                 if !self.running.graph.vertices.contains_key(&vertex.resource) {
                     self.logged.forget(&vertex.resource);
                     self.runs.flapping.forget(&vertex.resource);
@@ -546,10 +556,16 @@ impl Executor {
             outbox: SentValues::default(),
             managed: managed.as_known(around.is_graph_whole).as_sure(around.is_graph_sure),
             mover: self.watches.mover(&vertex),
-            ways: OpenDirectories::default(),
+            directories: OpenDirectories::default(),
             within,
+            in_graph: InGraph {
+                id: vertex.resource.clone(),
+                graph: self.running.graph.clone(),
+                notes: self.notes.clone(),
+            },
             cancel: tokio_util::sync::CancellationToken::new(),
         };
+        self.failed_changes.run_starts(&vertex, &*resource);
         self.runs.start(vertex, run, resource, context, timeout);
         armed
     }

@@ -1,30 +1,23 @@
 //! Handles the result of a run: logs it, counts it, and sends it to the engine.
 
+use std::path::Path;
+
 use tokio::time::Instant;
 
 use super::Executor;
 use super::flapping::Ended;
 use super::log_once::ResultChange;
 use super::runs::RunEnd;
-use crate::engine::{self, Event, VertexId};
+use crate::engine::{self, Event, State, VertexId};
 use crate::ident::ResourceId;
-use crate::kind::{self, Outcome, Withheld};
+use crate::kind::{self, Hints, Outcome, Power, Withheld};
 use crate::spec::Fields;
 
-/// A run describes its steps in short phrases, such as `content written`. These are the verbs that
-/// can end such a phrase.
-const STEP_VERBS: [&str; 10] = [
-    "added",
-    "changed",
-    "created",
-    "executed",
-    "refreshed",
-    "removed",
-    "replaced",
-    "sent",
-    "set",
-    "written",
-];
+/// Whether `word` can end the description of a step, as in `content written`.
+fn is_participle(word: &str) -> bool {
+    let is_regular = word.ends_with("ed") && word.bytes().all(|byte| byte.is_ascii_lowercase());
+    is_regular || ["held", "sent", "set", "written"].contains(&word)
+}
 
 /// Describes an outcome for the user. Returns `None` if nothing had to be changed.
 pub(crate) fn describe(outcome: &Outcome) -> Option<String> {
@@ -62,7 +55,7 @@ fn planned_step(step: &str) -> Option<String> {
         return Some(format!("{} ({note}", planned_step(step)?));
     }
     let (subject, verb) = step.split_at(step.rfind(' ').map_or(0, |space| space + 1));
-    STEP_VERBS.contains(&verb).then(|| format!("{subject}would be {verb}"))
+    is_participle(verb).then(|| format!("{subject}would be {verb}"))
 }
 
 impl Executor {
@@ -93,24 +86,24 @@ impl Executor {
     fn note_flapping(&mut self, finished: &RunEnd) {
         let vertex = &finished.vertex;
         let changed = matches!(finished.result, Ok(Outcome::Changed(_))) && !finished.refreshed;
-        let rival = if changed { self.rival(vertex) } else { None };
+        let flapping_cause = if changed { self.flapping_cause(vertex) } else { None };
         let ended = match &finished.result {
             Ok(Outcome::Unchanged) => Ended::InVain,
-            _ if rival.is_some() => Ended::Repaired,
+            _ if flapping_cause.is_some() => Ended::Repaired,
             _ => Ended::Busy,
         };
         let repairs = self.runs.flapping.note(vertex, ended, Instant::now());
-        let Some((times, rival)) = repairs.zip(rival) else { return };
+        let Some((times, flapping_cause)) = repairs.zip(flapping_cause) else { return };
         let id = &vertex.resource;
-        tracing::warn!("{id} had to be corrected {times} times in a row: {rival}");
+        tracing::warn!("{id} had to be corrected {times} times in a row: {flapping_cause}");
     }
 
     /// Returns a hint about what may be overwriting this resource's file or key. Returns `None` if
     /// the content comes from an input such as `recv` or a `source` file. Frequent changes can then
     /// be normal, because the input itself may change often.
-    fn rival(&mut self, vertex: &VertexId) -> Option<&'static str> {
+    fn flapping_cause(&mut self, vertex: &VertexId) -> Option<&'static str> {
         let one = self.engine.vertex(vertex).filter(|one| one.receives.is_empty())?;
-        kind::find(vertex.resource.kind())?.rival(&one.fields)
+        kind::find(vertex.resource.kind())?.flapping_cause(&one.fields)
     }
 
     /// Logs a warning if the resource `id` cannot send a value that another resource needs.
@@ -143,12 +136,40 @@ impl Executor {
         self.note_flapping(&ended);
         ended.span.in_scope(|| self.log_result(&ended.vertex, &ended.result, ended.refreshed));
         if let Some(disks) = &mut self.disk_sync {
-            disks.note(&ended.result, &ended.resource.hints(), &self.surroundings.state_dir);
+            let hints = ended.resource.hints();
+            disks.note(&ended.result, &hints, &self.surroundings.state_dir);
+            let is_powerful = kind::find(id.kind()).is_some_and(|it| it.power == Power::Powerful);
+            if is_powerful && hints.path.is_none() {
+                for system in ["/etc", "/var"] {
+                    disks.note(&ended.result, &Hints::default(), Path::new(system));
+                }
+            }
+        }
+        self.notes.set(id, None);
+        let unblocks = matches!(ended.result, Ok(Outcome::Changed(_)))
+            && self.engine.count(State::Failed) > 0
+            && kind::find(id.kind()).is_some_and(|kind| kind.unblocks);
+        if self.failed_changes.run_ended(&ended.vertex, &ended.resource, ended.result.is_err()) {
+            self.feed(Event::Touched(ended.vertex.clone())).await;
         }
         let RunEnd { vertex, run, result, sent, withheld, .. } = ended;
         self.note_withheld(&vertex.resource, &sent, withheld);
         self.note_removal(&vertex, &result);
         self.feed(Event::Finished { vertex, run, result, sent }).await;
+        if unblocks {
+            self.try_failed_again().await;
+        }
+    }
+
+    /// Runs the failed resources again for which one more run does no harm.
+    async fn try_failed_again(&mut self) {
+        let checks_first =
+            |id: &&VertexId| kind::find(id.resource.kind()).is_some_and(|kind| kind.checks_first);
+        let failed = self.engine.vertices().filter(|view| view.state == State::Failed);
+        let failed: Vec<_> = failed.map(|view| view.id).filter(checks_first).cloned().collect();
+        for vertex in failed {
+            self.feed(Event::Touched(vertex)).await;
+        }
     }
 
     /// Adds a collected resource to `news.removed` after the agent has removed it from this host.
@@ -183,6 +204,10 @@ mod tests {
             (
                 "content written, mode set to 0644 (was 0600)",
                 "content would be written, mode would be set to 0644 (was 0600)",
+            ),
+            (
+                "installed, enabled, started",
+                "would be installed, would be enabled, would be started",
             ),
             ("new content", "would be changed: new content"),
             ("`a; b` executed", "`a; b` would be executed"),

@@ -101,8 +101,8 @@ impl Runs {
         let span = span(&vertex.resource, run);
         if delay.is_zero() && resource.blocks() {
             let spare = (vertex.clone(), resource.clone(), span.clone());
-            let job = move |ways: &OpenDirectories| {
-                context.ways = ways.clone();
+            let job = move |directories: &OpenDirectories| {
+                context.directories = directories.clone();
                 span.in_scope(|| run_blocking(vertex, run, resource, &context))
             };
             let submitted = self.pool.submit(run.0, job);
@@ -256,6 +256,7 @@ mod tests {
     use super::*;
     use crate::agent::executor::flapping::Ended;
     use crate::ident::HostName;
+    use crate::kind::test_run::context;
     use crate::kind::{SentValues, Watch};
     use crate::store::memory::MemoryStore;
 
@@ -270,23 +271,6 @@ mod tests {
 
         async fn run(&self, _: &Context) -> Result<Outcome, String> {
             panic!("simulated bug in a resource kind");
-        }
-    }
-
-    fn context() -> Context {
-        Context {
-            store: Arc::new(MemoryStore::new()),
-            host: HostName::parse("h1").unwrap(),
-            labels: None,
-            state_dir: std::path::Path::new("/nonexistent").into(),
-            managed: crate::kind::PathsInGraph::default(),
-            mover: crate::kind::MoveAnnouncer::default(),
-            ways: OpenDirectories::default(),
-            within: None,
-            apply: true,
-            refresh: false,
-            outbox: SentValues::default(),
-            cancel: CancellationToken::new(),
         }
     }
 

@@ -175,6 +175,7 @@ impl Agent {
             blocked_by: view.blocked_by.iter().map(ToString::to_string).collect(),
             from: self.exporters(id),
             outcome: view.outcome.and_then(Outcome::status_text),
+            note: self.executor.notes.of(id),
             since_ms: Some(self.unix_ms(view.since)),
             next_retry_ms: view.retry.map(|next| self.unix_ms(next.at)),
             changed_back: self.executor.runs.flapping.changed_back(id, Instant::now()),

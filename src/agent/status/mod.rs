@@ -145,6 +145,9 @@ pub struct ResourceStatus {
     pub from: Vec<String>,
     /// The changes that the last run made or would have made.
     pub outcome: Option<String>,
+    /// Why the running resource waits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
     /// When the resource entered its state, in Unix milliseconds. `None` only if the agent did not
     /// send it.
     pub since_ms: Option<u64>,

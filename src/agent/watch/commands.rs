@@ -7,6 +7,8 @@
 //!
 //! Lines that arrive within [`REPORT_PAUSE`] are merged into one event. Until the agent's loop
 //! receives that event, later lines are merged into it too.
+//!
+//! A source of a kind (`Watch::Source`) gets such a task too.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::pending;
@@ -21,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::WatchEvent;
 use crate::kind::process::{Ended, Line, Running, Tail};
+use crate::kind::{Reporter, Source};
 
 /// While a command keeps printing lines, its task waits at least this long between two events.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
@@ -81,6 +84,17 @@ impl Commands {
         });
     }
 
+    /// Follows a source of events until it is removed. Its events carry the watch ID `id`.
+    pub(in crate::agent) fn add_source(&mut self, id: u64, source: Arc<dyn Source>) {
+        while self.tasks.try_join_next().is_some() {}
+        let cancel = CancellationToken::new();
+        self.tokens.insert(id, cancel.clone());
+        let reporter = SourceReporter { id, queue: self.queue.clone() };
+        self.tasks.spawn(async move {
+            cancel.run_until_cancelled(source.follow(&reporter)).await;
+        });
+    }
+
     /// Stops the command that was added under `id`. Its earlier output may still be reported.
     pub(in crate::agent) fn remove(&mut self, id: u64) {
         self.tokens.remove(&id).inspect(CancellationToken::cancel);
@@ -133,6 +147,33 @@ impl CommandEvents {
             }
             self.queue.added.notified().await;
         }
+    }
+}
+
+/// Turns the reports of one source into events.
+struct SourceReporter {
+    id: u64,
+    queue: Arc<PendingEvents>,
+}
+
+impl SourceReporter {
+    fn post(&self, happened: bool, error: Option<String>) {
+        let error = error.map(Into::into);
+        self.queue.post(WatchEvent { id: self.id, happened, error, unclosed: false });
+    }
+}
+
+impl Reporter for SourceReporter {
+    fn watching(&self) {
+        self.post(false, None);
+    }
+
+    fn changed(&self) {
+        self.post(true, None);
+    }
+
+    fn failed(&self, why: String) {
+        self.post(false, Some(why));
     }
 }
 

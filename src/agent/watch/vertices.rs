@@ -224,13 +224,17 @@ impl Watches {
             self.next += 1;
             let mut vertex_watches = VertexWatches { epoch: self.next, first: None, more: None };
             for watch in watches {
-                if let Watch::Command(line) = watch {
+                if matches!(watch, Watch::Command(_) | Watch::Source(_)) {
                     let id = self.new_id(&vertex);
                     vertex_watches.more().commands.push(id);
                     vertex_watches.more().starting.insert(id);
                     // Do not wait for the command to start, since looking up its user can be slow.
                     // `take_event` reports later whether the start worked.
-                    self.commands.add(id, line);
+                    match watch {
+                        Watch::Command(line) => self.commands.add(id, line),
+                        Watch::Source(source) => self.commands.add_source(id, source),
+                        _ => {}
+                    }
                 } else if let Some((path, scope)) =
                     self.add_other(&vertex, watch, &mut vertex_watches, now)
                 {
@@ -315,7 +319,7 @@ impl Watches {
                 vertex_watches.more().ticks += 1;
                 self.ticks.push(Reverse(Tick { at, vertex, interval, epoch }));
             }
-            Watch::Command(_) => {}
+            Watch::Command(_) | Watch::Source(_) => {}
         }
         None
     }

@@ -16,6 +16,7 @@ use crate::exchange::site::policy;
 use crate::exchange::site::policy::Policy;
 use crate::exchange::{Address, HostInfo};
 use crate::ident::HostName;
+use crate::kind::{self, Power};
 use crate::spec::rule::PolicyRule;
 use crate::yaml;
 
@@ -37,13 +38,23 @@ This example forbids files whose names start with `secret-`. The web hosts may e
 and `kv` resources in the channel `default`. Hosts with the label role=deploy may export commands.
 
 The first matching rule decides whether an export is allowed. All conditions of a rule are \
-optional, so `deny: {}` matches every export. By default, hosts may not export the kinds `exec`, \
-`line`, `tar` and `gzip`. To permit them, add an `allow` rule. All other kinds are allowed unless \
-a rule denies them. A new policy takes effect immediately, on both exporting and collecting hosts.";
+optional, so `deny: {}` matches every export. ";
+
+/// The text after the options in the help.
+fn after_help() -> String {
+    let powerful = kind::all().iter().filter(|kind| kind.power() == Power::Powerful);
+    let powerful: Vec<String> = powerful.map(|kind| format!("`{}`", kind.name())).collect();
+    format!(
+        "{EXAMPLES}By default, hosts may not export these kinds: {}. To permit them, add an \
+         `allow` rule. All other kinds are allowed unless a rule denies them. A new policy takes \
+         effect immediately, on both exporting and collecting hosts.\n\n{EXIT_CODES}",
+        powerful.join(", ")
+    )
+}
 
 /// Arguments of `exports policy`.
 #[derive(clap::Args)]
-#[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
+#[command(after_help = after_help())]
 pub(in crate::cli) struct Args {
     #[command(subcommand)]
     verb: Verb,
@@ -55,10 +66,10 @@ enum Verb {
     #[command(after_help = format!("Examples:\n  quorate exports policy show\n\n{EXIT_CODES}"))]
     Show(Ask),
     /// Test a policy against the current exports, without setting it
-    #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
+    #[command(after_help = after_help())]
     Check(WithFile),
     /// Set the policy
-    #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
+    #[command(after_help = after_help())]
     Set(WithFile),
     /// Remove the policy
     #[command(after_help = format!("Examples:\n  quorate exports policy clear\n\n{EXIT_CODES}"))]

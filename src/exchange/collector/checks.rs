@@ -13,7 +13,7 @@ use crate::exchange::site::policy::Ruling;
 use crate::graph::Built;
 use crate::ident::{HostName, ResourceId, shown_up_to};
 use crate::kind::file::clean;
-use crate::kind::{FieldDef, FieldError, FieldType, Kind, Power, str_field};
+use crate::kind::{FieldDef, FieldError, FieldType, Kind, Power};
 use crate::spec::rule::Consent;
 use crate::spec::{Fields, FullRule, Value};
 
@@ -183,65 +183,14 @@ pub(super) fn consent_to_kind(
 /// holds only the fields that the exporting host chose.
 pub(super) fn consent_to_fields(
     rule: &FullRule,
-    kind: &str,
+    kind: &Kind,
     given: &Fields,
     whole: &Fields,
 ) -> Result<(), (ReasonCode, String)> {
-    for (consent, what) in needed_consents(kind, given, whole) {
+    for (consent, what) in (kind.consents)(given, whole) {
         if !rule.allow.contains(&consent) {
             return Err((ReasonCode::Xc06, needs_consent(&what, consent)));
         }
     }
     Ok(())
-}
-
-/// Returns the permissions that a rule must list under `allow` before it may apply these fields.
-/// Each permission comes with an explanation for the error message.
-pub(super) fn needed_consents(
-    kind: &str,
-    given: &Fields,
-    whole: &Fields,
-) -> Vec<(Consent, String)> {
-    match kind {
-        "file" => consents_of_file(given),
-        "kv" if !whole.contains_key("value") => {
-            vec![(Consent::Remove, "a `kv` resource without a value deletes its key".to_owned())]
-        }
-        _ => Vec::new(),
-    }
-}
-
-fn consents_of_file(given: &Fields) -> Vec<(Consent, String)> {
-    let flag = |name: &str| given.get(name) == Some(&Value::Bool(true));
-    let mut needs = Vec::new();
-    for name in ["source", "fragments", "template"] {
-        if given.contains_key(name) {
-            needs.push((Consent::LocalSource, format!("`{name}` reads files on this host")));
-        }
-    }
-    if flag("symlink") {
-        needs.push((
-            Consent::LocalSource,
-            "a symbolic link could expose files on this host".to_owned(),
-        ));
-    }
-    for name in ["recurse", "purge", "force"] {
-        if flag(name) {
-            needs.push((Consent::Remove, format!("`{name}` can remove files on this host")));
-        }
-    }
-    if str_field(given, "state") == Some("absent") {
-        needs.push((Consent::Remove, "`state: absent` removes a file on this host".to_owned()));
-    }
-    if let Some(mode) = str_field(given, "mode")
-        && is_setid(mode)
-    {
-        needs.push((Consent::Setid, format!("mode {mode} sets the setuid or setgid bit")));
-    }
-    needs
-}
-
-fn is_setid(mode: &str) -> bool {
-    let digits = mode.strip_prefix("0o").unwrap_or(mode);
-    u32::from_str_radix(digits, 8).is_ok_and(|bits| bits & 0o6000 != 0)
 }

@@ -151,7 +151,7 @@ fn make(
         fields.insert(field.clone(), value);
     }
     check_fields(kind, &fields)?;
-    consent_to_fields(&rule.declared, kind.name(), &given, &fields)?;
+    consent_to_fields(&rule.declared, kind, &given, &fields)?;
     rule.contains(kind, id, (&Fields::new(), &fields))?;
     let (built, target) = build(kind, id, &fields)?;
     Ok((fields, built, target))

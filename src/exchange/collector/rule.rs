@@ -351,7 +351,7 @@ fn make(
         trace.say("dropped", dropped.join(", "));
     }
     check_fields(kind, &fields)?;
-    consent_to_fields(said, kind.name(), &given, &fields)?;
+    consent_to_fields(said, kind, &given, &fields)?;
     rule.contains(kind, id, (&given, &fields))?;
     let (built, target) = build(kind, id, &fields)?;
     if let Some(within) = &rule.within

@@ -23,7 +23,7 @@ use guard::{Equals, Times, allows, allows_not, is_newer};
 
 use super::atomic_write::{blocking, state_file};
 use super::process::{self, Ended, Limits, Line};
-use super::{Context, FieldError, Kind, Outcome, Power, Resource, Watch};
+use super::{Context, FieldError, Kind, Outcome, Power, Relations, Resource, Watch};
 use crate::ident::ResourceId;
 use crate::spec::{Fields, Value};
 
@@ -32,7 +32,8 @@ pub(super) static KIND: Kind = Kind {
     sends: fields::SENDS,
     inputs: |_| &["script"],
     power: Power::Powerful,
-    doubts: warnings::all,
+    warnings: warnings::all,
+    checks_first: false,
     ..Kind::new("exec", fields::FIELDS, build)
 };
 
@@ -209,6 +210,11 @@ impl Resource for Exec {
         let alone = creates.iter().chain(mtimes).map(|one| path(one, false));
         let files = watch_files.iter().map(|one| path(one, true));
         alone.chain(files).chain(watch.clone().map(Watch::Command)).collect()
+    }
+
+    fn relations(&self) -> Option<Relations> {
+        let Line { user, group, .. } = &self.settings.command;
+        Relations::of_accounts(user.as_deref(), group.as_deref())
     }
 
     fn fresh(&self) -> Option<Arc<dyn Resource>> {

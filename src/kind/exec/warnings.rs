@@ -18,44 +18,45 @@ const COMMANDS: [(&str, &str); 5] = [
 /// Returns all warnings.
 pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
     let reader = Reader::new(fields);
-    let mut doubts = Vec::new();
+    let mut warnings = Vec::new();
     for (field, shell) in COMMANDS {
         let named = (field == "cmd" && reader.text("script").is_none()).then(|| id.name());
         let command = reader.text(field).or(named);
         if field == "cmd" && reader.text("cwd").is_none() {
-            doubts.extend(command.and_then(relative_program));
+            warnings.extend(command.and_then(relative_program));
         }
         let split = reader.text(shell).is_none() && (field != "cmd" || !reader.has("args"));
         if let Some(word) = command.filter(|_| split).and_then(for_a_shell) {
             let message = format!("`{word}` in `{field}` is passed to the program as an argument");
             let help = format!("to run the command in a shell, add `{shell}: /bin/sh`");
-            doubts.push(FieldError { field: Some(field), message, help: Some(help) });
+            warnings.push(FieldError { field: Some(field), message, help: Some(help) });
         }
-        doubts.extend(command.filter(|_| split).and_then(|text| not_a_program(field, shell, text)));
-        doubts.extend(reader.text(shell).and_then(|text| not_a_shell(shell, text)));
+        warnings
+            .extend(command.filter(|_| split).and_then(|text| not_a_program(field, shell, text)));
+        warnings.extend(reader.text(shell).and_then(|text| not_a_shell(shell, text)));
     }
     if reader.has("args")
         && reader.text("shell").is_none()
         && reader.text("cmd").is_some_and(has_option)
     {
         let message = "`args` is set, so quorate reads all of `cmd` as the name of a program";
-        doubts.push(mistake("cmd", message.to_owned(), "move the options from `cmd` to `args`"));
+        warnings.push(mistake("cmd", message.to_owned(), "move the options from `cmd` to `args`"));
     }
     if let Some(path) = reader.text("creates").filter(|path| path.contains('*')) {
         let message =
             format!("`creates` does not expand patterns: it checks for a file named `{path}`");
         let help = "name one file; for a pattern use `nifcmd: ls PATTERN` with `nifshell: /bin/sh`";
-        doubts.push(mistake("creates", message, help));
+        warnings.push(mistake("creates", message, help));
     }
     for (name, value) in reader.map("env") {
         if value.contains(&format!("${name}")) || value.contains(&format!("${{{name}}}")) {
             let message =
                 format!("`env` sets {name} to the text `{value}`: ${name} is not expanded");
             let help = "write the whole value, or set it in the command with `shell: /bin/sh`";
-            doubts.push(mistake("env", message, help));
+            warnings.push(mistake("env", message, help));
         }
     }
-    doubts
+    warnings
 }
 
 /// Warns if the main command starts with a relative path. Unlike `source`, that path does not start

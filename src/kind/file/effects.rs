@@ -41,11 +41,21 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
     // If the resource manages a directory tree, bypass the cache of open directories. Such a run
     // can take a long time, and the cache would keep the parent directory locked for all that time.
     let none = OpenDirectories::default();
-    let ways = if matches!(wanted.body, Body::Tree { .. }) { &none } else { &cx.ways };
+    let directories =
+        if matches!(wanted.body, Body::Tree { .. }) { &none } else { &cx.directories };
     let (within, state_dir) = (cx.within.as_deref(), &*cx.state_dir);
     let (host, labels) = (&cx.host, cx.labels.as_deref());
-    let job =
-        Job { apply: cx.apply, host, labels, managed, mover, ways, within, state_dir, cancel };
+    let job = Job {
+        apply: cx.apply,
+        host,
+        labels,
+        managed,
+        mover,
+        directories,
+        within,
+        state_dir,
+        cancel,
+    };
     converge(path, wanted, &job)
 }
 
@@ -72,7 +82,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         let text = format!("cannot access {name}: {}", os_reason(&error));
         if Unsteady::is(&error) { Trouble::Raced(text) } else { Trouble::Failed(text) }
     };
-    let mut way = find_way(job.at(path), job.ways).map_err(cannot_look)?;
+    let mut way = find_way(job.at(path), job.directories).map_err(cannot_look)?;
     let kept = way.as_ref().is_some_and(OpenDirectory::is_kept);
     let observed = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
     let rights = Rights { ids, mode: wanted.mode.or_else(|| material.mode(&observed)) };
@@ -94,7 +104,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         let busy = error.raw_os_error() == Some(Errno::EBUSY as i32);
         let blamed = room.filter(|_| busy).unwrap_or(action);
         let error = explain(path, &name, blamed, &error);
-        job.ways.forget();
+        job.directories.forget();
         // Decide whether the error is a real failure or a race with another process. After a race,
         // the caller tries again. Assume a race in these cases:
         // - The path has changed since this attempt first looked at it.
@@ -161,9 +171,9 @@ fn shown(path: &Path, directory: bool) -> impl Display {
 /// Opens the parent directory of the path. Returns `None` if that directory is missing.
 fn find_way<'a>(
     at: ConfinedPath<'a>,
-    ways: &OpenDirectories,
+    directories: &OpenDirectories,
 ) -> io::Result<Option<OpenDirectory<'a>>> {
-    match OpenDirectory::along(at, ways) {
+    match OpenDirectory::along(at, directories) {
         Err(error) if missing(&error) => Ok(None),
         way => way.map(Some),
     }
@@ -269,7 +279,7 @@ fn perform<'a>(
     let way = way.as_ref().ok_or_else(|| io::Error::from(ErrorKind::NotFound))?;
     let place = DirEntry::of(way);
     if matches!(action, Action::MakeFile(_) | Action::Write { .. }) {
-        job.ways.take_turn();
+        job.directories.take_turn();
     }
     let make_room = || room.map_or(Ok(()), |room| remove(way, path, room, job));
     match *action {

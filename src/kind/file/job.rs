@@ -21,7 +21,7 @@ pub(super) struct Job<'a> {
     pub(super) labels: Option<&'a BTreeMap<String, String>>,
     pub(super) managed: &'a PathsInGraph,
     pub(super) mover: &'a MoveAnnouncer,
-    pub(super) ways: &'a OpenDirectories,
+    pub(super) directories: &'a OpenDirectories,
     /// If set, this run may only manage paths inside this directory.
     pub(super) within: Option<&'a Path>,
     /// The agent's state directory.

@@ -14,6 +14,7 @@
 //! user owns it. A link is also trusted if it is in a safe directory. A safe directory belongs to
 //! root or to the agent's user, and is writable only by its owner.
 
+mod consents;
 mod content;
 mod effects;
 pub(super) mod entry;
@@ -137,10 +138,11 @@ pub(super) static KIND: Kind = Kind {
     sealable: &["content"],
     power: Power::Content,
     inverse,
-    keeps,
+    managed_object,
     aspects,
-    doubts: warnings::all,
-    rival,
+    warnings: warnings::all,
+    flapping_cause,
+    consents: consents::needed,
     ..Kind::new("file", FIELDS, build)
 };
 
@@ -163,7 +165,7 @@ fn inverse(fields: &Fields) -> Option<Fields> {
     Some(inverse)
 }
 
-fn keeps(id: &ResourceId, fields: &Fields) -> Option<String> {
+fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {
     Some(clean(&path::declared_path(id.name(), fields)))
 }
 
@@ -193,7 +195,7 @@ fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     aspects
 }
 
-fn rival(fields: &Fields) -> Option<&'static str> {
+fn flapping_cause(fields: &Fields) -> Option<&'static str> {
     let read = ["source", "fragments", "template"];
     let copies = read.iter().any(|field| fields.contains_key(field));
     (!copies).then_some(OTHER_WRITER)
@@ -240,6 +242,15 @@ impl Resource for File {
     fn hints(&self) -> Hints {
         let makes = self.wanted.directory && self.wanted.makes();
         Hints { path: Some(self.path.to_path_buf()), directory: makes }
+    }
+
+    fn relations(&self) -> Option<super::Relations> {
+        let Wanted { owner, group, state, .. } = &self.wanted;
+        let relations = super::Relations::of_accounts(owner.as_deref(), group.as_deref());
+        if *state == plan::State::Absent {
+            return Some(super::Relations { absent: true, ..relations.unwrap_or_default() });
+        }
+        relations
     }
 
     fn blocks(&self) -> bool {

@@ -425,7 +425,7 @@ async fn file_replaced_during_a_check_causes_no_error() {
 #[tokio::test]
 async fn runs_open_a_directory_once_and_again_after_its_removal() {
     let mut scene = Scene::new();
-    scene.cx.ways = OpenDirectories::keeping(&DirectoryTurns::default());
+    scene.cx.directories = OpenDirectories::keeping(&DirectoryTurns::default());
     let content = [("content", "x")];
     fs::create_dir(scene.path("d")).unwrap();
     changed(scene.run("d/a", &content).await);

@@ -15,7 +15,7 @@ const USUAL_MODES: [u32; 24] = [
 
 /// Returns all warnings.
 pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
-    let mut doubts = Vec::new();
+    let mut warnings = Vec::new();
     if let Some(mode) = text(fields, "mode")
         && let Some(meant) = meant_mode(mode)
     {
@@ -23,7 +23,7 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
             "`mode: {mode}` is read as octal, which gives unusual permissions; did you mean \
              {meant}?"
         );
-        doubts.push(mistake("mode", message, &format!("write `mode: \"{meant}\"`")));
+        warnings.push(mistake("mode", message, &format!("write `mode: \"{meant}\"`")));
     }
     let path = declared_path(id.name(), fields);
     if path.contains('*') {
@@ -31,9 +31,9 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         let message =
             format!("patterns are not expanded: this resource manages a file named `{path}`");
         let help = "declare one resource per file, or use `purge: true` on the directory";
-        doubts.push(FieldError { field, message, help: Some(help.to_owned()) });
+        warnings.push(FieldError { field, message, help: Some(help.to_owned()) });
     }
-    doubts
+    warnings
 }
 
 /// Detects a mode that was probably written in decimal, and returns it in octal: `420` gives

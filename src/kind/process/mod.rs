@@ -16,7 +16,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -77,6 +77,8 @@ pub struct Line {
     pub user: Option<String>,
     /// The group to run as, by name or number. By default, the group of the user.
     pub group: Option<String>,
+    /// The text for the standard input. Unlike an argument, it appears in no process list.
+    pub input: Option<String>,
     /// Has no effect, and remains only for backward compatibility. Messages never show a command's
     /// arguments, whatever the value of this field.
     pub terse: bool,
@@ -257,6 +259,30 @@ pub(super) async fn run(
     Ok(said.ended(status))
 }
 
+/// The path of a system tool. The directories for administrators are often not in `PATH`.
+pub fn find_tool(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let usual = ["/usr/sbin", "/usr/bin", "/sbin", "/bin"].map(PathBuf::from);
+    let directories = std::env::split_paths(&path).filter(|path| path.is_absolute()).chain(usual);
+    directories.map(|directory| directory.join(program)).find(|path| path.is_file())
+}
+
+/// The command for a system tool, such as `useradd`. Its output does not depend on the locale.
+pub fn tool(program: &str, args: impl IntoIterator<Item = impl Into<String>>) -> Line {
+    let found = find_tool(program).and_then(|path| path.into_os_string().into_string().ok());
+    Line {
+        program: found.unwrap_or_else(|| program.to_owned()),
+        args: args.into_iter().map(Into::into).collect(),
+        env: BTreeMap::from([("LC_ALL".to_owned(), "C".to_owned())]),
+        ..Line::default()
+    }
+}
+
+/// Runs a system tool until it exits or `cancel` is triggered.
+pub(super) async fn run_tool(line: &Line, cancel: &CancellationToken) -> Result<Ended, String> {
+    run(line, Limits { time: None, signal: Signal::SIGTERM }, cancel).await
+}
+
 /// Waits until all output is read, but at most for [`DRAIN_LIMIT`]. The limit is needed because a
 /// background process may keep the pipe open.
 async fn drain(pumps: &mut JoinSet<()>) {
@@ -383,7 +409,7 @@ impl Running {
         }
         let mut words: Vec<&str> =
             [&line.program].into_iter().chain(&line.args).map(|word| &**word).collect();
-        let mut stdin = Stdio::null();
+        let mut stdin = if line.input.is_some() { Stdio::piped() } else { Stdio::null() };
         if let Some(script) = &line.script {
             let failed = |error| format!("cannot run the script {}: {error}", script.display());
             if let Some(file) = hidden_script(script, &identity).map_err(failed)? {
@@ -409,6 +435,10 @@ impl Running {
         });
         let mut child = command.spawn().map_err(|error| not_started(line, &error))?;
         let group = Group::of(&child);
+        if let Some((mut stdin, input)) = child.stdin.take().zip(line.input.clone()) {
+            // A process that does not read its input reports that with its exit code.
+            tokio::spawn(async move { stdin.write_all(input.as_bytes()).await });
+        }
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         Ok(Running { group, child, stdout, stderr })
     }

@@ -124,7 +124,7 @@ fn keep_the_same(kinds: &[&Kind], old: &[ResourceSpec], new: &[ResourceSpec]) ->
     let kept = |spec: &ResourceSpec| {
         let kind = kinds.iter().find(|kind| kind.name() == spec.id.kind());
         kind.and_then(|kind| {
-            let thing = kind.keeps(&spec.id, &spec.fields)?;
+            let thing = kind.managed_object(&spec.id, &spec.fields)?;
             let known = !spec.meta.noop && spec.receives.is_empty();
             Some((thing, known, kind.aspects(&spec.id, &spec.fields)))
         })

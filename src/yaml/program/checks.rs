@@ -129,8 +129,8 @@ pub(crate) fn build(
                 sink.add(mistake.diagnostic);
             }
         }
-        for doubt in spec.doubts(kinds) {
-            sink.add(doubt);
+        for warning in spec.warnings(kinds) {
+            sink.add(warning);
         }
     }
 }

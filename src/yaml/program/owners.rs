@@ -42,7 +42,7 @@ pub(crate) fn check<'a>(
         |spec: &&ResourceSpec| spec.hosts.is_none() && !spec.meta.noop && spec.receives.is_empty();
     let managing = resources.filter(known).filter_map(|spec| {
         let kind = kinds.iter().find(|kind| kind.name() == spec.id.kind())?;
-        Some((kind.keeps(&spec.id, &spec.fields)?, kind, spec))
+        Some((kind.managed_object(&spec.id, &spec.fields)?, kind, spec))
     });
     let mut managing: Vec<_> = managing.collect();
     // The sort is stable, so the resources of one object stay in the order of the graph file.

@@ -2,20 +2,13 @@
 //! "not supported yet" instead of "unknown". A test fails if a listed entry has become supported.
 
 /// Resource kinds that exist in the configuration tool mgmt, but not in quorate.
-const KINDS: [&str; 15] = [
+const KINDS: [&str; 8] = [
     "augeas",
     "aws:ec2",
     "config:etcd",
-    "cron",
     "docker:container",
-    "group",
-    "hostname",
-    "mount",
     "net",
     "nspawn",
-    "pkg",
-    "svc",
-    "user",
     "virt",
     "http:server",
 ];
@@ -31,7 +24,7 @@ const FIELDS: [(&str, &[&str]); 3] = [
 const META: [&str; 4] = ["dollar", "realize", "reset", "reverse"];
 
 pub(crate) fn kind(name: &str) -> bool {
-    KINDS.contains(&name)
+    KINDS.contains(&name) && crate::kind::find(name).is_none()
 }
 
 pub(crate) fn field(kind: &str, name: &str) -> bool {

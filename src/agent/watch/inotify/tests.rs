@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::ident::{HostName, ResourceId};
+use crate::kind::test_run::context;
 use crate::kind::{self, Context, Resource};
 use crate::spec::Value;
 use crate::store::memory::MemoryStore;
@@ -349,23 +350,6 @@ async fn watcher_ends_with_its_last_handle() {
     watcher.add(1, dir.path().join("f").into(), Scope::Entry).await.unwrap();
     drop(watcher);
     assert_eq!(timeout(PATIENCE, events.recv()).await.unwrap(), None);
-}
-
-fn context() -> Context {
-    Context {
-        store: Arc::new(MemoryStore::new()),
-        host: HostName::parse("h1").unwrap(),
-        labels: None,
-        state_dir: std::path::Path::new("/nonexistent").into(),
-        apply: true,
-        refresh: false,
-        outbox: crate::kind::SentValues::default(),
-        managed: crate::kind::PathsInGraph::default(),
-        mover: crate::kind::MoveAnnouncer::default(),
-        ways: crate::kind::OpenDirectories::default(),
-        within: None,
-        cancel: CancellationToken::new(),
-    }
 }
 
 /// Works like the agent's loop, but without the engine: it runs the resource after every event.

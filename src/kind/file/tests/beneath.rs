@@ -89,7 +89,7 @@ async fn file_within_the_directory_is_written_with_its_parents() {
 #[tokio::test]
 async fn directory_opened_for_a_local_file_is_not_reused_for_others() {
     let mut fenced = Fenced::new();
-    fenced.scene.cx.ways = OpenDirectories::keeping(&crate::kind::DirectoryTurns::default());
+    fenced.scene.cx.directories = OpenDirectories::keeping(&crate::kind::DirectoryTurns::default());
     let mut local = fenced.scene.cx.clone();
     local.within = None;
     let path = fenced.scene.path("srv/web1/vhost");
