@@ -20,6 +20,7 @@ use crate::spec::rule::Consent;
 use crate::spec::{Export, Fields, Value};
 use crate::store::Store;
 
+mod account;
 mod atomic_write;
 mod attributes;
 mod braces;
@@ -566,9 +567,9 @@ pub trait Resource: Send + Sync + Debug {
     fn relations(&self) -> Option<Relations> {
         None
     }
-    /// A digest of the state on the machine, for a resource whose failed changes cause events. After
-    /// a failed run, the agent drops the resource's events while the digest stays the same. Runs on
-    /// the agent's loop, so it must be quick.
+    /// A digest of the state on the machine, for a resource whose failed changes cause events.
+    /// After a failed run, the agent drops the resource's events while the digest stays the same.
+    /// Runs on the agent's loop, so it must be quick.
     fn observe(&self) -> Option<u64> {
         None
     }
@@ -641,6 +642,7 @@ pub fn all() -> &'static [&'static Kind] {
     static ALL: &[&Kind] = &[
         &exec::KIND,
         &file::KIND,
+        &account::group::KIND,
         &gzip::KIND,
         &kv::KIND,
         &line::KIND,
@@ -651,6 +653,7 @@ pub fn all() -> &'static [&'static Kind] {
         &tar::KIND,
         &test::KIND,
         &timer::KIND,
+        &account::user::KIND,
         &value::KIND,
     ];
     ALL

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 #[async_trait]
 pub trait Source: Send + Sync + Debug {
     /// Reports events until the agent drops the future. The resource first runs after the first
-    /// report, so call [`Reporter::watching`] or [`Reporter::failed`] as soon as possible. Returning
-    /// ends the watch, and leaves the last error in the status.
+    /// report, so call [`Reporter::watching`] or [`Reporter::failed`] as soon as possible.
+    /// Returning ends the watch, and leaves the last error in the status.
     async fn follow(&self, reporter: &dyn Reporter);
 }
 

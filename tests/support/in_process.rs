@@ -166,6 +166,7 @@ async fn exchange(port: u16, request: &str, state: &Path, own: bool) -> String {
     let file = |name: &str| state.join("tls").join(name);
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(file("authority.crt")).expect("a file")).expect("one");
+    #[expect(deprecated, reason = "the other provider, AWS-LC, is much larger and slower to build")]
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("versions")

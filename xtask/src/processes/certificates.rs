@@ -63,6 +63,10 @@ impl Certificates {
         }
         let chain = CertificateDer::pem_file_iter(&self.cert)?.collect::<Result<Vec<_>, _>>()?;
         let key = PrivateKeyDer::from_pem_file(&self.key)?;
+        #[expect(
+            deprecated,
+            reason = "the other provider, AWS-LC, is much larger and slower to build"
+        )]
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

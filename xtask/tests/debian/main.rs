@@ -5,6 +5,7 @@
 
 #![expect(clippy::unwrap_used, reason = "all of this is test, the helpers included")]
 
+mod account;
 mod nodes;
 mod support;
 

@@ -48,6 +48,7 @@ impl fmt::Display for Fault {
 }
 
 /// The algorithms that all TLS connections use.
+#[expect(deprecated, reason = "the other provider, AWS-LC, is much larger and slower to build")]
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(tokio_rustls::rustls::crypto::ring::default_provider())
 }

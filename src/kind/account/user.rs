@@ -1,0 +1,192 @@
+//! The kind `user`: the fields of a local user. `user_plan` decides what to change.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+
+use super::database::{Database, GROUP, PASSWD, SHADOW};
+use super::{check_name, is_present, number, watch};
+use crate::ident::ResourceId;
+use crate::kind::fields::Reader;
+use crate::kind::{
+    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
+};
+use crate::spec::{Fields, Value};
+
+const FIELDS: &[FieldDef] = &[
+    FieldDef::text("state", "`exists` (the default) or `absent`, which keeps the home directory"),
+    FieldDef::list("groups", "the names of further groups of the user"),
+    FieldDef::text("shell", "absolute path of the login shell"),
+    FieldDef::text("homedir", "absolute path of the home directory"),
+    FieldDef::flag("system", "create an account for a service: a low uid, and no home directory"),
+    FieldDef::text("password", "a hash from `openssl passwd -6`, or `!` for no password login"),
+    FieldDef::text("comment", "the full name or purpose of the user"),
+    FieldDef::int("uid", "the user's number; default: the system chooses one"),
+    FieldDef::text("group", "the primary group; default for a new user: one with the user's name"),
+    FieldDef::int("gid", "the number of the primary group, instead of `group`"),
+    FieldDef::text(
+        "membership",
+        "`minimum` (the default) only adds `groups`; `inclusive` also leaves all other groups",
+    ),
+    FieldDef::flag(
+        "managehome",
+        "create the home directory of a new user; default: true, except with `system`; if given \
+         as true, a new `homedir` also moves the old directory",
+    ),
+    FieldDef::flag("allowduplicateuid", "accept a `uid` that another user has"),
+];
+
+/// The kind `user`.
+pub(in crate::kind) static KIND: Kind = Kind {
+    sealable: &["password"],
+    power: Power::Powerful,
+    inverse: super::inverse,
+    subject: super::subject,
+    consents: super::consents,
+    unblocks: true,
+    ..Kind::new("user", FIELDS, build)
+};
+
+fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+    Ok(Arc::new(User(Arc::new(Wanted::read(id, fields)?))))
+}
+
+/// A primary group.
+pub(super) enum Primary {
+    Named(String),
+    Numbered(u32),
+}
+
+/// Whether a user may be in other groups than the wanted ones.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Membership {
+    Minimum,
+    Inclusive,
+}
+
+/// The wanted user. What is `None` stays as it is.
+pub(super) struct Wanted {
+    pub(super) name: String,
+    pub(super) present: bool,
+    pub(super) uid: Option<u32>,
+    pub(super) primary: Option<Primary>,
+    pub(super) groups: Option<Vec<String>>,
+    pub(super) membership: Membership,
+    pub(super) home: Option<String>,
+    pub(super) shell: Option<String>,
+    pub(super) comment: Option<String>,
+    pub(super) password: Option<String>,
+    pub(super) system: bool,
+    pub(super) manage_home: Option<bool>,
+    pub(super) may_share_uid: bool,
+}
+
+impl Wanted {
+    pub(super) fn read(id: &ResourceId, fields: &Fields) -> Result<Self, Vec<FieldError>> {
+        let mut reader = Reader::new(fields);
+        check_name(&mut reader, "name", id.name());
+        for field in ["homedir", "shell", "comment"] {
+            if reader.text(field).is_some_and(|text| text.contains(is_separator)) {
+                let message = format!("`{field}` contains a colon or a control character");
+                reader.refuse(field, message, "remove it, because /etc/passwd cannot store it");
+            }
+        }
+        let groups = reader.list("groups");
+        for group in groups.iter().flatten() {
+            check_name(&mut reader, "groups", group);
+        }
+        reader.need(&["membership"], "groups");
+        let memberships = [("minimum", Membership::Minimum), ("inclusive", Membership::Inclusive)];
+        let manage_home = fields.get("managehome").map(|value| *value == Value::Bool(true));
+        let wanted = Wanted {
+            name: id.name().to_owned(),
+            present: is_present(&mut reader),
+            uid: number(&mut reader, "uid"),
+            primary: primary(&mut reader),
+            groups,
+            membership: reader.choice("membership", &memberships, Membership::Minimum),
+            home: reader.absolute("homedir").map(|path| path.to_string_lossy().into_owned()),
+            shell: reader.absolute("shell").map(|path| path.to_string_lossy().into_owned()),
+            comment: reader.raw("comment"),
+            password: password(&mut reader),
+            system: reader.flag("system"),
+            manage_home,
+            may_share_uid: reader.flag("allowduplicateuid"),
+        };
+        reader.done(wanted)
+    }
+}
+
+/// Whether the character could end a column or a line of an account file.
+fn is_separator(character: char) -> bool {
+    character == ':' || character.is_control()
+}
+
+fn primary(reader: &mut Reader<'_>) -> Option<Primary> {
+    let gid = number(reader, "gid");
+    let Some(group) = reader.text("group") else { return gid.map(Primary::Numbered) };
+    if gid.is_some() {
+        let message = "`group` and `gid` both name the primary group".to_owned();
+        reader.refuse("gid", message, "remove one of them");
+    }
+    if let Ok(gid) = group.parse() {
+        return Some(Primary::Numbered(gid));
+    }
+    check_name(reader, "group", group);
+    Some(Primary::Named(group.to_owned()))
+}
+
+fn password(reader: &mut Reader<'_>) -> Option<String> {
+    // The hash may be the output of a command, which ends with a line break.
+    let text = reader.text("password")?.trim();
+    let hash = text.trim_start_matches('!');
+    let is_hash = hash.starts_with('$') && hash.matches('$').count() >= 3;
+    let is_lock = !text.is_empty() && matches!(hash, "" | "*");
+    if !(is_hash || is_lock) || text.contains(is_separator) || text.contains(' ') {
+        let message = "`password` is not a hash".to_owned();
+        reader.refuse("password", message, "create one with `openssl passwd -6`");
+    }
+    Some(text.to_owned())
+}
+
+struct User(Arc<Wanted>);
+
+impl std::fmt::Debug for User {
+    /// Omits the fields, because they include the password.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("User").field(&self.0.name).finish()
+    }
+}
+
+#[async_trait]
+impl Resource for User {
+    fn watches(&self) -> Vec<Watch> {
+        let shadow = self.0.password.as_ref().map(|_| SHADOW);
+        [PASSWD, GROUP].into_iter().chain(shadow).map(watch).collect()
+    }
+
+    fn relations(&self) -> Option<Relations> {
+        let Wanted { name, present, uid, primary, groups, .. } = &*self.0;
+        let names = [name.clone()].into_iter().chain(uid.map(|uid| uid.to_string()));
+        let mut provides: Vec<Name> = names.map(Name::User).collect();
+        let primary = match primary {
+            Some(Primary::Named(group)) => group.clone(),
+            Some(Primary::Numbered(gid)) => gid.to_string(),
+            // A new user takes the group with its name, or creates it.
+            None => {
+                provides.push(Name::Group(name.clone()));
+                name.clone()
+            }
+        };
+        let needs = groups.iter().flatten().cloned().chain([primary]).map(Name::Group).collect();
+        Some(Relations { provides, needs, absent: !present, ..Relations::default() })
+    }
+
+    fn observe(&self) -> Option<u64> {
+        Some(Database::read().ok()?.digest)
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        super::converge(&self.0, cx).await
+    }
+}
