@@ -25,6 +25,7 @@ mod atomic_write;
 mod attributes;
 mod braces;
 mod confine;
+mod cron;
 mod directory;
 mod directory_turn;
 mod exec;
@@ -44,6 +45,8 @@ mod print;
 pub mod process;
 mod relations;
 mod source;
+mod svc;
+mod systemd;
 mod tar;
 mod test;
 #[cfg(test)]
@@ -640,6 +643,7 @@ pub fn str_field<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
 /// All kinds, in the order of their names.
 pub fn all() -> &'static [&'static Kind] {
     static ALL: &[&Kind] = &[
+        &cron::KIND,
         &exec::KIND,
         &file::KIND,
         &account::group::KIND,
@@ -650,6 +654,7 @@ pub fn all() -> &'static [&'static Kind] {
         &noop::KIND,
         &password::KIND,
         &print::KIND,
+        &svc::KIND,
         &tar::KIND,
         &test::KIND,
         &timer::KIND,

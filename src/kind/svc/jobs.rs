@@ -1,0 +1,129 @@
+//! Runs the jobs of a unit, and checks that they had their effect.
+
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use tokio::time::{Instant, timeout_at};
+
+use crate::kind::systemd::{
+    Error, Exit, Job, JobResult, PROBATION, Phase, Service, Status, Unit, UnitName,
+};
+
+/// A run waits for a restart by systemd only if `RestartSec` is at most this long. Otherwise it
+/// fails, and the resource runs again after the restart.
+const RESTART_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// Waits until the unit has no job, and neither starts nor stops.
+pub(super) async fn await_steady(unit: &Unit) -> Result<Status, Error> {
+    loop {
+        let signal = unit.next_signal();
+        let status = unit.status().await?;
+        if status.phase != Phase::Changing {
+            return Ok(status);
+        }
+        signal.await?;
+    }
+}
+
+/// Runs a job. `before` is the status of the unit before the job.
+pub(super) async fn run(unit: &Unit, job: Job, before: &Status) -> Result<(), Error> {
+    let name = &unit.name;
+    let log = name.journalctl();
+    let ends_process = matches!(job, Job::Stop | Job::Restart);
+    if ends_process && unit.service().await?.main_pid == u64::from(std::process::id()) {
+        // The agent ends only after this run, so the run must not wait for the job.
+        return unit.queue(job).await.map(drop);
+    }
+    let why = match (job, unit.run(job).await?) {
+        (Job::Stop | Job::Reload, JobResult::Done) => return Ok(()),
+        (Job::Start | Job::Restart, JobResult::Done) => return stays_up(unit).await,
+        (_, JobResult::Cancelled) => {
+            format!("another request for {name} cancelled this one; see {log}")
+        }
+        (_, JobResult::Dependency) => {
+            format!(
+                "a unit that {name} requires has failed; see {}",
+                name.systemctl("list-dependencies")
+            )
+        }
+        (Job::Stop, JobResult::Failed) => format!("{name} could not stop; see {log}"),
+        (Job::Reload, JobResult::Failed) => {
+            format!("{name} could not reload its configuration; see {log}")
+        }
+        (Job::Start | Job::Restart, JobResult::Failed) => {
+            let service = unit.service().await?;
+            let has_tried =
+                before.started.is_none() || unit.status().await?.started != before.started;
+            if has_tried {
+                ended(name, &service)
+            } else {
+                format!(
+                    "{name} has started too often, so systemd rejects another start; see {log}, \
+                     and later run {}",
+                    name.systemctl("start")
+                )
+            }
+        }
+    };
+    Err(Error::Failed(why))
+}
+
+/// Waits until the unit has proved that it runs. systemd may restart it once in the meantime.
+pub(super) async fn stays_up(unit: &Unit) -> Result<(), Error> {
+    let name = &unit.name;
+    let mut last_restart = None;
+    // The start that is being watched, and the end of its probation.
+    let mut probation = None;
+    loop {
+        let signal = unit.next_signal();
+        let status = unit.status().await?;
+        let service = unit.service().await?;
+        let last_restart = *last_restart.get_or_insert(service.restarts + 1);
+        let may_restart =
+            service.restarts < last_restart && service.restart_delay <= RESTART_DELAY_MAX;
+        match status.phase {
+            _ if service.restarts > last_restart => return Err(ended(name, &service).into()),
+            Phase::Up if !service.starts_blindly => break,
+            Phase::Up => {
+                probation.take_if(|(started, _)| *started != status.started);
+                let (_, end) =
+                    *probation.get_or_insert((status.started, Instant::now() + PROBATION));
+                match timeout_at(end, signal).await {
+                    Ok(signal) => signal?,
+                    Err(_) => break,
+                }
+            }
+            Phase::Changing => signal.await?,
+            Phase::AwaitsRestart if may_restart => signal.await?,
+            Phase::Down if unit.was_skipped() => {
+                let status = name.systemctl("status");
+                return Err(format!(
+                    "{name} did not start, because one of its conditions is false; see {status}"
+                )
+                .into());
+            }
+            Phase::Down | Phase::AwaitsRestart => return Err(ended(name, &service).into()),
+        }
+    }
+    unit.end_probation();
+    Ok(())
+}
+
+/// The error for a unit that should run, but has ended.
+fn ended(name: &UnitName, service: &Service) -> String {
+    let seconds = service.lifetime.unwrap_or_default().as_secs_f64();
+    let how = match service.exit {
+        Exit::Code(code) => format!("exited with {code} after {seconds:.1} s"),
+        Exit::Signal(number) => {
+            let signal =
+                i32::try_from(number).ok().and_then(|number| Signal::try_from(number).ok());
+            format!(
+                "was killed by {} after {seconds:.1} s",
+                signal.map_or("a signal", Signal::as_str)
+            )
+        }
+        Exit::Timeout => "did not start in time".to_owned(),
+        Exit::Unknown => "failed to start or ended at once".to_owned(),
+    };
+    format!("{name} {how}; see {}", name.journalctl())
+}

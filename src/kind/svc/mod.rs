@@ -1,0 +1,209 @@
+//! The kind `svc`: starts, stops, enables and refreshes a systemd unit.
+//!
+//! An agent that is killed loses its pending refreshes. So the resource notes the time of each
+//! refresh, and its first run compares that time with the files that notify it.
+
+mod changes;
+mod control;
+mod jobs;
+mod plan;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
+
+use async_trait::async_trait;
+
+pub(super) use self::control::Control;
+pub(super) use self::plan::{Refresh, Startup, State, Wanted};
+use super::atomic_write::{blocking, state_file};
+use super::fields::{Reader, flag, text};
+use super::systemd::{Error, Scope, Tracker, UnitName};
+use super::{
+    Aspect, Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
+    configuration_of,
+};
+use crate::ident::ResourceId;
+use crate::spec::Fields;
+
+const FIELDS: &[FieldDef] = &[
+    FieldDef::text("state", "`running` or `stopped`; default: leave it as it is"),
+    FieldDef::text(
+        "startup",
+        "`enabled` or `disabled`: whether the unit starts at boot; default: leave it as it is",
+    ),
+    FieldDef::text(
+        "refresh",
+        "what a refresh does: `reload` (the default; restarts a unit that cannot reload), \
+         `restart` or `none`",
+    ),
+    FieldDef::list(
+        "config",
+        "more files and directories of the service; a resource that changes one refreshes it",
+    ),
+    FieldDef::flag("session", "manage a unit of the agent's own user, as `systemctl --user` does"),
+];
+
+/// The kind `svc`.
+pub(super) static KIND: Kind = Kind {
+    power: Power::Powerful,
+    managed_object,
+    aspects,
+    flapping_cause: |_| Some("the service keeps ending, or another program starts or stops it"),
+    ..Kind::new("svc", FIELDS, build)
+};
+
+fn unit_name(id: &ResourceId, fields: &Fields) -> Result<UnitName, FieldError> {
+    UnitName::parse(id.name(), "service", Scope::of(flag(fields, "session")))
+        .map_err(|(message, help)| FieldError { field: None, message, help: Some(help.to_owned()) })
+}
+
+fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {
+    Some(unit_name(id, fields).ok()?.as_managed_object())
+}
+
+fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
+    let aspect = |name| Some(Aspect::Attribute(name, text(fields, name)?.to_owned()));
+    ["state", "startup"].into_iter().filter_map(aspect).collect()
+}
+
+fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+    let mut reader = Reader::new(fields);
+    let states = [("running", Some(State::Running)), ("stopped", Some(State::Stopped))];
+    let refreshes =
+        [("reload", Some(Refresh::Reload)), ("restart", Some(Refresh::Restart)), ("none", None)];
+    let wanted = Wanted {
+        state: reader.choice("state", &states, None),
+        startup: reader.choice("startup", Startup::CHOICES, None),
+        refresh: reader.choice("refresh", &refreshes, Some(Refresh::Reload)),
+    };
+    let mut configuration = reader.absolutes("config");
+    let name = match (unit_name(id, fields), reader.done(())) {
+        (Ok(name), Ok(())) => name,
+        (name, others) => {
+            return Err(name.err().into_iter().chain(others.err().unwrap_or_default()).collect());
+        }
+    };
+    if name.scope() == Scope::System {
+        configuration.extend(configuration_of(name.program()));
+    }
+    configuration.extend(name.files());
+    Ok(Arc::new(Svc::new(name, wanted, configuration)))
+}
+
+#[derive(Debug)]
+struct Svc {
+    tracker: Arc<Tracker>,
+    /// The goal of a run that is a refresh.
+    wanted: Wanted,
+    configuration: Vec<PathBuf>,
+    /// Whether a run has made sure that no refresh from an earlier agent is missing.
+    has_caught_up: AtomicBool,
+}
+
+impl Svc {
+    fn new(name: UnitName, wanted: Wanted, configuration: Vec<PathBuf>) -> Self {
+        let tracker = Arc::new(Tracker::new(name));
+        Svc { tracker, wanted, configuration, has_caught_up: AtomicBool::new(false) }
+    }
+
+    /// Whether a notifying file is newer than the last refresh and than the start of the unit.
+    async fn has_missed_refresh(&self, cx: &Context) -> Result<bool, Error> {
+        if self.has_caught_up.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        let changed =
+            changes::of_configuration(&cx.in_graph.notifying_paths(), &self.configuration);
+        if changed <= changes::last_refresh(&state_file(&cx.state_dir, cx.in_graph.id())) {
+            return Ok(false);
+        }
+        Ok(changed > self.tracker.load().await?.status().await?.started)
+    }
+}
+
+#[async_trait]
+impl Resource for Svc {
+    fn watches(&self) -> Vec<Watch> {
+        let mut watches = vec![Watch::Source(self.tracker.clone())];
+        if self.wanted.startup.is_some() {
+            // systemd sends no signal when somebody deletes a link.
+            watches.push(Watch::Tree(self.tracker.name.scope().directory().into()));
+        }
+        watches
+    }
+
+    fn relations(&self) -> Option<Relations> {
+        let name = &self.tracker.name;
+        let mut relations = Relations::default();
+        relations.needs.push(Name::Package(name.program().to_owned()));
+        if name.scope() == Scope::System {
+            relations.provides.push(Name::Unit(name.to_string()));
+        }
+        match self.wanted.refresh {
+            Some(_) => relations.refreshed_by.clone_from(&self.configuration),
+            None => relations.after.clone_from(&self.configuration),
+        }
+        Some(relations)
+    }
+
+    fn observe(&self) -> Option<u64> {
+        self.tracker.digest()
+    }
+
+    fn fresh(&self) -> Option<Arc<dyn Resource>> {
+        Some(Arc::new(Svc::new(self.tracker.name.clone(), self.wanted, self.configuration.clone())))
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        let start = SystemTime::now();
+        let mut wanted = self.wanted;
+        let is_refresh = wanted.refresh.is_some()
+            && (cx.refresh
+                || self.has_missed_refresh(cx).await.map_err(|error| error.to_string())?);
+        wanted.refresh = wanted.refresh.filter(|_| is_refresh);
+        let mut control = Control::new(cx, &self.tracker, self.tracker.name.files());
+        control.converge(wanted).await?;
+        self.has_caught_up.fetch_or(cx.apply, Ordering::Relaxed);
+        if is_refresh && cx.apply {
+            let note = state_file(&cx.state_dir, cx.in_graph.id());
+            // A failure would repeat the refresh now. Without the note, only the next agent does.
+            if let Err(error) = blocking(move || changes::note_refresh(&note, start)).await {
+                tracing::warn!(%error, "cannot save the time of a refresh");
+            }
+        }
+        Ok(control.outcome())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kind::test_run::{build, build_values, mistakes};
+    use crate::spec::Value;
+
+    #[test]
+    fn every_mistake_is_reported() {
+        let word = |text: &str| Value::Str(text.to_owned());
+        let fields = [
+            ("state", word("started")),
+            ("startup", word("true")),
+            ("refresh", word("hup")),
+            ("config", Value::List(vec![word("etc/a")])),
+        ];
+        assert_eq!(mistakes("svc", "a b", &fields), ["-", "state", "startup", "refresh", "config"]);
+    }
+
+    #[test]
+    fn configuration_refreshes_the_service_unless_refresh_is_none() {
+        let config = ("config", Value::List(vec![Value::Str("/srv/web/".to_owned())]));
+        let relations = build_values("svc", "web.service", &[config]).unwrap().relations().unwrap();
+        assert_eq!(relations.provides, [Name::Unit("web.service".to_owned())]);
+        assert_eq!(relations.needs, [Name::Package("web".to_owned())]);
+        for path in ["/srv/web", "/etc/web", "/etc/systemd/system/web.service.d"] {
+            assert!(relations.refreshed_by.contains(&path.into()), "{path}");
+        }
+        let relations = build("svc", "web", &[("refresh", "none")]).unwrap().relations().unwrap();
+        assert!(relations.refreshed_by.is_empty() && relations.after.contains(&"/etc/web".into()));
+    }
+}

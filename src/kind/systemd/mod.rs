@@ -1,0 +1,85 @@
+//! Talks to systemd over D-Bus, for the kinds `svc` and `cron`.
+//!
+//! All resources share one connection. A [`Tracker`] follows one unit across connections, and a
+//! [`Unit`] reads and changes it.
+
+mod manager;
+mod name;
+mod private_socket;
+mod signals;
+mod status;
+mod tracker;
+mod unit;
+
+use std::path::PathBuf;
+
+pub(super) use self::name::UnitName;
+pub(super) use self::status::{Exit, FileState, Load, Phase, Service, Status};
+pub(super) use self::tracker::{PROBATION, Tracker};
+pub(super) use self::unit::{Job, JobResult, Unit};
+
+/// The instance of systemd that has a unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The process with the ID 1.
+    System,
+    /// The instance of the agent's own user.
+    Session,
+}
+
+impl Scope {
+    /// The scope that the field `session` selects.
+    pub(super) fn of(session: bool) -> Self {
+        if session { Scope::Session } else { Scope::System }
+    }
+
+    /// The directory for the administrator's unit files.
+    pub(super) fn directory(self) -> PathBuf {
+        if self == Scope::System {
+            return PathBuf::from("/etc/systemd/system");
+        }
+        let home = || std::env::home_dir().unwrap_or_else(|| "/".into()).join(".config");
+        absolute_variable("XDG_CONFIG_HOME").unwrap_or_else(home).join("systemd/user")
+    }
+
+    /// The option that selects this scope in `systemctl` and `journalctl`, after a space.
+    fn option(self) -> &'static str {
+        match self {
+            Scope::System => "",
+            Scope::Session => " --user",
+        }
+    }
+}
+
+fn absolute_variable(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute())
+}
+
+/// Why work with systemd has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    /// The connection ended, as it does on `systemctl daemon-reexec`. A new one may work.
+    #[error("systemd closed the connection; check it with `systemctl status`")]
+    Disconnected,
+    /// A sentence for the user.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<String> for Error {
+    fn from(sentence: String) -> Self {
+        Error::Failed(sentence)
+    }
+}
+
+impl From<zbus::Error> for Error {
+    fn from(error: zbus::Error) -> Self {
+        let text = match &error {
+            zbus::Error::MethodError(_, Some(detail), _) => {
+                format!("systemd rejected the request ({})", detail.trim_end_matches('.'))
+            }
+            other => format!("the request to systemd failed ({other})"),
+        };
+        Error::Failed(format!("{text}; see `journalctl -b -t systemd`"))
+    }
+}

@@ -1,0 +1,203 @@
+//! The facts that systemd reports about a unit.
+
+use std::collections::HashMap;
+use std::time::{Duration, SystemTime};
+
+use zbus::Variant;
+
+/// The properties in a reply or a signal. A missing property counts as empty or zero.
+pub(super) struct Properties<'a>(pub(super) HashMap<&'a str, Variant<'a>>);
+
+impl Properties<'_> {
+    fn text(&self, name: &str) -> &str {
+        match self.0.get(name) {
+            Some(Variant::Str(text)) => text.as_str(),
+            _ => "",
+        }
+    }
+
+    fn flag(&self, name: &str) -> bool {
+        matches!(self.0.get(name), Some(Variant::Bool(true)))
+    }
+
+    pub(super) fn number(&self, name: &str) -> Option<u64> {
+        match self.0.get(name)? {
+            Variant::U64(number) => Some(*number),
+            Variant::U32(number) => Some(u64::from(*number)),
+            Variant::I32(number) => u64::try_from(*number).ok(),
+            _ => None,
+        }
+    }
+
+    fn time(&self, name: &str) -> Option<SystemTime> {
+        time(self.number(name)?)
+    }
+
+    fn has_job(&self) -> bool {
+        let Some(Variant::Structure(job)) = self.0.get("Job") else { return false };
+        !matches!(job.fields().first(), Some(Variant::U32(0)))
+    }
+
+    /// Whether the unit runs. `None` while it stops, and if the properties do not say.
+    pub(super) fn is_up(&self) -> Option<bool> {
+        match self.text("ActiveState") {
+            "" | "deactivating" => None,
+            state => Some(matches!(state, "active" | "reloading" | "refreshing")),
+        }
+    }
+
+    /// Whether a false condition has prevented the last start. `None` if no start is known.
+    pub(super) fn was_skipped(&self) -> Option<bool> {
+        self.time("ConditionTimestamp").map(|_| !self.flag("ConditionResult"))
+    }
+}
+
+/// Converts a timestamp of systemd. Zero means "never".
+pub(super) fn time(microseconds: u64) -> Option<SystemTime> {
+    let time = SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(microseconds));
+    time.filter(|_| microseconds != 0)
+}
+
+/// Whether systemd could read the unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::kind) enum Load {
+    Loaded,
+    NotFound,
+    Masked,
+    Invalid,
+}
+
+/// What a unit is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::kind) enum Phase {
+    Up,
+    /// The unit is inactive or has failed.
+    Down,
+    /// The unit starts, stops or reloads, or a job for it waits.
+    Changing,
+    /// The service has ended, and systemd will start it again because of `Restart=`.
+    AwaitsRestart,
+}
+
+/// The state of a unit of any type.
+#[derive(Clone, Debug)]
+pub(in crate::kind) struct Status {
+    /// The unit's real name, which differs from an alias.
+    pub(in crate::kind) id: String,
+    pub(in crate::kind) load: Load,
+    pub(in crate::kind) phase: Phase,
+    /// The file that systemd has read, or the empty text.
+    pub(in crate::kind) file: String,
+    pub(in crate::kind) can_reload: bool,
+    pub(in crate::kind) needs_daemon_reload: bool,
+    /// The beginning of the last start.
+    pub(in crate::kind) started: Option<SystemTime>,
+}
+
+impl Status {
+    pub(super) fn of(properties: &Properties<'_>) -> Self {
+        let load = match properties.text("LoadState") {
+            "loaded" => Load::Loaded,
+            "not-found" => Load::NotFound,
+            "masked" => Load::Masked,
+            _ => Load::Invalid,
+        };
+        let phase = match (properties.text("ActiveState"), properties.text("SubState")) {
+            (_, "auto-restart") => Phase::AwaitsRestart,
+            _ if properties.has_job() => Phase::Changing,
+            ("active", _) => Phase::Up,
+            ("inactive" | "failed", _) => Phase::Down,
+            _ => Phase::Changing,
+        };
+        Status {
+            id: properties.text("Id").to_owned(),
+            load,
+            phase,
+            file: properties.text("FragmentPath").to_owned(),
+            can_reload: properties.flag("CanReload"),
+            needs_daemon_reload: properties.flag("NeedDaemonReload"),
+            started: properties.time("InactiveExitTimestamp"),
+        }
+    }
+}
+
+/// How a service has ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::kind) enum Exit {
+    /// The main process exited with this code.
+    Code(u64),
+    /// A signal with this number killed the main process.
+    Signal(u64),
+    /// The service did not start in time.
+    Timeout,
+    /// Another command of the service has failed, or systemd has forgotten the exit.
+    #[default]
+    Unknown,
+}
+
+/// The properties that only services have. Other units have the default.
+#[derive(Clone, Debug, Default)]
+pub(in crate::kind) struct Service {
+    /// Whether the start job ends before the program has proved that it works.
+    pub(in crate::kind) starts_blindly: bool,
+    /// Whether the service is a `oneshot` without `RemainAfterExit`.
+    pub(in crate::kind) never_stays_active: bool,
+    /// How often systemd has restarted the service since the last ordinary start.
+    pub(in crate::kind) restarts: u64,
+    pub(in crate::kind) restart_delay: Duration,
+    pub(in crate::kind) main_pid: u64,
+    pub(in crate::kind) exit: Exit,
+    /// How long the main process ran, if it has ended.
+    pub(in crate::kind) lifetime: Option<Duration>,
+}
+
+impl Service {
+    pub(super) fn of(properties: &Properties<'_>) -> Self {
+        let number = |name| properties.number(name).unwrap_or_default();
+        let status = number("ExecMainStatus");
+        // `ExecMainCode` is the `si_code` of waitid(2).
+        let exit = match (properties.text("Result"), number("ExecMainCode")) {
+            ("timeout", _) => Exit::Timeout,
+            (result, 1) if status != 0 || result == "success" => Exit::Code(status),
+            (_, 2 | 3) => Exit::Signal(status),
+            _ => Exit::Unknown,
+        };
+        let lifetime = number("ExecMainExitTimestampMonotonic")
+            .checked_sub(number("ExecMainStartTimestampMonotonic"));
+        let start_type = properties.text("Type");
+        Service {
+            starts_blindly: matches!(start_type, "simple" | "exec" | "idle"),
+            never_stays_active: start_type == "oneshot" && !properties.flag("RemainAfterExit"),
+            restarts: number("NRestarts"),
+            restart_delay: Duration::from_micros(number("RestartUSec")),
+            main_pid: number("MainPID"),
+            exit,
+            lifetime: lifetime.map(Duration::from_micros),
+        }
+    }
+}
+
+/// Whether a unit starts at boot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::kind) enum FileState {
+    Enabled,
+    /// The unit is enabled only until the next boot.
+    EnabledForNow,
+    Disabled,
+    /// The unit has no `[Install]` section that names a target.
+    Static,
+    /// The unit has no file of its own. For example, it stands for a script in `/etc/init.d`.
+    Generated,
+}
+
+impl FileState {
+    pub(super) fn of(word: &str) -> Self {
+        match word {
+            "enabled" => FileState::Enabled,
+            "enabled-runtime" => FileState::EnabledForNow,
+            "static" => FileState::Static,
+            "generated" | "transient" => FileState::Generated,
+            _ => FileState::Disabled,
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Follows one unit for a resource, also across connections.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+use super::manager::Manager;
+use super::{Error, Unit, UnitName};
+use crate::kind::{Reporter, Source};
+
+/// How long a service must run before its start counts as a success.
+pub(in crate::kind) const PROBATION: Duration = Duration::from_secs(2);
+
+/// The source of events for a unit. It reports when the unit goes up or down, and when systemd
+/// reloads.
+#[derive(Debug)]
+pub(in crate::kind) struct Tracker {
+    pub(in crate::kind) name: UnitName,
+    latest: Mutex<Option<Unit>>,
+}
+
+impl Tracker {
+    pub(in crate::kind) fn new(name: UnitName) -> Self {
+        Tracker { name, latest: Mutex::default() }
+    }
+
+    /// Finds the unit. A reload of systemd can give an alias another meaning.
+    pub(in crate::kind) async fn load(&self) -> Result<Unit, Error> {
+        let loaded = Unit::load(&self.name).await;
+        *self.latest() = loaded.as_ref().ok().cloned();
+        loaded
+    }
+
+    /// A digest for [`crate::kind::Resource::observe`]. A failed job does not change it, and
+    /// neither does a crash loop that systemd keeps going.
+    pub(in crate::kind) fn digest(&self) -> Option<u64> {
+        let latest = self.latest();
+        let Unit { manager, activity, .. } = latest.as_ref()?;
+        let mut hasher = DefaultHasher::new();
+        (manager.number, *manager.signals.reloads.borrow(), activity.borrow().works())
+            .hash(&mut hasher);
+        Some(hasher.finish())
+    }
+
+    fn latest(&self) -> MutexGuard<'_, Option<Unit>> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Calls `begun` when the watch works. Then reports changes until systemd reloads.
+    async fn follow_until_reload(
+        &self,
+        reporter: &dyn Reporter,
+        begun: impl FnOnce(),
+    ) -> Result<(), Error> {
+        let mut reloads = Manager::get(self.name.scope()).await?.signals.reloads.subscribe();
+        let unit = self.load().await?;
+        let mut activity = unit.activity.subscribe();
+        let mut reported = activity.borrow_and_update().changes;
+        begun();
+        loop {
+            let on_probation = activity.borrow().is_up_on_probation();
+            tokio::select! {
+                reloaded = unit.manager.while_open(reloads.changed()) => return reloaded.map(drop),
+                () = tokio::time::sleep(PROBATION), if on_probation => unit.end_probation(),
+                _ = activity.changed() => {}
+            }
+            let changes = activity.borrow_and_update().changes;
+            if std::mem::replace(&mut reported, changes) != changes {
+                reporter.changed();
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Source for Tracker {
+    async fn follow(&self, reporter: &dyn Reporter) {
+        let mut is_first = true;
+        loop {
+            let connected = Manager::next_connection(self.name.scope());
+            let mut report = || {
+                if std::mem::take(&mut is_first) { reporter.watching() } else { reporter.changed() }
+            };
+            if let Err(Error::Failed(_)) = self.follow_until_reload(reporter, &mut report).await {
+                // The run meets the same error and reports it. A later run may get a connection.
+                report();
+                connected.await;
+            }
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Reads and changes one unit over one connection.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use tokio::sync::watch;
+use zbus::{OwnedObjectPath, Variant};
+
+use super::manager::{INTERFACE, Manager, PATH};
+use super::signals::Activity;
+use super::status::{Properties, time};
+use super::{Error, FileState, Service, Status, UnitName};
+
+const PROPERTIES: &str = "org.freedesktop.DBus.Properties";
+
+/// A request that systemd queues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::kind) enum Job {
+    Start,
+    Stop,
+    Reload,
+    Restart,
+}
+
+/// How a job has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::kind) enum JobResult {
+    Done,
+    /// Another job has replaced it.
+    Cancelled,
+    /// A unit that this one requires has failed.
+    Dependency,
+    Failed,
+}
+
+/// The links that a call has created or removed: the action, the link and its target.
+type Links = Vec<(String, String, String)>;
+
+/// A unit, which need not exist.
+#[derive(Clone, Debug)]
+pub(in crate::kind) struct Unit {
+    pub(in crate::kind) name: UnitName,
+    pub(super) manager: Arc<Manager>,
+    /// The object path. For an alias, this is the path of the real unit.
+    path: OwnedObjectPath,
+    pub(super) activity: Arc<watch::Sender<Activity>>,
+}
+
+impl Unit {
+    /// Finds the unit, and connects to systemd if necessary.
+    pub(in crate::kind) async fn load(name: &UnitName) -> Result<Self, Error> {
+        let manager = Manager::get(name.scope()).await?;
+        let answer = manager.call("LoadUnit", &name.to_string()).await?;
+        let path: OwnedObjectPath = answer.body().deserialize()?;
+        let activity = manager.signals.unit(path.as_str());
+        Ok(Unit { name: name.clone(), manager, path, activity })
+    }
+
+    pub(in crate::kind) async fn status(&self) -> Result<Status, Error> {
+        self.read("org.freedesktop.systemd1.Unit", Status::of).await
+    }
+
+    pub(in crate::kind) async fn service(&self) -> Result<Service, Error> {
+        if self.name.suffix() != "service" {
+            return Ok(Service::default());
+        }
+        self.read("org.freedesktop.systemd1.Service", Service::of).await
+    }
+
+    async fn read<T>(&self, interface: &str, parse: fn(&Properties<'_>) -> T) -> Result<T, Error> {
+        let path = self.path.as_str();
+        let answer = self.manager.call_at(path, PROPERTIES, "GetAll", &interface).await?;
+        let body = answer.body();
+        let properties = Properties(body.deserialize()?);
+        self.activity.send_if_modified(|activity| {
+            let changes = activity.changes;
+            activity.update(answer.recv_position(), &properties);
+            activity.changes != changes
+        });
+        Ok(parse(&properties))
+    }
+
+    /// Returns a future that ends at the first signal about the unit after this call.
+    pub(in crate::kind) fn next_signal(&self) -> impl Future<Output = Result<(), Error>> {
+        let mut activity = self.activity.subscribe();
+        async move { self.manager.while_open(activity.changed()).await.map(drop) }
+    }
+
+    /// Whether a false condition has prevented the last start.
+    pub(in crate::kind) fn was_skipped(&self) -> bool {
+        self.activity.borrow().was_skipped
+    }
+
+    /// Notes that the service has run long enough to be out of a crash loop.
+    pub(in crate::kind) fn end_probation(&self) {
+        self.activity.send_modify(Activity::end_probation);
+    }
+
+    /// Queues a job, and returns its path.
+    pub(in crate::kind) async fn queue(&self, job: Job) -> Result<OwnedObjectPath, Error> {
+        let method = match job {
+            Job::Start => "StartUnit",
+            Job::Stop => "StopUnit",
+            Job::Reload => "ReloadUnit",
+            Job::Restart => "RestartUnit",
+        };
+        let answer = self.manager.call(method, &(self.name.to_string(), "replace")).await?;
+        Ok(answer.body().deserialize()?)
+    }
+
+    /// Queues a job, and waits for its end.
+    pub(in crate::kind) async fn run(&self, job: Job) -> Result<JobResult, Error> {
+        let mut ends = self.manager.signals.jobs.subscribe();
+        let path = self.queue(job).await?;
+        loop {
+            // A run that has missed signals starts over, as after a lost connection.
+            let end = self.manager.while_open(ends.recv()).await?.or(Err(Error::Disconnected))?;
+            if end.path == path.as_str() {
+                return Ok(match end.result.as_str() {
+                    "done" | "skipped" => JobResult::Done,
+                    "canceled" => JobResult::Cancelled,
+                    "dependency" => JobResult::Dependency,
+                    _ => JobResult::Failed,
+                });
+            }
+        }
+    }
+
+    /// Makes systemd forget the unit's earlier starts, which count against its limit.
+    pub(in crate::kind) async fn reset_failed(&self) -> Result<(), Error> {
+        let interface = "org.freedesktop.systemd1.Unit";
+        self.manager.call_at(self.path.as_str(), interface, "ResetFailed", &()).await.map(drop)
+    }
+
+    /// Reads the links on the disk. The unit's property `UnitFileState` can be stale.
+    pub(in crate::kind) async fn file_state(&self, status: &Status) -> Result<FileState, Error> {
+        if status.file.is_empty() {
+            return Ok(FileState::Generated);
+        }
+        let answer = self.manager.call("GetUnitFileState", &status.id).await?;
+        Ok(FileState::of(answer.body().deserialize()?))
+    }
+
+    /// Creates the links that start the unit at boot.
+    pub(in crate::kind) async fn enable(&self, status: &Status) -> Result<(), Error> {
+        let mut last_reload = self.manager.last_reload.lock().await;
+        let arguments = (vec![&status.id], false, false);
+        let answer = self.manager.call("EnableUnitFiles", &arguments).await?;
+        let (_, links): (bool, Links) = answer.body().deserialize()?;
+        if links.is_empty() { Ok(()) } else { self.reload_daemon(&mut last_reload).await }
+    }
+
+    /// Removes the links that start the unit at boot, from `/run` if `for_now` is set.
+    pub(in crate::kind) async fn disable(
+        &self,
+        status: &Status,
+        for_now: bool,
+    ) -> Result<(), Error> {
+        let mut last_reload = self.manager.last_reload.lock().await;
+        let answer = self.manager.call("DisableUnitFiles", &(vec![&status.id], for_now)).await?;
+        let links: Links = answer.body().deserialize()?;
+        if links.is_empty() { Ok(()) } else { self.reload_daemon(&mut last_reload).await }
+    }
+
+    /// Returns the status, and whether systemd has to read its files again. `changed` is the last
+    /// change of the unit's files. systemd's own test overlooks new units and some new drop-ins.
+    pub(in crate::kind) async fn status_and_staleness(
+        &self,
+        changed: Option<SystemTime>,
+    ) -> Result<(Status, bool), Error> {
+        // While another resource enables its unit, systemd calls all units stale.
+        let last_reload = self.manager.last_reload.lock().await;
+        let status = self.status().await?;
+        let is_stale =
+            status.needs_daemon_reload || self.was_loaded_before(changed, *last_reload).await?;
+        Ok((status, is_stale))
+    }
+
+    async fn was_loaded_before(
+        &self,
+        changed: Option<SystemTime>,
+        last_reload: Option<SystemTime>,
+    ) -> Result<bool, Error> {
+        if changed <= last_reload {
+            return Ok(false);
+        }
+        let mut loaded = last_reload;
+        for name in ["UnitsLoadTimestamp", "UnitsLoadStartTimestamp"] {
+            let answer =
+                match self.manager.call_at(PATH, PROPERTIES, "Get", &(INTERFACE, name)).await {
+                    Ok(answer) => answer,
+                    // An old systemd does not tell the time of its last reload.
+                    Err(Error::Failed(_)) => return Ok(false),
+                    Err(error) => return Err(error),
+                };
+            if let Variant::U64(microseconds) = answer.body().deserialize()? {
+                loaded = loaded.max(time(microseconds));
+            }
+        }
+        Ok(loaded < changed)
+    }
+
+    /// Makes systemd read its files again, unless another resource has done that in the meantime.
+    pub(in crate::kind) async fn reload_daemon_if_stale(
+        &self,
+        changed: Option<SystemTime>,
+    ) -> Result<(), Error> {
+        let mut last_reload = self.manager.last_reload.lock().await;
+        if let Some(changed) = changed {
+            // The time is rounded up. A reload before it would have to be repeated.
+            tokio::time::sleep(changed.duration_since(SystemTime::now()).unwrap_or_default()).await;
+        }
+        let is_stale = self.status().await?.needs_daemon_reload
+            || self.was_loaded_before(changed, *last_reload).await?;
+        if is_stale { self.reload_daemon(&mut last_reload).await } else { Ok(()) }
+    }
+
+    async fn reload_daemon(&self, last_reload: &mut Option<SystemTime>) -> Result<(), Error> {
+        let start = SystemTime::now();
+        self.manager.call("Reload", &()).await?;
+        *last_reload = Some(start);
+        Ok(())
+    }
+}
