@@ -41,6 +41,7 @@ mod noop;
 mod obstacle;
 mod own_moves;
 mod password;
+mod pkg;
 mod print;
 pub mod process;
 mod relations;
@@ -653,6 +654,7 @@ pub fn all() -> &'static [&'static Kind] {
         &msg::KIND,
         &noop::KIND,
         &password::KIND,
+        &pkg::KIND,
         &print::KIND,
         &svc::KIND,
         &tar::KIND,

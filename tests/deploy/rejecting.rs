@@ -12,7 +12,7 @@ fn mistakes_for_one_host_are_all_listed_and_store_nothing() {
     for (text, places) in [
         // Mistakes in the graph file itself.
         (
-            "graph: two\nresources:\n  pkg:\n  - name: x\n  file:\n  - name: /a\n    contnet: x\n",
+            "graph: two\nresources:\n  net:\n  - name: x\n  file:\n  - name: /a\n    contnet: x\n",
             vec![(3, 3), (7, 5)],
         ),
         // A missing `source` file, a faulty template, and a duplicate resource.

@@ -48,13 +48,17 @@ const FILES: &str = "tests/surface/files.rs";
 const METAS: &str = "tests/surface/metas.rs";
 const DRIVEN: &str = "tests/surface/driven.rs";
 const CLUSTER: &str = "tests/surface/cluster.rs";
+const PKG: &str = "xtask/tests/debian/pkg.rs";
 const REFUSED: &str = "tests/surface/refused.rs";
 
 /// Maps each example graph that ships with mgmt to the quorate test that covers it. `refused.rs`
 /// has a second table, for the examples that use unsupported features.
-const ROWS: [(&str, Shown); 49] = [
+const ROWS: &[(&str, Shown)] = &[
     ("autoedges1", (FILES, "fn files_come_after_their_managed_directory")),
     ("autoedges3", (REFUSED, "fn invalid_directory_is_rejected_beside_unsupported_kinds")),
+    ("autoedges5", (PKG, "fn case_08_dry_run_changes_nothing")),
+    ("autogroup1", (PKG, "fn failed_packages_do_not_trigger_each_other")),
+    ("autogroup2", (PKG, "fn case_01_lock_holder_is_named_and_awaited")),
     ("deep-dirs", (FILES, "fn missing_parent_blocks_only_its_own_file")),
     ("etcd1a", (CLUSTER, "fn collected_file_fails_until_its_directory_exists")),
     ("etcd1b", (CLUSTER, "fn collected_file_fails_until_its_directory_exists")),
@@ -95,6 +99,8 @@ const ROWS: [(&str, Shown); 49] = [
     ("noop0", (FILES, "fn smallest_graph_converges")),
     ("noop1", (METAS, "fn file_with_noop_is_not_created")),
     ("noop2", (METAS, "fn destructive_command_with_noop_is_not_run")),
+    ("pkg1", (PKG, "fn removed_package_returns")),
+    ("pkg2", (PKG, "fn case_05_undeclared_removal_is_rejected")),
     ("poll1", (METAS, "fn polled_file_heals_at_next_poll")),
     ("remote1", (REFUSED, "fn remote_hosts_cause_a_warning")),
     ("remote2a", (REFUSED, "fn remote_hosts_cause_a_warning")),

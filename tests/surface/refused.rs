@@ -11,10 +11,9 @@ struct Row {
     said: &'static [&'static str],
 }
 
-const PKG: &[&str] = &["kind `pkg` is not supported yet"];
 const VIRT: &[&str] = &["kind `virt` is not supported yet"];
 
-const ROWS: [Row; 19] = [
+const ROWS: &[Row] = &[
     Row {
         file: "augeas1",
         resources: "  augeas:\n  - name: x\n    lens: Sshd.lns\n    file: \
@@ -27,10 +26,7 @@ const ROWS: [Row; 19] = [
         resources: "  file:\n  - {name: file1, path: DIR/drbd.conf, content: x}\n  - {name: file2, \
                     path: DIR/drbd.d/, content: x}\n  pkg:\n  - {name: drbd-utils, state: \
                     installed}\n",
-        said: &[
-            "kind `pkg` is not supported yet",
-            "file[file2]: a directory cannot have `content`",
-        ],
+        said: &["file[file2]: a directory cannot have `content`"],
     },
     Row {
         file: "autoedges4",
@@ -39,19 +35,6 @@ const ROWS: [Row; 19] = [
                     one, state: exists}\n",
         said: &["kind `user` is not supported yet", "kind `group` is not supported yet"],
     },
-    Row {
-        file: "autoedges5",
-        resources: "  pkg:\n  - {name: httpd, meta: {noop: true}}\n  exec:\n  - {name: \
-        /bin/true}\n",
-        said: PKG,
-    },
-    Row {
-        file: "autogroup1",
-        resources: "  pkg:\n  - {name: a}\n  - {name: b, meta: {autogroup: false}}\n  - {name: \
-        c}\n",
-        said: PKG,
-    },
-    Row { file: "autogroup2", resources: "  pkg:\n  - {name: a}\n  - {name: b}\n", said: PKG },
     Row {
         file: "aws_ec2_1",
         resources: "  aws:ec2:\n  - {name: host, state: running, region: eu-west-1}\n",
@@ -71,12 +54,6 @@ const ROWS: [Row; 19] = [
         file: "nspawn1",
         resources: "  nspawn:\n  - {name: machine, state: running}\n",
         said: &["kind `nspawn` is not supported yet"],
-    },
-    Row { file: "pkg1", resources: "  pkg:\n  - {name: powertop, state: installed}\n", said: PKG },
-    Row {
-        file: "pkg2",
-        resources: "  pkg:\n  - {name: powertop, state: uninstalled}\n",
-        said: PKG,
     },
     Row {
         file: "svc1",
@@ -124,7 +101,7 @@ pub(crate) fn files() -> impl Iterator<Item = &'static str> {
 
 #[test]
 fn unsupported_kinds_are_rejected_by_name() {
-    for Row { file, resources, said } in &ROWS {
+    for Row { file, resources, said } in ROWS {
         let answer = refused(&format!("graph: {file}\nresources:\n{resources}"));
         for part in *said {
             assert!(answer.contains(part), "{file}: no {part:?} in\n{answer}");
@@ -143,12 +120,7 @@ fn invalid_directory_is_rejected_beside_unsupported_kinds() {
          {noop: \
          true}}\n",
     );
-    for part in [
-        "kind `pkg` is not supported yet",
-        "kind `svc` is not supported yet",
-        "file[f]",
-        "`source`",
-    ] {
+    for part in ["kind `svc` is not supported yet", "file[f]", "`source`"] {
         assert!(answer.contains(part), "no {part:?} in\n{answer}");
     }
 }

@@ -12,4 +12,4 @@ resources:
     user: nobody
 edges:
 - from: {kind: svc, name: sshd}
-  to: {kind: pkg, name: vim}
+  to: {kind: net, name: vim}

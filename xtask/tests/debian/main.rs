@@ -7,6 +7,7 @@
 
 mod account;
 mod nodes;
+mod pkg;
 mod support;
 
 // Reading this variable makes cargo rebuild the program when the checkout's path changes; see

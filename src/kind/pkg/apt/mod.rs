@@ -1,0 +1,199 @@
+//! The package manager of Debian and its relatives.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::command::{Finished, Session, query};
+use super::database::{Database, digest, entries, stamp};
+use super::goal::{Goal, Mark, State};
+use super::manager::{Failure, Manager, Offer, Simulation};
+use crate::kind::Watch;
+
+mod output;
+mod policy;
+mod status;
+
+const LISTS: &str = "/var/lib/apt/lists";
+
+/// Without this option, apt takes an unknown name with a dot for a regular expression.
+const NAMES_ONLY: &str = "-oAPT::Cmd::Pattern-Only=true";
+
+/// These variables keep the helpers of apt and dpkg from asking questions.
+const NO_QUESTIONS: [(&str, &str); 5] = [
+    ("DEBIAN_FRONTEND", "noninteractive"),
+    ("APT_LISTBUGS_FRONTEND", "none"),
+    ("APT_LISTCHANGES_FRONTEND", "none"),
+    ("NEEDRESTART_MODE", "l"),
+    ("UCF_FORCE_CONFFOLD", "1"),
+];
+
+pub(super) struct Apt;
+
+impl Apt {
+    /// Other distributions offer apt as a tool, but leave its database empty.
+    pub(super) fn is_used() -> bool {
+        std::fs::metadata(status::STATUS).is_ok_and(|file| file.len() > 0)
+            && Path::new("/usr/bin/apt-get").exists()
+    }
+}
+
+/// The argument of `apt-get install` for a goal. apt reads a final `+` or `-` as the action.
+fn argument(goal: &Goal) -> String {
+    let argument = match &goal.state {
+        State::Uninstalled => return format!("{}-", goal.name),
+        State::Version(version) => format!("{}={version}", goal.name),
+        State::Installed | State::Newest => goal.name.clone(),
+    };
+    if argument.ends_with('+') { argument + "+" } else { argument }
+}
+
+/// The arguments of `apt-get` that install and remove the packages of the goals.
+fn install(options: &[&str], goals: &[&Goal]) -> Vec<String> {
+    let common = ["install", "--quiet", "--yes", "--no-auto-remove", NAMES_ONLY];
+    let words = common.iter().chain(options).chain(&["--"]).map(|word| (*word).to_owned());
+    words.chain(goals.iter().map(|goal| argument(goal))).collect()
+}
+
+/// Runs a program that may run the scripts of packages.
+fn run_with_scripts(session: &Session, words: &[&str]) -> Result<Finished, String> {
+    let _policy = policy::Policy::install(&session.units)?;
+    let units = session.units.join(" ");
+    session.run(words, &[&NO_QUESTIONS[..], &[(policy::VARIABLE, &units)]].concat())
+}
+
+fn modified(path: impl AsRef<Path>) -> Option<std::time::SystemTime> {
+    std::fs::metadata(path).and_then(|file| file.modified()).ok()
+}
+
+impl Manager for Apt {
+    fn watches(&self) -> Vec<Watch> {
+        let path = |path: &str, children| Watch::Path { path: Path::new(path).into(), children };
+        vec![
+            path(status::STATUS, false),
+            path(status::EXTENDED_STATES, false),
+            path(LISTS, true),
+            Watch::Tree(Path::new("/etc/apt").into()),
+        ]
+    }
+
+    fn supports(&self, _: &Goal) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn look(&self) -> Result<Arc<Database>, String> {
+        status::look()
+    }
+
+    fn digest(&self) -> u64 {
+        let mut files = entries("/etc/apt");
+        files.extend(files.iter().flat_map(entries).collect::<Vec<_>>());
+        files.extend(entries(LISTS).into_iter().filter(|path| !path.ends_with("lock")));
+        digest(&(status::look().ok().map(|database| database.digest), stamp(&files)))
+    }
+
+    fn lock_files(&self) -> Vec<PathBuf> {
+        let locks = [
+            "/var/lib/dpkg/lock-frontend",
+            "/var/lib/dpkg/lock",
+            "/var/lib/apt/lists/lock",
+            "/var/cache/apt/archives/lock",
+        ];
+        locks.map(PathBuf::from).into()
+    }
+
+    fn lists_are_stale(&self) -> bool {
+        let mut sources = entries("/etc/apt/sources.list.d");
+        sources.push("/etc/apt/sources.list".into());
+        // A list has the time of the server's file. Each update works in `partial`.
+        let updated = modified(LISTS).max(modified(Path::new(LISTS).join("partial")));
+        sources.iter().any(|source| modified(source) > updated)
+    }
+
+    fn guards_installations(&self) -> bool {
+        true
+    }
+
+    fn offer(&self, name: &str, _: bool) -> Result<Offer, String> {
+        let ask = |question| query("apt-cache", &[question, NAMES_ONLY, "--", name]);
+        let versions = output::versions(&ask("madison")?.output);
+        if !versions.is_empty() {
+            return Ok(Offer { versions, ..Offer::default() });
+        }
+        Ok(Offer { versions, providers: output::providers(&ask("showpkg")?.output, name) })
+    }
+
+    fn simulate(&self, goals: &[&Goal], _: bool) -> Result<Simulation, String> {
+        let options = ["--simulate", "--allow-downgrades", "--allow-change-held-packages"];
+        let args = install(&options, goals);
+        let finished = query("apt-get", &args.iter().map(String::as_str).collect::<Vec<_>>())?;
+        if !finished.success {
+            return Err(output::complaint(&finished.output));
+        }
+        let mut simulation = output::simulation(&finished.output);
+        let database = self.look()?;
+        for (name, new) in &simulation.installs {
+            if let Some(old) = database.present(name)
+                && query("dpkg", &["--compare-versions", "--", new, "lt", &old.version])?.success
+            {
+                simulation.downgrades.push(name.clone());
+            }
+        }
+        Ok(simulation)
+    }
+
+    fn repair(&self, session: &Session) -> Result<(), String> {
+        let words = ["dpkg", "--force-confdef", "--force-confold", "--configure", "--pending"];
+        let finished = run_with_scripts(session, &words)?;
+        // A package whose script still fails does not keep apt from installing others.
+        if finished.success || !self.look()?.interrupted {
+            return Ok(());
+        }
+        Err(format!(
+            "dpkg was interrupted earlier and cannot finish: {}; run `dpkg --configure -a`",
+            output::complaint(&finished.output)
+        ))
+    }
+
+    fn update_lists(&self, session: &Session) -> Result<(), String> {
+        let words = ["apt-get", "update", "--quiet", "-oAPT::Update::Error-Mode=any"];
+        let finished = session.run(&words, &NO_QUESTIONS)?;
+        if finished.success {
+            return Ok(());
+        }
+        Err(format!("`apt-get update` failed: {}", output::complaint(&finished.output)))
+    }
+
+    fn apply(&self, goals: &[&Goal], session: &Session) -> Result<(), Failure> {
+        let any = |has: fn(&Goal) -> bool| goals.iter().any(|goal| has(goal));
+        let mut options = vec![
+            "-oDpkg::Options::=--force-confdef",
+            "-oDpkg::Options::=--force-confold",
+            "-oDpkg::Use-Pty=false",
+            "-oAPT::Status-Fd=3",
+            "-oDPkg::Lock::Timeout=60",
+        ];
+        options.extend((!any(Goal::removes)).then_some("--no-remove"));
+        options.extend(any(|goal| goal.allow_downgrade).then_some("--allow-downgrades"));
+        options.extend(any(|goal| goal.allow_untrusted).then_some("--allow-unauthenticated"));
+        options.extend(any(|goal| goal.hold.is_some()).then_some("--allow-change-held-packages"));
+        let args = install(&options, goals);
+        let words: Vec<&str> = ["apt-get"].into_iter().chain(args.iter().map(|a| &**a)).collect();
+        let finished = run_with_scripts(session, &words)?;
+        if finished.success { Ok(()) } else { Err(output::failure(&finished.output)) }
+    }
+
+    fn mark(&self, mark: Mark, names: &[&str], session: &Session) -> Result<(), String> {
+        let action = match mark {
+            Mark::Manual => "manual",
+            Mark::Hold => "hold",
+            Mark::Unhold => "unhold",
+        };
+        let finished =
+            session.run(&[&["apt-mark", action, NAMES_ONLY, "--"], names].concat(), &[])?;
+        if finished.success {
+            return Ok(());
+        }
+        let why = output::complaint(&finished.output);
+        Err(format!("`apt-mark {action}` failed: {why}; see {}", session.log.display()))
+    }
+}

@@ -1,0 +1,301 @@
+//! The package manager of Fedora and its relatives.
+//!
+//! dnf removes, installs and upgrades with separate commands, so a batch takes up to three.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::command::{Session, excerpt, query};
+use super::database::{Cache, Database, Package, Status, digest, entries, stamp};
+use super::goal::{Goal, Mark, State};
+use super::manager::{Failure, Manager, Offer, Simulation};
+use crate::kind::Watch;
+
+const SOURCES: &str = "/etc/yum.repos.d";
+
+/// One line for each package, with tabs between the fields.
+const QUERY_FORMAT: &str = "%{NAME}\\t%{ARCH}\\t%{EPOCHNUM}:%{VERSION}-%{RELEASE}\
+                            [\\t%{PROVIDENAME}=%{PROVIDEVERSION}]\\n";
+
+const NO_HOLDS: &str = "`hold` works only with apt; remove it, and put a version in `state`";
+
+static CACHE: Cache = Cache::new();
+
+pub(super) struct Dnf;
+
+impl Dnf {
+    pub(super) fn is_used() -> bool {
+        Path::new("/usr/bin/dnf").exists()
+    }
+
+    /// The commands for these goals, each as the arguments of dnf. Removals come first.
+    fn commands(&self, goals: &[&Goal]) -> Result<Vec<Vec<String>>, String> {
+        let database = self.look()?;
+        let verb_of = |goal: &Goal| match goal.state {
+            State::Uninstalled => "remove",
+            State::Newest if database.present(&goal.name).is_some() => "upgrade",
+            _ => "install",
+        };
+        let commands = ["remove", "install", "upgrade"].into_iter().filter_map(|verb| {
+            let goals = goals.iter().filter(|goal| verb_of(goal) == verb);
+            let mut args = vec!["--setopt=clean_requirements_on_remove=0".into(), verb.into()];
+            args.extend(goals.map(|goal| argument(goal)));
+            (args.len() > 2).then_some(args)
+        });
+        Ok(commands.collect())
+    }
+}
+
+/// The argument of dnf for a goal, such as `glibc-2.41.i686`.
+fn argument(goal: &Goal) -> String {
+    let mut parts = goal.name.split(':');
+    let mut argument = parts.next().unwrap_or_default().to_owned();
+    if let State::Version(version) = &goal.state {
+        argument = format!("{argument}-{version}");
+    }
+    parts.fold(argument, |argument, architecture| format!("{argument}.{architecture}"))
+}
+
+fn database_directory() -> &'static Path {
+    let modern = Path::new("/usr/lib/sysimage/rpm");
+    if modern.is_dir() { modern } else { Path::new("/var/lib/rpm") }
+}
+
+/// Only these files count, because each query writes to the files beside them.
+fn database_files() -> [PathBuf; 2] {
+    ["rpmdb.sqlite", "Packages"].map(|name| database_directory().join(name))
+}
+
+fn key(name: &str, architecture: &str, native: &str) -> String {
+    if ["noarch", native].contains(&architecture) {
+        name.to_owned()
+    } else {
+        format!("{name}:{architecture}")
+    }
+}
+
+/// The spellings of a version: as dnf shows it, without the epoch, and without the release.
+fn spellings(version: &str) -> Vec<String> {
+    let shown = version.strip_prefix("0:").unwrap_or(version);
+    let without_epoch = shown.split_once(':').map_or(shown, |(_, rest)| rest);
+    let upstream = without_epoch.rsplit_once('-').map_or(without_epoch, |(start, _)| start);
+    let mut spellings = [shown, without_epoch, upstream].map(str::to_owned).to_vec();
+    spellings.dedup();
+    spellings
+}
+
+/// Reads the output of [`QUERY_FORMAT`].
+fn parse_database(output: &str) -> Database {
+    let rows: Vec<Vec<&str>> = output.lines().map(|line| line.split('\t').collect()).collect();
+    let native = rows.iter().find(|row| row[0] == "rpm").and_then(|row| row.get(1).copied());
+    let native = native.unwrap_or(std::env::consts::ARCH);
+    let mut database = Database { architecture: native.to_owned(), ..Database::default() };
+    for row in &rows {
+        let [name, architecture, version, provides @ ..] = &row[..] else { continue };
+        // Several versions of a kernel can be installed at once.
+        let package: &mut Package =
+            database.packages.entry(key(name, architecture, native)).or_default();
+        let spellings = spellings(version);
+        package.status = Status::Installed;
+        package.version.clone_from(&spellings[0]);
+        package.other_versions.extend(spellings);
+        let provides = provides.iter().filter_map(|item| item.split_once('='));
+        package.provides.extend(provides.map(|(name, version)| (name.into(), version.into())));
+    }
+    database
+}
+
+/// Adds the table that dnf shows before it asks for confirmation.
+fn parse_table(output: &str, native: &str, simulation: &mut Simulation) {
+    let mut section = "";
+    for line in output.lines().take_while(|line| !line.starts_with("Transaction Summary")) {
+        if !line.starts_with(' ') {
+            section = line.split([' ', ':']).next().unwrap_or_default();
+            continue;
+        }
+        match (section, &line.split_whitespace().collect::<Vec<_>>()[..]) {
+            (_, ["replacing", package, next, ..]) => {
+                // dnf 5 has a column for the architecture, and also lists upgraded packages.
+                let (name, architecture) = match package.rsplit_once('.') {
+                    Some(parts) if next.starts_with(|c: char| c.is_ascii_digit()) => parts,
+                    _ => (*package, *next),
+                };
+                let name = key(name, architecture, native);
+                if !simulation.installs.contains_key(&name) {
+                    simulation.removals.push(name);
+                }
+            }
+            ("Removing", [name, architecture, _, ..]) => {
+                simulation.removals.push(key(name, architecture, native));
+            }
+            ("Installing" | "Upgrading" | "Downgrading", [name, architecture, version, ..]) => {
+                let name = key(name, architecture, native);
+                simulation.downgrades.extend((section == "Downgrading").then(|| name.clone()));
+                simulation.installs.insert(name, spellings(version).swap_remove(0));
+            }
+            _ => {}
+        }
+    }
+    // A new kernel displaces the oldest one.
+    simulation.removals.retain(|name| !simulation.installs.contains_key(name));
+}
+
+/// Selects the lines that explain a failure to the user.
+fn complaint(output: &str) -> String {
+    let is_start = |line: &&str| ["Error", "Failed"].iter().any(|word| line.starts_with(word));
+    let lines: Vec<&str> = output.lines().collect();
+    let start = lines.iter().position(is_start).unwrap_or(lines.len().saturating_sub(1));
+    let lines = lines[start..].iter().filter(|line| !line.starts_with("(try to add"));
+    excerpt(lines.map(|line| line.trim_start_matches("Error:")))
+}
+
+impl Manager for Dnf {
+    fn watches(&self) -> Vec<Watch> {
+        let [sqlite, _] = database_files();
+        vec![
+            Watch::Path { path: sqlite.into(), children: false },
+            Watch::Path { path: Path::new(SOURCES).into(), children: true },
+        ]
+    }
+
+    fn supports(&self, goal: &Goal) -> Result<(), String> {
+        if goal.hold == Some(true) { Err(NO_HOLDS.to_owned()) } else { Ok(()) }
+    }
+
+    fn look(&self) -> Result<Arc<Database>, String> {
+        CACHE.get_or_read(stamp(&database_files()), || {
+            let finished = query("rpm", &["--query", "--all", "--queryformat", QUERY_FORMAT])?;
+            if !finished.success {
+                let why = complaint(&finished.output);
+                return Err(format!("rpm cannot list the packages: {why}; check `rpm -qa`"));
+            }
+            Ok(parse_database(&finished.output))
+        })
+    }
+
+    fn digest(&self) -> u64 {
+        let files = stamp(&database_files());
+        digest(&(
+            CACHE.get(files).map_or(files, |database| database.digest),
+            stamp(&entries(SOURCES)),
+        ))
+    }
+
+    fn lock_files(&self) -> Vec<PathBuf> {
+        vec![database_directory().join(".rpm.lock")]
+    }
+
+    /// dnf notices changed sources itself.
+    fn lists_are_stale(&self) -> bool {
+        false
+    }
+
+    /// A new package replaces those that it declares obsolete.
+    fn guards_installations(&self) -> bool {
+        false
+    }
+
+    fn offer(&self, name: &str, dry_run: bool) -> Result<Offer, String> {
+        let name = name.replace(':', ".");
+        let ask = |format: &str, selection: &[&str]| {
+            let mut args = vec!["--quiet", "repoquery", "--queryformat", format];
+            args.extend(selection.iter().copied().chain(dry_run.then_some("--cacheonly")));
+            let output = query("dnf", &args)?.output;
+            let answers = output.lines().filter_map(|line| line.strip_prefix('='));
+            Ok::<Vec<String>, String>(answers.map(str::to_owned).collect())
+        };
+        let versions = ask("=%{evr}\\n", &[&name])?;
+        let versions: Vec<String> = versions.iter().rev().flat_map(|v| spellings(v)).collect();
+        if !versions.is_empty() {
+            return Ok(Offer { versions, ..Offer::default() });
+        }
+        Ok(Offer { versions, providers: ask("=%{name}\\n", &["--whatprovides", &name])? })
+    }
+
+    fn simulate(&self, goals: &[&Goal], dry_run: bool) -> Result<Simulation, String> {
+        let mut simulation = Simulation::default();
+        for command in self.commands(goals)? {
+            let mut args: Vec<&str> = command.iter().map(String::as_str).collect();
+            args.extend(["--assumeno", "--color=never"]);
+            args.extend(dry_run.then_some("--cacheonly"));
+            args.extend((command[1] != "remove").then_some("--allowerasing"));
+            let finished = query("dnf", &args)?;
+            // The answer "no" makes dnf fail, but only after it has shown a possible transaction.
+            if !finished.success && !finished.output.contains("\nTransaction Summary") {
+                return Err(complaint(&finished.output));
+            }
+            parse_table(&finished.output, &self.look()?.architecture, &mut simulation);
+        }
+        Ok(simulation)
+    }
+
+    /// The database of rpm knows no interrupted state.
+    fn repair(&self, _: &Session) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn update_lists(&self, session: &Session) -> Result<(), String> {
+        let finished = session.run(&["dnf", "--assumeyes", "--refresh", "makecache"], &[])?;
+        if finished.success {
+            return Ok(());
+        }
+        Err(format!("`dnf makecache` failed: {}", complaint(&finished.output)))
+    }
+
+    fn apply(&self, goals: &[&Goal], session: &Session) -> Result<(), Failure> {
+        for (index, command) in self.commands(goals)?.iter().enumerate() {
+            let mut words = vec!["dnf", "--assumeyes"];
+            words.extend(goals.iter().any(|goal| goal.allow_untrusted).then_some("--nogpgcheck"));
+            words.extend(command.iter().map(String::as_str));
+            let finished = session.run(&words, &[])?;
+            if !finished.success {
+                let began = index > 0 || finished.output.contains("\nRunning transaction\n");
+                return Err(Failure { began, ..complaint(&finished.output).into() });
+            }
+        }
+        Ok(())
+    }
+
+    fn mark(&self, _: Mark, _: &[&str], _: &Session) -> Result<(), String> {
+        Err(NO_HOLDS.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    #[test]
+    fn replaced_package_counts_as_removed_unless_upgraded() {
+        let table = "Upgrading:\n a x86_64 0:2-1 repo 5 k\n   replacing a x86_64 1-1 repo 5 k\n\
+                     Installing:\n b noarch 1:2-1 repo 5 k\n     replacing  old.b.i686 1-1\n\
+                     Removing dependent packages:\n c noarch 1-1 @repo 0\n\n\
+                     Transaction Summary:\n Removing: 1 package\n";
+        let mut simulation = Simulation::default();
+        parse_table(table, "x86_64", &mut simulation);
+        let installs = [("a".into(), "2-1".into()), ("b".into(), "1:2-1".into())].into();
+        let removals = vec!["old.b:i686".into(), "c".into()];
+        assert_eq!(simulation, Simulation { installs, removals, downgrades: Vec::new() });
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn package_is_found_by_each_spelling_of_its_version(
+            epoch in 1..3_u8,
+            version in "[0-9][0-9a.~]{0,5}",
+            noise in "([ -~]{0,20}\n){0,4}",
+        ) {
+            parse_table(&noise, "x86_64", &mut Simulation::default());
+            let database = parse_database(&format!("{noise}a\tnoarch\t{epoch}:{version}-7\tb=\n"));
+            for spelling in [format!("{epoch}:{version}-7"), format!("{version}-7"), version] {
+                prop_assert!(database.packages["a"].has_version(&spelling));
+            }
+            prop_assert_eq!(database.provider("b", "*"), Some("a"));
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! What `pkg` needs from a package manager, and which one the host has.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::apt::Apt;
+use super::command::Session;
+use super::database::Database;
+use super::dnf::Dnf;
+use super::goal::{Goal, Mark};
+use crate::kind::Watch;
+
+/// What a transaction would do, including its effects on packages that nobody named.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Simulation {
+    /// The new version of each package.
+    pub(super) installs: BTreeMap<String, String>,
+    /// The packages of `installs` whose new version is older than the installed one.
+    pub(super) downgrades: Vec<String>,
+    pub(super) removals: Vec<String>,
+}
+
+/// What the package sources have under one name.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Offer {
+    pub(super) versions: Vec<String>,
+    /// The packages that provide the name, if no package has it.
+    pub(super) providers: Vec<String>,
+}
+
+/// Why a transaction failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Failure {
+    /// Whether the package manager had begun to change packages.
+    pub(super) began: bool,
+    /// The packages that it blames, each with its reason.
+    pub(super) culprits: BTreeMap<String, String>,
+    pub(super) reason: String,
+}
+
+impl From<String> for Failure {
+    fn from(reason: String) -> Self {
+        Failure { reason, ..Failure::default() }
+    }
+}
+
+/// A package manager. All methods block. Only those with a [`Session`] change the host.
+pub(super) trait Manager: Sync {
+    fn watches(&self) -> Vec<Watch>;
+    /// Fails if the goal needs a feature that this package manager lacks.
+    fn supports(&self, goal: &Goal) -> Result<(), String>;
+    /// The installed packages. Starts no process while they stay the same.
+    fn look(&self) -> Result<Arc<Database>, String>;
+    /// A digest of the installed packages, the sources and their lists. Starts no process.
+    fn digest(&self) -> u64;
+    /// The files that other programs lock with `fcntl` while they change packages.
+    fn lock_files(&self) -> Vec<PathBuf>;
+    /// Whether a source has changed since the lists of packages were fetched.
+    fn lists_are_stale(&self) -> bool;
+    /// Whether an installation that was not simulated fails instead of removing or downgrading a
+    /// package, or changing a held one.
+    fn guards_installations(&self) -> bool;
+    fn offer(&self, name: &str, dry_run: bool) -> Result<Offer, String>;
+    fn simulate(&self, goals: &[&Goal], dry_run: bool) -> Result<Simulation, String>;
+    /// Finishes an interrupted transaction.
+    fn repair(&self, session: &Session) -> Result<(), String>;
+    fn update_lists(&self, session: &Session) -> Result<(), String>;
+    fn apply(&self, goals: &[&Goal], session: &Session) -> Result<(), Failure>;
+    fn mark(&self, mark: Mark, names: &[&str], session: &Session) -> Result<(), String>;
+}
+
+pub(super) fn of_host() -> Result<&'static dyn Manager, String> {
+    if Apt::is_used() {
+        return Ok(&Apt);
+    }
+    if Dnf::is_used() {
+        return Ok(&Dnf);
+    }
+    Err("this host has neither apt nor dnf; install the package with an `exec`, or limit the \
+         resource to other hosts with `hosts`"
+        .to_owned())
+}

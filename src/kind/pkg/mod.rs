@@ -1,0 +1,184 @@
+//! The kind `pkg`: installs, upgrades and removes a package with the host's package manager.
+//!
+//! A run first reads the cached database of installed packages. If the package is as declared, the
+//! run ends there. Otherwise it joins the `queue`, where one `transaction` serves many resources.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use async_trait::async_trait;
+
+use self::goal::{Goal, State};
+use super::atomic_write::blocking;
+use super::fields::{Reader, flag, mistake};
+use super::{
+    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
+    configuration_of, needs_root,
+};
+use crate::ident::ResourceId;
+use crate::spec::{Fields, Value};
+
+mod apt;
+mod command;
+mod database;
+mod dnf;
+mod goal;
+mod locks;
+mod manager;
+mod queue;
+mod review;
+#[cfg(test)]
+mod tests;
+mod transaction;
+
+const FIELDS: &[FieldDef] = &[
+    FieldDef::text(
+        "state",
+        "`installed` (the default), `uninstalled`, `newest`, a version, or the start of a version \
+         such as `1.24.*`",
+    ),
+    FieldDef::flag(
+        "hold",
+        "`true` keeps other programs from upgrading the package, and `false` removes a hold; \
+         apt only",
+    ),
+    FieldDef::flag("allowdowngrade", "allow an older version to replace the installed one"),
+    FieldDef::flag("allowuntrusted", "allow packages without a valid signature"),
+    FieldDef::flag("allownonfree", "has no effect; accepted for graphs of mgmt"),
+    FieldDef::flag("allowunsupported", "has no effect; accepted for graphs of mgmt"),
+];
+
+/// The kind `pkg`.
+pub(super) static KIND: Kind = Kind {
+    power: Power::Powerful,
+    unblocks: true,
+    inverse: |_| {
+        Some(Fields::from_iter([("state".to_owned(), Value::Str("uninstalled".to_owned()))]))
+    },
+    subject: |id, _| Some(id.name().to_owned()),
+    flapping_cause: |_| Some("another program may be changing this package"),
+    warnings,
+    ..Kind::new("pkg", FIELDS, build)
+};
+
+fn warnings(_: &ResourceId, fields: &Fields) -> Vec<FieldError> {
+    let help = "remove it; the package sources of the host decide which packages are available";
+    let ignored = ["allownonfree", "allowunsupported"].into_iter();
+    ignored
+        .filter(|field| flag(fields, field))
+        .map(|field| mistake(field, format!("`{field}` has no effect"), help))
+        .collect()
+}
+
+fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+    let mut reader = Reader::new(fields);
+    let text = reader.text("state").unwrap_or("installed");
+    let state = State::parse(text).unwrap_or_else(|| {
+        reader.refuse(
+            "state",
+            format!("`state` has the unknown value `{}`", text.escape_debug()),
+            "write `installed`, `uninstalled`, `newest`, a version, or the start of a version \
+             such as `1.24.*`",
+        );
+        State::Installed
+    });
+    let hold = reader.has("hold").then(|| reader.flag("hold"));
+    if hold == Some(true) && state == State::Uninstalled {
+        let message = "an uninstalled package cannot have `hold: true`".to_owned();
+        reader.refuse("hold", message, "remove `hold`");
+    }
+    let goal = Goal {
+        name: id.name().to_owned(),
+        state,
+        hold,
+        allow_downgrade: reader.flag("allowdowngrade"),
+        allow_untrusted: reader.flag("allowuntrusted"),
+    };
+    let mut errors = reader.done(()).err().unwrap_or_default();
+    if !goal::is_package_name(id.name()) {
+        errors.push(FieldError {
+            field: None,
+            message: format!("`{}` is not the name of a package", id.name().escape_debug()),
+            help: Some(
+                "name one package from the host's package sources, and put its version in `state`"
+                    .to_owned(),
+            ),
+        });
+    }
+    if errors.is_empty() { Ok(Arc::new(Pkg::new(goal))) } else { Err(errors) }
+}
+
+#[derive(Debug)]
+struct Pkg {
+    goal: Goal,
+    /// The digest of the host's packages and lists when `state: newest` was last confirmed.
+    newest_at: Mutex<Option<u64>>,
+}
+
+impl Pkg {
+    fn new(goal: Goal) -> Self {
+        Pkg { goal, newest_at: Mutex::new(None) }
+    }
+
+    /// Whether the package manager has confirmed the newest version at this digest.
+    fn is_newest_at(&self, digest: u64) -> bool {
+        *self.newest_at.lock().unwrap_or_else(PoisonError::into_inner) == Some(digest)
+    }
+}
+
+#[async_trait]
+impl Resource for Pkg {
+    fn watches(&self) -> Vec<Watch> {
+        manager::of_host().map(|manager| manager.watches()).unwrap_or_default()
+    }
+
+    fn relations(&self) -> Option<Relations> {
+        let name = self.goal.name.split(':').next().unwrap_or_default();
+        Some(Relations {
+            provides: vec![Name::Package(name.to_owned())],
+            absent: self.goal.state == State::Uninstalled,
+            after: ["/etc/apt", "/etc/yum.repos.d", "/etc/dnf"].map(PathBuf::from).into(),
+            before: configuration_of(name),
+            ..Relations::default()
+        })
+    }
+
+    fn observe(&self) -> Option<u64> {
+        manager::of_host().ok().map(queue::settled_digest)
+    }
+
+    fn fresh(&self) -> Option<Arc<dyn Resource>> {
+        Some(Arc::new(Pkg::new(self.goal.clone())))
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        let manager = manager::of_host()?;
+        manager.supports(&self.goal)?;
+        let database = blocking(|| manager.look()).await?;
+        let name = &self.goal.name;
+        if self.goal.hold == Some(true)
+            && database.present(name).is_none()
+            && let Some(provider) = database.provider(name, "*")
+        {
+            return Err(format!("{provider} provides {name}; put the hold on {provider} instead"));
+        }
+        let is_met = self.goal.is_met(&database) && self.goal.marks(&database).is_empty();
+        let digest = (self.goal.state == State::Newest).then(|| manager.digest());
+        if is_met && digest.is_none_or(|digest| self.is_newest_at(digest)) {
+            return Ok(Outcome::Unchanged);
+        }
+        let verb = if self.goal.state == State::Uninstalled { "remove" } else { "install" };
+        let permission = if cx.apply { needs_root(&format!("{verb} packages")) } else { Ok(()) };
+        if !is_met {
+            permission.clone()?;
+        }
+        // Any user may ask whether a newer version exists.
+        let apply = cx.apply && permission.is_ok();
+        let outcome = queue::submit(manager, &self.goal, apply, cx).await?;
+        if outcome == Outcome::Unchanged {
+            *self.newest_at.lock().unwrap_or_else(PoisonError::into_inner) = digest;
+            return Ok(outcome);
+        }
+        permission.map(|()| outcome)
+    }
+}

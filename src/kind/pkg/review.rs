@@ -1,0 +1,146 @@
+//! Decides from simulations which goals of a batch may go ahead.
+
+use std::collections::BTreeMap;
+
+use super::database::Database;
+use super::goal::{Goal, State, fits};
+use super::manager::{Manager, Offer, Simulation};
+
+/// How many packages or versions an error lists.
+const LISTED_MAX: usize = 8;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Rejection {
+    /// The lists lack the name or the version. Newer lists may have it.
+    Unknown(String),
+    Refused(String),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Review<'a> {
+    pub(super) accepted: Vec<&'a Goal>,
+    /// By the name of the goal.
+    pub(super) rejected: BTreeMap<&'a str, Rejection>,
+    /// What the accepted goals would do together.
+    pub(super) simulation: Simulation,
+}
+
+impl Review<'_> {
+    /// The version that the goal's package would get.
+    pub(super) fn new_version(&self, goal: &Goal, database: &Database) -> Option<&str> {
+        self.simulation.installs.get(database.key(&goal.name)).map(String::as_str)
+    }
+}
+
+/// Simulates all goals together. If that fails, finds the goals that are to blame.
+pub(super) fn review<'a>(
+    manager: &dyn Manager,
+    goals: &[&'a Goal],
+    database: &Database,
+    dry_run: bool,
+) -> Result<Review<'a>, String> {
+    let attempt = |together: &[&Goal]| {
+        let Some(last) = together.last() else { return Ok(Simulation::default()) };
+        let simulation = manager.simulate(together, dry_run).map_err(|why| {
+            format!("{} is not possible: {why}; check its dependencies and sources", last.action())
+        })?;
+        match objection(&simulation, goals, database) {
+            Some(objection) => Err(format!("{} {objection}", last.action())),
+            None => Ok(simulation),
+        }
+    };
+    let mut review = Review::default();
+    if let Ok(simulation) = attempt(goals) {
+        return Ok(Review { accepted: goals.to_vec(), simulation, ..review });
+    }
+    let mut known = Vec::new();
+    for goal in goals {
+        let is_new = !goal.removes() && !goal.is_met(database);
+        let offer = is_new.then(|| manager.offer(&goal.name, dry_run)).transpose()?;
+        match offer.and_then(|offer| unavailable(goal, &offer)) {
+            Some(rejection) => drop(review.rejected.insert(&goal.name, rejection)),
+            None => known.push(*goal),
+        }
+    }
+    // Some goals work only together, such as two packages that need the same version.
+    if known.len() < goals.len()
+        && let Ok(simulation) = attempt(&known)
+    {
+        return Ok(Review { accepted: known, simulation, ..review });
+    }
+    for goal in known {
+        match attempt(&[&review.accepted[..], &[goal]].concat()) {
+            Ok(simulation) => {
+                review.accepted.push(goal);
+                review.simulation = simulation;
+            }
+            Err(why) => drop(review.rejected.insert(&goal.name, Rejection::Refused(why))),
+        }
+    }
+    Ok(review)
+}
+
+/// Finds an effect that no goal allows. The text continues a sentence such as `installing nginx`.
+pub(super) fn objection(
+    simulation: &Simulation,
+    goals: &[&Goal],
+    database: &Database,
+) -> Option<String> {
+    let allows = |name: &str, permits: fn(&Goal) -> bool| {
+        goals.iter().any(|goal| database.key(&goal.name) == database.key(name) && permits(goal))
+    };
+    let removed: Vec<&String> =
+        simulation.removals.iter().filter(|name| !allows(name, Goal::removes)).collect();
+    if !removed.is_empty() {
+        let subject = if removed.len() == 1 { removed[0] } else { "them" };
+        return Some(format!(
+            "would remove {}; declare {subject} with `state: uninstalled` to allow this",
+            listed(&removed)
+        ));
+    }
+    let mut changed = simulation.installs.keys().chain(&simulation.removals);
+    let is_held = |name: &&String| database.is_held(name) && !allows(name, |g| g.hold.is_some());
+    if let Some(name) = changed.find(is_held) {
+        return Some(format!(
+            "would change {name}, which is on hold; declare {name} with `hold: true` to keep the \
+             hold on a new version, or with `hold: false` to remove the hold"
+        ));
+    }
+    let mut downgrades = simulation.downgrades.iter();
+    let name = downgrades.find(|name| !allows(name, |goal| goal.allow_downgrade))?;
+    Some(format!(
+        "would downgrade {name}; declare {name} with `allowdowngrade: true` to allow this"
+    ))
+}
+
+/// Says why the package sources cannot serve the goal.
+pub(super) fn unavailable(goal: &Goal, offer: &Offer) -> Option<Rejection> {
+    let name = &goal.name;
+    if offer.versions.is_empty() {
+        return match offer.providers.len() {
+            0 => Some(Rejection::Unknown(format!(
+                "no package source has {name}; check the name or add a source"
+            ))),
+            1 => None,
+            _ => Some(Rejection::Refused(format!(
+                "several packages provide {name}; declare one of them instead: {}",
+                listed(&offer.providers)
+            ))),
+        };
+    }
+    let State::Version(pattern) = &goal.state else { return None };
+    (!offer.versions.iter().any(|version| fits(pattern, version))).then(|| {
+        Rejection::Unknown(format!(
+            "no package source has version {pattern} of {name}; add a source, or choose from {}",
+            listed(&offer.versions)
+        ))
+    })
+}
+
+fn listed(items: &[impl AsRef<str>]) -> String {
+    let shown: Vec<&str> = items.iter().take(LISTED_MAX).map(AsRef::as_ref).collect();
+    match items.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
