@@ -177,7 +177,8 @@ impl Cron {
                 != Some(0)
             {
                 return Err(format!(
-                    "systemd cannot read `{field}: {value}`; write {example}, and see `man systemd.time`"
+                    "systemd cannot read `{field}: {value}`; write {example}, \
+                     and see `man systemd.time`"
                 ));
             }
         }

@@ -9,6 +9,7 @@ mod account;
 mod nodes;
 mod pkg;
 mod support;
+mod svc;
 
 // Reading this variable makes cargo rebuild the program when the checkout's path changes; see
 // `.cargo/config.toml`.
