@@ -15,9 +15,9 @@ resources:
   - name: look
     cmd: /bin/ls /tmp/old
     pollint: 0
-  svc:
-  - name: nginx
-    state: running
+  net:
+  - name: eth0
+    state: up
 edges:
 - name: e1
   from: {kind: file, name: greeting}

@@ -49,13 +49,14 @@ const METAS: &str = "tests/surface/metas.rs";
 const DRIVEN: &str = "tests/surface/driven.rs";
 const CLUSTER: &str = "tests/surface/cluster.rs";
 const PKG: &str = "xtask/tests/debian/pkg.rs";
+const SVC: &str = "xtask/tests/debian/svc.rs";
 const REFUSED: &str = "tests/surface/refused.rs";
 
 /// Maps each example graph that ships with mgmt to the quorate test that covers it. `refused.rs`
 /// has a second table, for the examples that use unsupported features.
 const ROWS: &[(&str, Shown)] = &[
     ("autoedges1", (FILES, "fn files_come_after_their_managed_directory")),
-    ("autoedges3", (REFUSED, "fn invalid_directory_is_rejected_beside_unsupported_kinds")),
+    ("autoedges3", (REFUSED, "fn invalid_directory_is_rejected_beside_valid_resources")),
     ("autoedges5", (PKG, "fn case_08_dry_run_changes_nothing")),
     ("autogroup1", (PKG, "fn failed_packages_do_not_trigger_each_other")),
     ("autogroup2", (PKG, "fn case_01_lock_holder_is_named_and_awaited")),
@@ -106,6 +107,8 @@ const ROWS: &[(&str, Shown)] = &[
     ("remote2a", (REFUSED, "fn remote_hosts_cause_a_warning")),
     ("remote2b", (REFUSED, "fn remote_hosts_cause_a_warning")),
     ("retry1", (METAS, "fn retry_sets_number_of_attempts_before_failure")),
+    ("svc1", (SVC, "fn killed_service_runs_again_also_after_reexec")),
+    ("svc2", (SVC, "fn session_service_starts")),
     ("timer1", (DRIVEN, "fn command_runs_at_the_interval_of_its_timer")),
     ("timer2", (DRIVEN, "fn command_runs_at_the_interval_of_its_timer")),
 ];

@@ -56,16 +56,6 @@ const ROWS: &[Row] = &[
         said: &["kind `nspawn` is not supported yet"],
     },
     Row {
-        file: "svc1",
-        resources: "  svc:\n  - {name: s, state: running, startup: enabled}\n",
-        said: &["kind `svc` is not supported yet"],
-    },
-    Row {
-        file: "svc2",
-        resources: "  svc:\n  - {name: s, state: running, session: true}\n",
-        said: &["kind `svc` is not supported yet"],
-    },
-    Row {
         file: "user1",
         resources: "  user:\n  - {name: u, uid: 1002, gid: 100, state: exists}\n",
         said: &["kind `user` is not supported yet"],
@@ -112,7 +102,7 @@ fn unsupported_kinds_are_rejected_by_name() {
 }
 
 #[test]
-fn invalid_directory_is_rejected_beside_unsupported_kinds() {
+fn invalid_directory_is_rejected_beside_valid_resources() {
     let answer = refused(
         "graph: autoedges3\nresources:\n  pkg:\n  - {name: p, meta: {noop: true}}\n  file:\n  - \
         {name: \
@@ -120,7 +110,7 @@ fn invalid_directory_is_rejected_beside_unsupported_kinds() {
          {noop: \
          true}}\n",
     );
-    for part in ["kind `svc` is not supported yet", "file[f]", "`source`"] {
+    for part in ["file[f]", "`source`"] {
         assert!(answer.contains(part), "no {part:?} in\n{answer}");
     }
 }

@@ -1,6 +1,6 @@
 graph: site
 resources:
-  svc:
+  net:
   - name: sshd
     state: running
   file:
@@ -11,5 +11,5 @@ resources:
   - name: "true"
     user: nobody
 edges:
-- from: {kind: svc, name: sshd}
+- from: {kind: net, name: sshd}
   to: {kind: net, name: vim}

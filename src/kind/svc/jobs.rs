@@ -82,7 +82,6 @@ pub(super) async fn stays_up(unit: &Unit) -> Result<(), Error> {
         let may_restart =
             service.restarts < last_restart && service.restart_delay <= RESTART_DELAY_MAX;
         match status.phase {
-            _ if service.restarts > last_restart => return Err(ended(name, &service).into()),
             Phase::Up if !service.starts_blindly => break,
             Phase::Up => {
                 probation.take_if(|(started, _)| *started != status.started);
@@ -94,6 +93,8 @@ pub(super) async fn stays_up(unit: &Unit) -> Result<(), Error> {
                 }
             }
             Phase::Changing => signal.await?,
+            // systemd has restarted the service between the two reads, and forgotten the exit.
+            Phase::Down | Phase::AwaitsRestart if service.main_pid != 0 => signal.await?,
             Phase::AwaitsRestart if may_restart => signal.await?,
             Phase::Down if unit.was_skipped() => {
                 let status = name.systemctl("status");

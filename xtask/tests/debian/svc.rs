@@ -128,6 +128,7 @@ fn engine_svc_reports_errors_and_cron_runs_jobs() {
     let node = Nodes::one();
     case_11_and_case_13_unusable_services_fail_with_the_reason(&node);
     cron_runs_a_job_and_removes_it(&node);
+    session_service_starts(&node);
     case_25_no_root_and_no_systemd_give_one_sentence(&node);
 }
 
@@ -173,6 +174,16 @@ fn cron_runs_a_job_and_removes_it(node: &Nodes) {
     run(node, "", &graph("  cron: [{name: job, state: absent}]"), &["timer removed"]);
     let left = format!("find {UNITS} -name 'job.*' -o -name 'late.*' -o -name quorate.timer");
     assert_eq!(node.sh(&format!("{left}; systemctl is-active job.timer || true")), "inactive");
+}
+
+fn session_service_starts(node: &Nodes) {
+    let unit = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/touch /run/own\n";
+    node.write("/root/.config/systemd/user/own.service", unit);
+    node.sh("mkdir -p /run/user/0; systemd-run -q -p Type=notify -E XDG_RUNTIME_DIR=/run/user/0 \
+             -E HOME=/root /usr/lib/systemd/systemd --user");
+    let own = graph("  svc: [{name: own, state: running, session: true}]");
+    run(node, "", &own, &["svc[own]: started"]);
+    node.sh("test -e /run/own");
 }
 
 fn case_25_no_root_and_no_systemd_give_one_sentence(node: &Nodes) {
