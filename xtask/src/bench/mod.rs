@@ -9,6 +9,7 @@ mod collect;
 mod engine;
 mod file_events;
 mod heal;
+mod server;
 mod table;
 mod timing;
 
@@ -32,7 +33,7 @@ pub(crate) struct Args {
     /// List the benchmarks
     #[arg(long)]
     list: bool,
-    /// How many rounds to measure [default: 20 for `cluster`, otherwise 100]
+    /// How many rounds to measure [default: 20 for `cluster`, 3 for `server`, otherwise 100]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rounds: Option<u32>,
     #[command(flatten)]
@@ -58,8 +59,10 @@ struct Row {
 const ROUNDS: u32 = 100;
 /// The default number of rounds for `cargo xtask bench cluster`, where each round takes seconds.
 const CLUSTER_ROUNDS: u32 = 20;
+/// The default number of rounds for `cargo xtask bench server`, where each round starts two nodes.
+const SERVER_ROUNDS: u32 = 3;
 
-const ROWS: [Row; 5] = [
+const ROWS: [Row; 6] = [
     Row {
         name: "heal",
         about: "time to restore a deleted or edited file",
@@ -89,6 +92,13 @@ const ROWS: [Row; 5] = [
             let json = args.engine.json.as_deref();
             let rounds = args.rounds.unwrap_or(ROUNDS);
             collect::run(agent, &args.cluster.rows, &args.collect, json, rounds)
+        },
+    },
+    Row {
+        name: "server",
+        about: "time to set up, check and repair a web server, compared with a shell script",
+        run: |agent, args| {
+            server::run(agent, args.rounds.unwrap_or(SERVER_ROUNDS), args.engine.json.as_deref())
         },
     },
 ];

@@ -56,7 +56,7 @@ pub(super) struct Options {
     /// In `bench engine`, skip the comparison with CFEngine, Puppet and Salt
     #[arg(long, conflicts_with = "all_peers")]
     no_peers: bool,
-    /// With `engine` or `collect`: append each result to this file as a line of JSON
+    /// With `engine`, `collect` or `server`: append each result to this file as a line of JSON
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
     /// Run as a minimal program that repairs files in this directory
