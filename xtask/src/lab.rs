@@ -327,15 +327,21 @@ pub(crate) fn image_key() -> anyhow::Result<String> {
     })
 }
 
+/// The path of the agent that the nodes run. Builds the agent first if needed.
+///
+/// # Errors
+/// Fails if the agent cannot be built.
+pub(crate) fn agent_program() -> anyhow::Result<PathBuf> {
+    runtime()?.block_on(image::agent_program(&Given::from_environment()))
+}
+
 /// Runs the agent directly on this machine and returns its output. Uses the same binary as the
 /// nodes, and builds that binary first if needed.
 ///
 /// # Errors
 /// Fails if the agent cannot be built, or if it ends with an error.
 pub(crate) fn agent(words: &[&str]) -> anyhow::Result<String> {
-    let given = Given::from_environment();
-    let program = runtime()?.block_on(image::agent_program(&given))?;
-    let output = std::process::Command::new(program).args(words).output()?;
+    let output = std::process::Command::new(agent_program()?).args(words).output()?;
     let said = String::from_utf8_lossy(&output.stderr);
     anyhow::ensure!(output.status.success(), "quorate {}: {}", words.join(" "), said.trim());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -25,7 +25,7 @@ number includes the time of the last commit. So apt treats a package from newer 
 upgrade.")]
 pub(crate) struct Args {
     /// Directory for the packages [default: target/package]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", env = "QUORATE_PACKAGE_DIR", hide_env_values = true)]
     out: Option<PathBuf>,
     /// Package this quorate binary instead of building one
     #[arg(long, value_name = "PATH", env = "QUORATE_AGENT", hide_env_values = true)]

@@ -7,7 +7,7 @@ fn motd(content: &str) -> String {
 }
 
 #[test]
-fn engine_node_installs_packages_and_runs_the_service() {
+fn engine_node_installs_packages_from_its_repository() {
     let node = Nodes::with_packages(&["hello"]);
     assert_eq!(node.sh("systemctl is-system-running --wait || systemctl --failed"), "running");
 
@@ -23,7 +23,11 @@ fn engine_node_installs_packages_and_runs_the_service() {
     assert_eq!(node.try_sh("apt-get --yes install own").status, 100);
     assert_eq!(node.sh("apt-get -qq update"), "");
     node.sh("apt-get --yes install own");
+}
 
+#[test]
+fn engine_node_applies_a_graph_once_and_as_a_service() {
+    let node = Nodes::one();
     let run = node.run_once("", &motd("once"));
     assert_eq!((run.status, node.sh("cat /etc/motd").as_str()), (0, "once"), "{}", run.output);
     for content in ["first", "second"] {

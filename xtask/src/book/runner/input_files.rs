@@ -22,9 +22,12 @@ fn named(chapter: &Chapter) -> BTreeSet<String> {
     for block in chapter.blocks.iter().filter(|block| block.place == Place::Host) {
         let Action::Console(console) = &block.action else { continue };
         for step in &console.steps {
+            let words = attributes::split(&step.command).unwrap_or_default();
+            if words.get(2).is_some_and(|verb| verb == "package") {
+                read.insert("packaging".to_owned());
+            }
             // Skip `cargo xtask` and the subcommand, so that `book`, for example, is not mistaken
             // for a folder.
-            let words = attributes::split(&step.command).unwrap_or_default();
             let words = words.get(3..).unwrap_or_default();
             // The arguments after `--` form a command that runs in a node, not on this machine.
             let words = words.split(|word| word == "--").next().unwrap_or_default();
@@ -121,7 +124,9 @@ mod tests {
         write("app", "one");
         write("etc/a.yaml", "one");
         write("examples/meta/site.yaml", "one");
+        write("packaging/deb/postinst", "one");
         for (command, changed) in [
+            ("package", "packaging/deb/postinst"),
             ("cluster cp app all:/usr/bin/app", "app"),
             ("cluster up --agent=app --nodes 1", "app"),
             ("cluster cp etc all:/etc/app", "etc/a.yaml"),

@@ -5,6 +5,7 @@
 //! values. The recorded output is then the same on every machine. Before a command runs, the stage
 //! replaces the fixed addresses in the command with the real ones.
 
+use std::ffi::OsString;
 use std::io::Read as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -23,6 +24,8 @@ use crate::paths;
 const BOOK_SUBNET: &str = "10.91.1.";
 /// The cluster's name in the book's text.
 const BOOK_NAME: &str = "demo";
+/// The folder in which the book's text has the result of `cargo xtask package`.
+const BOOK_PACKAGES: &str = "target/package";
 
 /// A real or fake cluster on which a chapter's commands run.
 pub(crate) trait Stage: Sync {
@@ -61,6 +64,8 @@ pub(crate) struct Real {
     /// prefix is known immediately. Otherwise, the prefix is read from the output of the first
     /// command that prints the network.
     subnet: Mutex<Option<String>>,
+    /// Stands in for [`BOOK_PACKAGES`], so that a chapter does not replace the user's packages.
+    packages: tempfile::TempDir,
 }
 
 impl Real {
@@ -70,9 +75,10 @@ impl Real {
         let root = root.to_owned();
         let name = cluster_name(&chapter.name, std::process::id());
         let header = &chapter.header;
+        let packages = tempfile::tempdir()?;
         if header.making != Making::Fresh {
             let lab = Lab::promised(&name, header.nodes, header.debian.as_ref())?;
-            return Ok(Real { lab, root, subnet: Mutex::new(None) });
+            return Ok(Real { lab, root, subnet: Mutex::new(None), packages });
         }
         let agent = header.agents.of_node();
         let (nodes, voters) = (header.nodes, header.voters);
@@ -80,7 +86,7 @@ impl Real {
         let debian = header.debian.clone();
         let lab = Lab::up(LabSpec { name, nodes, voters, lease, agent, debian, files, logs })?;
         let hosts = lab.exec("h1", "cat /etc/hosts", Duration::from_secs(10))?;
-        Ok(Real { subnet: Mutex::new(subnet_of(&hosts.lines)), lab, root })
+        Ok(Real { subnet: Mutex::new(subnet_of(&hosts.lines)), lab, root, packages })
     }
 
     /// Removes the cluster, and fails if a part of it cannot be removed.
@@ -121,7 +127,17 @@ impl Stage for Real {
     }
 
     fn host(&self, words: &[String], timeout: Duration) -> anyhow::Result<Output> {
-        let output = run_self(words, self.lab.name(), &self.root, timeout)?;
+        let mut variables = Vec::new();
+        if words.first().is_some_and(|verb| verb == "package") {
+            // An optimised build and a strong compression would take minutes.
+            variables.push(("QUORATE_AGENT", lab::agent_program()?.into()));
+            variables.push(("DPKG_DEB_COMPRESSOR_TYPE", "none".into()));
+            variables.push(("QUORATE_PACKAGE_DIR", self.packages.path().into()));
+        }
+        let own = self.packages.path().to_string_lossy();
+        let words: Vec<String> =
+            words.iter().map(|word| word.replace(BOOK_PACKAGES, &own)).collect();
+        let output = run_self(&words, self.lab.name(), &self.root, &variables, timeout)?;
         let mut subnet = self.subnet.lock().unwrap_or_else(PoisonError::into_inner);
         if subnet.is_none() {
             *subnet = output.lines.iter().find_map(|line| network_in(line));
@@ -139,6 +155,7 @@ impl Stage for Real {
 
     fn generalise(&self, text: &str) -> String {
         let text = as_usual(text, self.lab.name());
+        let text = text.replace(&*self.packages.path().to_string_lossy(), BOOK_PACKAGES);
         match self.subnet() {
             Some(own) => with_book_subnet(&text, &own),
             None => text,
@@ -214,6 +231,7 @@ pub(crate) fn run_self(
     words: &[String],
     cluster: &str,
     folder: &Path,
+    variables: &[(&str, OsString)],
     timeout: Duration,
 ) -> anyhow::Result<Output> {
     let program = paths::program()?;
@@ -223,6 +241,7 @@ pub(crate) fn run_self(
         .args(words)
         .current_dir(folder)
         .env("QUORATE_CLUSTER", cluster)
+        .envs(variables.iter().cloned())
         .env("NO_COLOR", "1")
         .env("COLUMNS", "80")
         .stdin(Stdio::null())
