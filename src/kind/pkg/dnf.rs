@@ -142,6 +142,10 @@ fn parse_table(output: &str, native: &str, simulation: &mut Simulation) {
 
 /// Selects the lines that explain a failure to the user.
 fn complaint(output: &str) -> String {
+    // dnf follows this complaint with all settings of the repository, which may hold secrets.
+    if output.contains("Problem repository:") {
+        return "a repository has `gpgcheck` but no `gpgkey`".to_owned();
+    }
     let is_start = |line: &&str| ["Error", "Failed"].iter().any(|word| line.starts_with(word));
     let lines: Vec<&str> = output.lines().collect();
     let start = lines.iter().position(is_start).unwrap_or(lines.len().saturating_sub(1));
@@ -218,6 +222,7 @@ impl Manager for Dnf {
             let mut args: Vec<&str> = command.iter().map(String::as_str).collect();
             args.extend(["--assumeno", "--color=never"]);
             args.extend(dry_run.then_some("--cacheonly"));
+            args.extend(goals.iter().any(|goal| goal.allow_untrusted).then_some("--nogpgcheck"));
             args.extend((command[1] != "remove").then_some("--allowerasing"));
             let finished = query("dnf", &args)?;
             // The answer "no" makes dnf fail, but only after it has shown a possible transaction.

@@ -316,7 +316,7 @@ fn engine_dnf_installs_upgrades_and_removes() {
         build rival 1.0 'Conflicts: addon'; build heir 1.0 'Obsoletes: core < 9'
         mv /srv/rpm/noarch/heir* /tmp; createrepo_c --quiet /srv/rpm"#);
     node.write("/etc/yum.repos.d/test.repo", "[test]\nname=test\nbaseurl=file:///srv/rpm\n");
-    let untrusted = "pkg[addon] failed: installing addon failed: GPG check FAILED; see ";
+    let untrusted = "pkg[addon] failed: installing addon is not possible: a repository has `gpg";
     expect(&node, &["addon"], &[untrusted]);
     expect(&node, &["addon, allowuntrusted: true"], &["pkg[addon]: version 1.0-1 installed"]);
     node.sh("echo gpgcheck=0 >>/etc/yum.repos.d/test.repo");
