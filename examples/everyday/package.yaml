@@ -1,6 +1,6 @@
 graph: package
 resources:
-  exec:
+  pkg:
   - name: nginx
-    cmd: apt-get install --yes nginx
-    creates: /usr/sbin/nginx
+  svc:
+  - {name: nginx, state: running, startup: enabled}

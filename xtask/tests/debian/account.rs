@@ -63,7 +63,9 @@ fn case_19_password_is_set_once_and_is_no_argument(node: &Nodes) {
     }
     node.write("/root/bob.yaml", &graph(&format!("user: [{{name: bob, password: '{HASH}'}}]")));
     let log = node.sh("chmod +x /root/bin/*; PATH=/root/bin:$PATH
-         for run in 1 2; do quorate run --tmp-prefix --converged-timeout 0 yaml /root/bob.yaml; done");
+         for run in 1 2; do
+             quorate run --tmp-prefix --converged-timeout 0 yaml /root/bob.yaml
+         done");
     assert_eq!(node.sh("cat /root/calls"), "useradd --create-home bob\nchpasswd --encrypted");
     assert_eq!(node.sh("getent shadow bob | cut -d: -f2"), HASH);
     assert!(!log.contains(HASH), "{log}");

@@ -10,6 +10,7 @@ mod nodes;
 mod pkg;
 mod support;
 mod svc;
+mod web_farm;
 
 // Reading this variable makes cargo rebuild the program when the checkout's path changes; see
 // `.cargo/config.toml`.
