@@ -460,6 +460,7 @@ fn host_name(given: Option<&str>) -> Result<HostName, String> {
     let own =
         nix::unistd::gethostname().map_err(|e| format!("cannot read this machine's name: {e}"))?;
     let own = own.to_string_lossy();
+    crate::kind::note_agent_has_machine_name();
     HostName::parse(&own).map_err(|why| {
         format!("cannot use the machine's name `{own}`: {why}; pass another one with --hostname")
     })

@@ -33,8 +33,16 @@ const CHUNK: usize = 64 << 10;
 /// the user.
 pub(super) fn open<'a>(at: impl Into<ConfinedPath<'a>>) -> Result<Option<File>, String> {
     let at = at.into();
-    let shown = at.path.display();
-    let opened = OpenDirectory::to(at).and_then(|way| open_at(&way));
+    open_in(OpenDirectory::to(at), at.path)
+}
+
+/// Like [`open`], for a caller that has tried to open the directory of `path` itself.
+pub(super) fn open_in(
+    directory: io::Result<OpenDirectory<'_>>,
+    path: &Path,
+) -> Result<Option<File>, String> {
+    let shown = path.display();
+    let opened = directory.and_then(|way| open_at(&way));
     let file = match opened {
         Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -64,42 +72,51 @@ pub(super) fn replace<'a>(
     mode: u32,
     fill: impl FnOnce(&mut File) -> io::Result<()>,
 ) -> Result<(), String> {
-    replace_if(at, mode, fill, || Ok(()))
-}
-
-/// Like [`replace`], but calls the closure `last` just before the rename. If `last` fails, the old
-/// file stays in place.
-pub(super) fn replace_if<'a>(
-    at: impl Into<ConfinedPath<'a>>,
-    mode: u32,
-    fill: impl FnOnce(&mut File) -> io::Result<()>,
-    last: impl FnOnce() -> io::Result<()>,
-) -> Result<(), String> {
     let at = at.into();
     let old = open(at)?;
-    let write = || -> io::Result<()> {
-        let way = OpenDirectory::to(at)?;
-        let first = if old.is_some() { 0o600 } else { mode };
-        let (temporary, mut file) = Temporary::file(way.dir(), Mode::from_bits_truncate(first))?;
-        match &old {
-            Some(old) => carry(old, &file)?,
-            // The new file was created with `mode`, but the umask may have cleared some of those
-            // bits. If the umask explains the file's actual permissions, restore the cleared bits.
-            // Otherwise, the permissions come from the directory's default ACL and stay unchanged.
-            None if file.metadata()?.mode() & MODE_MASK == mode & !umask() => {
-                file.set_permissions(Permissions::from_mode(mode))?;
-            }
-            None => {}
+    let new = NewFile { mode, owner: None };
+    let write = |directory| replace_in(&directory, old.as_ref(), new, fill, || Ok(()));
+    OpenDirectory::to(at).and_then(write).map_err(|error| explain(at.path, &error))
+}
+
+/// The properties of a file that replaces no older one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NewFile {
+    pub(super) mode: u32,
+    /// The user and the group. The default is the agent's.
+    pub(super) owner: Option<(u32, u32)>,
+}
+
+/// Like [`replace`], in an open directory. The file takes its owner and mode from `old`. The closure
+/// `last` runs just before the rename. If it fails, the old file stays in place.
+pub(super) fn replace_in(
+    directory: &OpenDirectory<'_>,
+    old: Option<&File>,
+    NewFile { mode, owner }: NewFile,
+    fill: impl FnOnce(&mut File) -> io::Result<()>,
+    last: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
+    let first = Mode::from_bits_truncate(if old.is_some() { 0o600 } else { mode });
+    let (temporary, mut file) = Temporary::file(directory.dir(), first)?;
+    match old {
+        Some(old) => carry(old, &file)?,
+        // The new file was created with `mode`, but the umask may have cleared some of those bits.
+        // If the umask explains the file's actual permissions, restore the cleared bits. Otherwise,
+        // the permissions come from the directory's default ACL and stay unchanged.
+        None if file.metadata()?.mode() & MODE_MASK == mode & !umask() => {
+            file.set_permissions(Permissions::from_mode(mode))?;
         }
-        fill(&mut file)?;
-        if let Some(old) = &old {
-            keep(&old.metadata()?, &file)?;
-        }
-        file.sync_all()?;
-        last()?;
-        temporary.put(way.name())
-    };
-    write().map_err(|error| explain(at.path, &error))
+        None => {}
+    }
+    fill(&mut file)?;
+    match (old, owner) {
+        (Some(old), _) => keep(&old.metadata()?, &file)?,
+        (None, Some((uid, gid))) => fchown(&file, Some(uid), Some(gid))?,
+        (None, None) => {}
+    }
+    file.sync_all()?;
+    last()?;
+    temporary.put(directory.name())
 }
 
 /// Returns a note for the user if the replaced file had other hard links. The parameter `names` is
@@ -121,7 +138,7 @@ fn keep(old: &fs::Metadata, new: &File) -> io::Result<()> {
 }
 
 /// The error message for a failed write, with advice on how to fix the cause.
-fn explain(path: &Path, error: &io::Error) -> String {
+pub(super) fn explain(path: &Path, error: &io::Error) -> String {
     let hint = match error.kind() {
         ErrorKind::NotFound | ErrorKind::NotADirectory => {
             let parent = path.parent().unwrap_or(path).display();
@@ -317,8 +334,10 @@ mod tests {
             assert_eq!(contents, [b"new", b"old"]);
             Err(io::Error::other("changed by others"))
         };
-        let error = replace_if(&path, 0o600, |file| file.write_all(b"new"), refuse).unwrap_err();
-        assert!(error.ends_with("changed by others"), "{error}");
+        let directory = OpenDirectory::to(&path).unwrap();
+        let new = NewFile { mode: 0o600, owner: None };
+        let error = replace_in(&directory, None, new, |file| file.write_all(b"new"), refuse);
+        assert_eq!(error.unwrap_err().to_string(), "changed by others");
         assert_eq!(fs::read(&path).unwrap(), b"old");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "nothing is left over");
     }

@@ -57,6 +57,13 @@ fn as_text(value: &Value) -> Option<String> {
     }
 }
 
+/// The same fields with `state: absent`. For most kinds, these describe the opposite resource.
+pub(super) fn with_state_absent(fields: &Fields) -> Option<Fields> {
+    let mut inverse = fields.clone();
+    inverse.insert("state", Value::Str("absent".to_owned()));
+    Some(inverse)
+}
+
 /// A mistake in one field, with advice on how to fix it.
 pub(super) fn mistake(field: &'static str, message: String, help: &str) -> FieldError {
     FieldError { field: Some(field), message, help: Some(help.to_owned()) }
@@ -111,6 +118,16 @@ impl<'a> Reader<'a> {
     /// The value of a boolean field. An absent field is false.
     pub(super) fn flag(&self, name: &str) -> bool {
         flag(self.fields, name)
+    }
+
+    /// The value of a boolean field, or `default` if the field is absent.
+    pub(super) fn flag_or(&self, name: &str, default: bool) -> bool {
+        if self.has(name) { self.flag(name) } else { default }
+    }
+
+    /// Whether `state` is `exists`, which is the default, and not `absent`.
+    pub(super) fn present(&mut self) -> bool {
+        self.choice("state", &[("exists", true), ("absent", false)], true)
     }
 
     /// Whether the field is given at all.

@@ -1,21 +1,16 @@
 //! The kind `line`: makes sure that a file contains an exact line, or does not contain it.
 //!
-//! The resource watches the file. It does not create missing directories and does not follow a
-//! symbolic link. Just before replacing the file, the resource reads it again. If another program
-//! has changed the file in the meantime, the edit starts over.
+//! The resource watches the file. It does not create missing directories.
 
-use std::collections::BTreeMap;
-use std::fs::Metadata;
-use std::io::{self, Read, Write};
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::atomic_write::{blocking, open, reason, replace_if, unlinked};
+use super::atomic_write::blocking;
 use super::confine::ConfinedPath;
-use super::fields::{Reader, flag, text};
+use super::edit::{self, Edit};
+use super::fields::{Reader, flag, text, with_state_absent};
 use super::file::clean;
 use super::obstacle::OTHER_WRITER;
 use super::{
@@ -23,14 +18,7 @@ use super::{
     line_end, str_field,
 };
 use crate::ident::ResourceId;
-use crate::spec::{Fields, Value};
-
-/// The maximum file size, in bytes. Two copies of the content are held in memory.
-const FILE_MAX: u64 = 16 << 20;
-
-/// The maximum number of attempts to edit the file. The edit is retried if another program changes
-/// the file during the run.
-const TRIES: usize = 5;
+use crate::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef {
@@ -61,21 +49,13 @@ pub(super) static KIND: Kind = Kind {
     sealable: &["content"],
     // A `line` resource from another host is dangerous: it can edit any file, even `/etc/passwd`.
     power: Power::Powerful,
-    inverse,
+    inverse: with_state_absent,
     subject,
     managed_object,
     aspects,
     flapping_cause,
     ..Kind::new("line", FIELDS, build)
 };
-
-/// Returns the same fields, but with `state: absent`. A resource with these fields removes the line
-/// again.
-fn inverse(fields: &Fields) -> Option<Fields> {
-    let mut inverse = fields.clone();
-    inverse.insert("state", Value::Str("absent".to_owned()));
-    Some(inverse)
-}
 
 /// A `line` resource manages only one line, so several `line` resources can share a file.
 fn subject(_: &ResourceId, fields: &Fields) -> Option<String> {
@@ -102,7 +82,7 @@ fn flapping_cause(_: &Fields) -> Option<&'static str> {
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);
     let path = reader.path_or_name("file", id.name());
-    let present = reader.choice("state", &[("exists", true), ("absent", false)], true);
+    let present = reader.present();
     let mut content = reader.raw("content").unwrap_or_default();
     // The content may be the output of a command, which usually ends with a line break. Ignore that
     // line break.
@@ -129,8 +109,7 @@ struct Wanted {
 
 impl Wanted {
     /// The new content of the file, or `None` if no change is needed.
-    fn plan(&self, old: Option<&[u8]>) -> Option<Vec<u8>> {
-        let bytes = old.unwrap_or_default();
+    fn plan(&self, bytes: &[u8]) -> Option<Vec<u8>> {
         let mut lines = bytes.split_inclusive(|byte| *byte == b'\n');
         if !self.present {
             let kept: Vec<u8> =
@@ -157,82 +136,6 @@ struct Line {
     wanted: Wanted,
 }
 
-/// A file's content and metadata. Comparing two such values shows whether the file was replaced or
-/// rewritten between two reads.
-#[derive(PartialEq, Eq)]
-struct Held {
-    bytes: Vec<u8>,
-    /// The number of hard links to the file.
-    names: u64,
-    stamp: (u64, u64, u64, i64, i64),
-}
-
-impl Held {
-    fn stamp(found: &Metadata) -> (u64, u64, u64, i64, i64) {
-        (found.dev(), found.ino(), found.size(), found.mtime(), found.mtime_nsec())
-    }
-}
-
-/// Reads the file. Returns `None` if the file does not exist.
-fn read(at: ConfinedPath<'_>) -> Result<Option<Held>, String> {
-    let Some(file) = open(at)? else { return Ok(None) };
-    let path = at.path;
-    let mut bytes = Vec::new();
-    let found = file.metadata();
-    let found =
-        found.map_err(|error| format!("cannot access {}: {}", path.display(), reason(&error)))?;
-    let read = file.take(FILE_MAX + 1).read_to_end(&mut bytes);
-    read.map_err(|error| format!("cannot read {}: {}", path.display(), reason(&error)))?;
-    if bytes.len() as u64 > FILE_MAX {
-        let path = path.display();
-        return Err(format!("{path} is larger than {FILE_MAX} bytes; edit it with an `exec`"));
-    }
-    Ok(Some(Held { bytes, names: found.nlink(), stamp: Held::stamp(&found) }))
-}
-
-/// Returns the lock that lets only one `line` resource at a time edit this file. Without it,
-/// resources that run in parallel would overwrite each other's lines.
-fn lock_of(path: &Path) -> Arc<Mutex<()>> {
-    static LOCKS: Mutex<BTreeMap<PathBuf, Weak<Mutex<()>>>> = Mutex::new(BTreeMap::new());
-    let mut locks = LOCKS.lock().unwrap_or_else(PoisonError::into_inner);
-    locks.retain(|_, lock| lock.strong_count() > 0);
-    let lock = locks.get(path).and_then(Weak::upgrade).unwrap_or_default();
-    locks.insert(path.to_owned(), Arc::downgrade(&lock));
-    lock
-}
-
-fn converge(at: ConfinedPath<'_>, wanted: &Wanted, apply: bool) -> Result<Outcome, String> {
-    let words = if wanted.present { "line added" } else { "line removed" };
-    for _ in 0..TRIES {
-        let old = read(at)?;
-        let Some(new) = wanted.plan(old.as_ref().map(|old| &old.bytes[..])) else {
-            return Ok(Outcome::Unchanged);
-        };
-        let words = words.to_owned() + unlinked(old.as_ref().map_or(1, |old| old.names));
-        if !apply {
-            return Ok(Outcome::WouldChange(words));
-        }
-        let mut raced = false;
-        // Another program may have changed the file since it was read. Read the file again as late
-        // as possible, after the slow sync of the new content to disk.
-        let unchanged = || {
-            raced = read(at).map_err(io::Error::other)? != old;
-            if raced { Err(io::Error::other("changed by others")) } else { Ok(()) }
-        };
-        let written = replace_if(at, 0o644, |file| file.write_all(&new), unchanged);
-        match written {
-            Ok(()) => return Ok(Outcome::Changed(words)),
-            Err(_) if raced => {}
-            Err(why) => return Err(why),
-        }
-    }
-    let path = at.path.display();
-    Err(format!(
-        "another program changed {path} {TRIES} times during this run; check which \
-         programs write to it"
-    ))
-}
-
 #[async_trait]
 impl Resource for Line {
     fn watches(&self) -> Vec<Watch> {
@@ -248,9 +151,8 @@ impl Resource for Line {
         let within = cx.within.clone();
         blocking(move || {
             let at = ConfinedPath { path: &path, within: within.as_deref() };
-            let lock = lock_of(&path);
-            let _editing = lock.lock().unwrap_or_else(PoisonError::into_inner);
-            converge(at, &wanted, apply)
+            let step = if wanted.present { "line added" } else { "line removed" };
+            edit::file(&at, apply, |old| Ok(wanted.plan(old).map(|content| Edit { content, step })))
         })
         .await
     }
@@ -260,6 +162,7 @@ impl Resource for Line {
 mod tests {
     use std::fs;
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
+    use std::path::Path;
 
     use super::*;
     use crate::kind::test_run::{build, build_values, changed, context, would_change};
@@ -289,10 +192,10 @@ mod tests {
         ];
         for (present, trim, old, expected) in cases {
             let wanted = Wanted { content: "a b".to_owned(), present, trim };
-            let new = wanted.plan(old.map(str::as_bytes));
+            let new = wanted.plan(old.unwrap_or_default().as_bytes());
             assert_eq!(new.as_deref(), expected.map(str::as_bytes), "{present} {trim} {old:?}");
             if let Some(new) = new {
-                assert_eq!(wanted.plan(Some(&new)), None, "the second run changes nothing");
+                assert_eq!(wanted.plan(&new), None, "the second run changes nothing");
             }
         }
     }
@@ -341,26 +244,6 @@ mod tests {
         let said = changed(add.run(&context()).await);
         assert_eq!(said, "line added (other hard links to the file keep the old content)");
         assert_eq!(fs::read_to_string(dir.path().join("g")).unwrap(), "one\n");
-    }
-
-    #[test]
-    fn rewritten_or_replaced_file_counts_as_another() {
-        let dir = tempfile::tempdir().unwrap();
-        let (path, other) = (dir.path().join("f"), dir.path().join("g"));
-        let time = |path: &Path, seconds| {
-            let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
-            fs::File::options().write(true).open(path).unwrap().set_modified(time).unwrap();
-        };
-        fs::write(&path, "x").unwrap();
-        fs::write(&other, "x").unwrap();
-        time(&path, 1);
-        let before = read(ConfinedPath::from(&path)).unwrap();
-        assert!(read(ConfinedPath::from(&path)).unwrap() == before);
-        time(&path, 2);
-        assert!(read(ConfinedPath::from(&path)).unwrap() != before);
-        time(&other, 1);
-        fs::rename(&other, &path).unwrap();
-        assert!(read(ConfinedPath::from(&path)).unwrap() != before);
     }
 
     #[tokio::test]

@@ -13,6 +13,9 @@ pub enum Aspect {
     /// One line of a file. The flag is true if the line must be present, and false if it must be
     /// absent.
     Part(String, bool),
+    /// One entry of a file, such as a setting, given as its key and its value. The value is `None`
+    /// if the entry must be absent.
+    Entry(String, Option<String>),
     /// A file attribute, given as a field name and a value, such as `owner` and `root`.
     Attribute(&'static str, String),
 }
@@ -34,24 +37,32 @@ pub fn conflict(one: &[Aspect], other: &[Aspect]) -> Option<Conflict> {
     let certain = all().next().map(|about| Conflict { about, certain: true });
     let made = |of: &[Aspect]| of.iter().any(|one| matches!(one, Aspect::Made(_)));
     let part = |of: &[Aspect]| of.iter().any(|one| matches!(one, Aspect::Part(..)));
-    let maybe = made(one) && part(other) || part(one) && made(other);
+    let whole = |of: &[Aspect]| of.iter().any(|aspect| matches!(aspect, Aspect::Whole(_)));
+    let entry = |of: &[Aspect]| of.iter().any(|aspect| matches!(aspect, Aspect::Entry(..)));
+    let may_undo = |a, b| made(a) && part(b) || (made(a) || whole(a)) && entry(b);
+    let maybe = may_undo(one, other) || may_undo(other, one);
     certain.or(maybe.then_some(Conflict { about: "content", certain: false }))
 }
 
 fn pair(a: &Aspect, b: &Aspect) -> Option<&'static str> {
-    use Aspect::{Attribute, Exists, Made, Part, Whole};
+    use Aspect::{Attribute, Entry, Exists, Made, Part, Whole};
     match (a, b) {
         (Exists(a), Exists(b)) => (a != b).then_some("`state`"),
         (Whole(a), Whole(b)) | (Made(a), Made(b)) => (a != b).then_some("content"),
         (Whole(_), Made(_)) | (Made(_), Whole(_)) => Some("content"),
         (Part(a, there), Part(b, other)) => (a == b && there != other).then_some("`state`"),
+        (Entry(key, a), Entry(other, b)) if key == other && a != b => {
+            Some(if a.is_some() && b.is_some() { "values" } else { "`state`" })
+        }
         // One resource declares the whole content, and the other manages a single line. They
         // conflict if the content lacks a wanted line or contains an unwanted one.
         (Whole(all), Part(one, there)) | (Part(one, there), Whole(all)) => {
             (all.lines().any(|line| line == one) != *there).then_some("content")
         }
-        (Exists(false), Whole(_) | Made(_) | Part(_, true))
-        | (Whole(_) | Made(_) | Part(_, true), Exists(false)) => Some("`state`"),
+        (Exists(false), Whole(_) | Made(_) | Part(_, true) | Entry(_, Some(_)))
+        | (Whole(_) | Made(_) | Part(_, true) | Entry(_, Some(_)), Exists(false)) => {
+            Some("`state`")
+        }
         // Do not report a conflict if one value is a name and the other is a numeric ID. Both may
         // mean the same user, as `root` and `0` do.
         (Attribute(name, a), Attribute(other, b)) => {

@@ -23,19 +23,24 @@ use crate::store::Store;
 mod account;
 mod atomic_write;
 mod attributes;
+mod authorized_key;
 mod braces;
 mod confine;
 mod cron;
 mod directory;
 mod directory_turn;
+mod edit;
 mod exec;
 mod fields;
 pub mod file;
 mod gzip;
+mod hostname;
+mod kernel_file;
 mod kv;
 mod line;
 mod line_end;
 mod managed_object;
+mod mount;
 mod msg;
 mod noop;
 mod obstacle;
@@ -45,8 +50,10 @@ mod pkg;
 mod print;
 pub mod process;
 mod relations;
+mod setting;
 mod source;
 mod svc;
+mod sysctl;
 mod systemd;
 mod tar;
 mod test;
@@ -61,7 +68,10 @@ pub use unfilled::{unfilled, withheld};
 pub use self::directory::OpenDirectories;
 pub(crate) use self::directory::led_to;
 pub use self::directory_turn::DirectoryTurns;
+pub(crate) use self::hostname::note_agent_has_machine_name;
+pub(crate) use self::kernel_file::KernelFile;
 pub use self::managed_object::{Aspect, Conflict, conflict};
+pub(crate) use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configuration_of};
 pub use self::source::{Reporter, Source};
@@ -380,6 +390,15 @@ pub enum Outcome {
 const NOT_YET: &str = "cannot be applied yet: ";
 
 impl Outcome {
+    /// The outcome of a run that has taken these steps, or that would take them.
+    fn of_steps(steps: &[String], apply: bool) -> Outcome {
+        match steps {
+            [] => Outcome::Unchanged,
+            _ if apply => Outcome::Changed(steps.join(", ")),
+            _ => Outcome::WouldChange(steps.join(", ")),
+        }
+    }
+
     /// Returns the text for the key `outcome` of the status.
     pub(crate) fn status_text(&self) -> Option<String> {
         match self {
@@ -562,6 +581,11 @@ pub trait Resource: Send + Sync + Debug {
     /// The events to watch. Called when the resource starts, and again when it receives a new value
     /// from another resource.
     fn watches(&self) -> Vec<Watch>;
+    /// Whether [`Resource::watches`] would now give another result, for example because a home
+    /// directory has moved. The agent asks before each run, and then replaces the watches.
+    fn watches_are_stale(&self) -> bool {
+        false
+    }
     /// The path that a resource manages. The graph uses it to order resources automatically, for
     /// example a directory before its files.
     fn hints(&self) -> Hints {
@@ -649,14 +673,19 @@ pub fn all() -> &'static [&'static Kind] {
         &file::KIND,
         &account::group::KIND,
         &gzip::KIND,
+        &hostname::KIND,
         &kv::KIND,
         &line::KIND,
+        &mount::KIND,
         &msg::KIND,
         &noop::KIND,
         &password::KIND,
         &pkg::KIND,
         &print::KIND,
+        &setting::KIND,
+        &authorized_key::KIND,
         &svc::KIND,
+        &sysctl::KIND,
         &tar::KIND,
         &test::KIND,
         &timer::KIND,

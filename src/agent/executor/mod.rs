@@ -534,7 +534,7 @@ impl Executor {
             saved.remove(&vertex.resource).await;
         }
         let mut armed = None;
-        if rearm && !polled {
+        if !polled && (rearm || resource.watches_are_stale()) {
             let lost = self.watches.error_of(&vertex).is_some();
             self.watches.remove(&vertex).await;
             let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();

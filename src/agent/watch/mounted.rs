@@ -7,18 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsString;
-use std::fs::File;
-use std::io;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
-
 use super::paths::Wd;
-
-/// The file in which the kernel lists the mount points of this process.
-const LIST: &str = "/proc/self/mountinfo";
+use crate::kind::{KernelFile, MOUNTINFO, unescape_mount_field};
 
 /// For each mount point, a description of its mounts. The paths are stored as text, which is far
 /// cheaper to compare than their components.
@@ -28,7 +20,7 @@ type Points = BTreeMap<OsString, Vec<u8>>;
 #[derive(Debug, Default)]
 pub(super) struct Mounted {
     /// The kernel signals each mount and unmount on this file. `None` without `/proc`.
-    list: Option<AsyncFd<File>>,
+    list: Option<KernelFile>,
     points: Points,
     ids: HashMap<Wd, BTreeSet<u64>>,
 }
@@ -36,7 +28,7 @@ pub(super) struct Mounted {
 impl Mounted {
     /// Starts to follow the mounts.
     pub(super) fn follow() -> Self {
-        let list = File::open(LIST).and_then(pollable);
+        let list = KernelFile::open(MOUNTINFO);
         let list = list.inspect_err(|error| tracing::debug!(%error, "cannot follow mounts")).ok();
         Mounted { list, points: read(), ids: HashMap::new() }
     }
@@ -45,11 +37,7 @@ impl Mounted {
     /// future loses no change.
     pub(super) async fn changed(&mut self) -> Vec<PathBuf> {
         let Some(list) = &self.list else { return std::future::pending().await };
-        match list.ready(Interest::PRIORITY).await {
-            Ok(mut ready) => ready.clear_ready(),
-            // The runtime is shutting down.
-            Err(_) => std::future::pending().await,
-        }
+        list.changed().await;
         let before = std::mem::replace(&mut self.points, read());
         differences(&before, &self.points)
     }
@@ -79,17 +67,8 @@ impl Mounted {
     }
 }
 
-#[expect(
-    deprecated,
-    reason = "the new API is an unsafe function, since a type may lie about its descriptor; \
-              `File` owns one descriptor and keeps it until it is dropped"
-)]
-fn pollable(file: File) -> io::Result<AsyncFd<File>> {
-    AsyncFd::with_interest(file, Interest::PRIORITY)
-}
-
 fn read() -> Points {
-    points(&std::fs::read(LIST).unwrap_or_default())
+    points(&std::fs::read(MOUNTINFO).unwrap_or_default())
 }
 
 /// Parses a list in the format of proc_pid_mountinfo(5). The fifth field is the mount point. The
@@ -99,7 +78,7 @@ fn points(list: &[u8]) -> Points {
     for line in list.split(|byte| *byte == b'\n') {
         let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').take(6).collect();
         if let Some(point) = fields.get(4) {
-            points.entry(plain(point)).or_default().extend(fields.join(&b' '));
+            points.entry(unescape_mount_field(point)).or_default().extend(fields.join(&b' '));
         }
     }
     points
@@ -109,27 +88,6 @@ fn differences(before: &Points, now: &Points) -> Vec<PathBuf> {
     let gone = before.keys().filter(|point| !now.contains_key(*point));
     let new = now.iter().filter(|(point, mounts)| before.get(*point) != Some(mounts));
     gone.chain(new.map(|(point, _)| point)).map(PathBuf::from).collect()
-}
-
-/// Decodes the octal escapes for white space and `\`.
-fn plain(field: &[u8]) -> OsString {
-    let mut bytes = Vec::with_capacity(field.len());
-    let mut rest = field;
-    while let Some((first, after)) = rest.split_first() {
-        let digits = after.get(..3).filter(|_| *first == b'\\');
-        let code = digits.and_then(|digits| std::str::from_utf8(digits).ok());
-        match code.and_then(|code| u8::from_str_radix(code, 8).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = &after[3..];
-            }
-            None => {
-                bytes.push(*first);
-                rest = after;
-            }
-        }
-    }
-    OsString::from_vec(bytes)
 }
 
 #[cfg(test)]
@@ -143,7 +101,6 @@ mod tests {
             32 25 8:1 / /a\\040b\\134c rw - ext4 /dev/b rw\nnonsense\n";
         let wanted = ["/", "/etc/hosts", "/a b\\c"].map(OsString::from);
         assert_eq!(points(list).into_keys().collect::<BTreeSet<_>>(), BTreeSet::from(wanted));
-        assert_eq!(plain(b"\\04"), OsString::from("\\04"));
     }
 
     #[test]

@@ -12,6 +12,9 @@ pub(super) fn needed(given: &Fields, _: &Fields) -> Consents {
             needs.push((Consent::LocalSource, format!("`{name}` reads files on this host")));
         }
     }
+    if given.contains_key("url") {
+        needs.push((Consent::LocalSource, "`url` makes this host send a request".to_owned()));
+    }
     if flag("symlink") {
         needs.push((
             Consent::LocalSource,

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::super::line_end;
 use super::CONTENT_MAX;
+use super::download::Download;
 use super::entry::{DirEntry, EntryInfo, Filling, open_source};
 use super::job::{Job, Trouble, os_reason};
 use super::mirror::Source;
@@ -40,6 +41,7 @@ pub(super) enum Material<'a> {
         mode: u32,
     },
     Tree(Source),
+    Download(&'a Download),
 }
 
 impl<'a> Material<'a> {
@@ -47,6 +49,7 @@ impl<'a> Material<'a> {
         match body {
             Body::Any | Body::Link(_) | Body::Tree { source: None, .. } => Ok(Material::Any),
             Body::Content(content) => Ok(Material::Bytes(content.bytes())),
+            Body::Download(download) => Ok(Material::Download(download)),
             Body::Copy(source) => copy(source),
             Body::Template(path) => fill(path, job),
             Body::Fragments(fragments) => join(fragments),
@@ -65,7 +68,7 @@ impl<'a> Material<'a> {
     ///   is unchanged (see [`narrowed`]).
     pub(super) fn mode(&self, observed: &Observed) -> Option<u32> {
         match self {
-            Material::Any | Material::Bytes(_) => None,
+            Material::Any | Material::Bytes(_) | Material::Download(_) => None,
             Material::Joined { mode, .. } => match *observed {
                 Observed::File { attributes, .. } => mode.and_then(|all| narrowed(attributes, all)),
                 _ => mode.map(|all| all & COPIED_BITS),
@@ -84,6 +87,7 @@ impl<'a> Material<'a> {
     ) -> io::Result<bool> {
         match self {
             Material::Any | Material::Tree(_) => Ok(true),
+            Material::Download(download) => download.is_in(place.open()?, job.cancel),
             Material::Bytes(content) => {
                 Ok(seen.bytes == content.len() as u64 && place.holds(content)?)
             }
@@ -101,6 +105,7 @@ impl<'a> Material<'a> {
     pub(super) fn filling<'m>(&'m mut self, job: &'m Job<'_>) -> io::Result<Filling<'m>> {
         match self {
             Material::Any | Material::Tree(_) => Ok(Filling::Bytes(&[])),
+            Material::Download(download) => Ok(Filling::Download(download, job.cancel)),
             Material::Bytes(content) => Ok(Filling::Bytes(content)),
             Material::Joined { content, .. } | Material::Read { content, .. } => {
                 Ok(Filling::Bytes(content))

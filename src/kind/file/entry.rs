@@ -19,6 +19,7 @@ use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
 use super::super::MoveAnnouncer;
+use super::download::Download;
 use super::plan::{Attributes, Ids, MODE_MASK, Rights};
 use super::root::go_on;
 use crate::kind::attributes::carry_from;
@@ -70,6 +71,7 @@ pub(in crate::kind) struct EntryInfo {
 /// The new content of a file.
 pub(in crate::kind) enum Filling<'a> {
     Bytes(&'a [u8]),
+    Download(&'a Download, &'a CancellationToken),
     /// The data of an open file, from its current position to its end. The length of this data must
     /// equal the field `bytes`.
     File {
@@ -231,7 +233,8 @@ impl<'a> DirEntry<'a> {
         mover: &MoveAnnouncer,
     ) -> io::Result<()> {
         let first = first_mode(rights, new);
-        let long = matches!(&filling, Filling::File { bytes, .. } if *bytes > LONG);
+        let long = matches!(&filling, Filling::File { bytes, .. } if *bytes > LONG)
+            || matches!(filling, Filling::Download(..));
         let (temporary, mut file) = match long.then(|| unnamed(self.dir, first)).flatten() {
             Some(file) => (None, file),
             None => {
@@ -244,6 +247,7 @@ impl<'a> DirEntry<'a> {
         }
         match filling {
             Filling::Bytes(content) => file.write_all(content)?,
+            Filling::Download(download, cancel) => download.write_to(&mut file, cancel)?,
             Filling::File { file: source, bytes, cancel } => {
                 pour(source, &mut file, bytes, cancel)?
             }

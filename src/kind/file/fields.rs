@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use super::super::fields::{flag, list, mistake, no_nul, text, too_long};
 use super::super::{FieldError, str_field};
 use super::CONTENT_MAX;
+use super::download::Download;
 use super::path::{clean_path, declared_path};
 use super::plan::{Body, Declared, Fragment, State, Wanted};
 use crate::ident::ResourceId;
@@ -34,6 +35,7 @@ pub(super) fn wanted(
     let fragments = check_fragments(fields, &place, &mut errors);
     let source = check_source(fields, &place, &mut errors);
     let template = check_template(fields, &place, &mut errors);
+    let download = check_download(fields, &place, &mut errors);
     check_alone(fields, &mut errors);
     check_link(fields, &place, &mut errors);
     check_recurse(fields, &place, &mut errors);
@@ -52,7 +54,7 @@ pub(super) fn wanted(
         (.., Some(fragments)) => Body::Fragments(fragments),
         _ if template.is_some() => Body::Template(template.unwrap_or_default()),
         _ if purge => Body::Tree { source: None, purge },
-        _ => Body::Any,
+        _ => download.map_or(Body::Any, Body::Download),
     };
     let owned = |name| text(fields, name).map(str::to_owned);
     let wanted = Wanted {
@@ -298,6 +300,22 @@ fn check_template(
         refuse("`template` is the same path as the managed file".to_owned(), "name another file");
     }
     Some(clean)
+}
+
+/// Validates the fields `url` and `sha256`. Returns `None` if the resource has neither.
+fn check_download(
+    fields: &Fields,
+    spot: &Spot<'_>,
+    errors: &mut Vec<FieldError>,
+) -> Option<Box<Download>> {
+    fields.keys().find(|name| matches!(*name, "url" | "sha256"))?;
+    check_filled("url", spot.directory, spot.state, errors);
+    let others = ["content", "source", "fragments", "template"];
+    if let Some(other) = others.into_iter().find(|name| fields.contains_key(name)) {
+        let message = format!("`{other}` and `url` cannot be used together");
+        errors.push(mistake("url", message, "keep only one of them"));
+    }
+    Download::read(fields, errors).map(Box::new)
 }
 
 /// Checks that at most one field sets the content.

@@ -16,6 +16,7 @@
 
 mod consents;
 mod content;
+mod download;
 mod effects;
 pub(super) mod entry;
 mod fields;
@@ -125,6 +126,8 @@ const FIELDS: &[FieldDef] = &[
         doc: "permissions in octal, for example `0644`, or `4755` with set-user-id; default for \
               a new file: 0644, for a new directory: 0755",
     },
+    FieldDef::text("url", "an HTTP or HTTPS URL to download the content from; needs `sha256`"),
+    FieldDef::text("sha256", "the digest of the download; a file with this digest stays as it is"),
 ];
 
 /// The maximum size of the content, in bytes. The size is limited because content is held in
@@ -135,7 +138,7 @@ const CONTENT_MAX: usize = 16 << 20;
 pub(super) static KIND: Kind = Kind {
     places: &["path", "dirname", "basename"],
     inputs,
-    sealable: &["content"],
+    sealable: &["content", "url"],
     power: Power::Content,
     inverse,
     managed_object,
@@ -183,6 +186,7 @@ fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
             ("source" | "fragments" | "template", _) => {
                 Some(Aspect::Made(format!("{name} {value:?}")))
             }
+            ("sha256", Value::Str(digest)) => download::parse_digest(digest).map(Aspect::Made),
             ("mode", Value::Str(mode)) => {
                 let digits = mode.trim_start_matches("0o").trim_start_matches('0');
                 Some(Aspect::Attribute("mode", digits.to_owned()))
@@ -218,7 +222,9 @@ impl Resource for File {
     fn watches(&self) -> Vec<Watch> {
         let entry = |path: Arc<Path>| Watch::Path { path, children: false };
         match &self.wanted.body {
-            Body::Any | Body::Content(_) | Body::Link(_) => vec![entry(self.path.clone())],
+            Body::Any | Body::Content(_) | Body::Link(_) | Body::Download(_) => {
+                vec![entry(self.path.clone())]
+            }
             Body::Copy(source) | Body::Template(source) => {
                 let links = if source.is_symlink() { led_to(source) } else { Vec::new() };
                 let links = links.into_iter().map(|path| entry(path.into()));
@@ -253,8 +259,9 @@ impl Resource for File {
         relations
     }
 
+    /// A download can take long, so it stays out of the small pool that all files share.
     fn blocks(&self) -> bool {
-        true
+        !matches!(self.wanted.body, Body::Download(_))
     }
 
     fn depends_on_labels(&self) -> bool {
@@ -270,7 +277,19 @@ impl Resource for File {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        effects::run(&self.path, &self.wanted, cx)
+        if self.blocks() {
+            return effects::run(&self.path, &self.wanted, cx);
+        }
+        Box::pin(self.run_on_own_thread(cx)).await
+    }
+}
+
+impl File {
+    async fn run_on_own_thread(&self, cx: &Context) -> Result<Outcome, String> {
+        let path = self.path.clone();
+        let wanted = self.wanted.clone();
+        let cx = cx.clone();
+        super::atomic_write::blocking(move || effects::run(&path, &wanted, &cx)).await
     }
 }
 

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use thiserror::Error;
 
 use super::super::str_field;
+use super::download::Download;
 use crate::spec::Fields;
 
 /// The bits that count when a file's mode is compared with `mode`: permissions, set-user-id,
@@ -45,6 +46,8 @@ pub(super) enum Body {
     Template(PathBuf),
     /// A file with the contents of these files, joined in order.
     Fragments(Vec<Fragment>),
+    /// A file with the content of a URL.
+    Download(Box<Download>),
     /// A link with this target. The target is not normalized.
     Link(PathBuf),
     /// A directory. If `source` is set, the directory gets the content of the source. With `purge`,
@@ -101,7 +104,7 @@ impl Wanted {
     pub(super) fn makes(&self) -> bool {
         let filled = match &self.body {
             Body::Any | Body::Tree { source: None, .. } => false,
-            Body::Content(_) | Body::Copy(_) | Body::Template(_) => true,
+            Body::Content(_) | Body::Copy(_) | Body::Template(_) | Body::Download(_) => true,
             Body::Fragments(_) | Body::Link(_) | Body::Tree { source: Some(_), .. } => true,
         };
         filled || self.state == State::Exists
@@ -112,7 +115,11 @@ impl Wanted {
             _ if self.directory => Form::Directory,
             Body::Link(_) => Form::Link,
             Body::Any | Body::Tree { .. } => Form::AnyFile,
-            Body::Content(_) | Body::Copy(_) | Body::Template(_) | Body::Fragments(_) => Form::File,
+            Body::Content(_)
+            | Body::Copy(_)
+            | Body::Template(_)
+            | Body::Fragments(_)
+            | Body::Download(_) => Form::File,
         }
     }
 }

@@ -84,10 +84,10 @@ impl<'a> Owners<'a> {
     }
 }
 
-/// If the resource manages just one line of a file, returns the text of that line.
+/// If the resource manages just one line or entry of a file, returns its text or key.
 fn part<'a>(owner: &'a Owner<'_>) -> Option<&'a str> {
     match owner.aspects.as_slice() {
-        [Aspect::Part(part, _)] => Some(part),
+        [Aspect::Part(part, _) | Aspect::Entry(part, _)] => Some(part),
         _ => None,
     }
 }

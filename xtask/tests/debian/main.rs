@@ -11,6 +11,7 @@ mod pkg;
 mod support;
 mod svc;
 mod web_farm;
+mod system;
 
 // Reading this variable makes cargo rebuild the program when the checkout's path changes; see
 // `.cargo/config.toml`.

@@ -1,0 +1,104 @@
+//! Reads and edits the lines of an `authorized_keys` file, as sshd(8) describes them.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::kind::edit::Edit;
+use crate::kind::line_end;
+
+/// The parts of one line.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct KeyLine<'a> {
+    /// The options with commas between them, or empty.
+    pub(super) options: &'a str,
+    pub(super) algorithm: &'a str,
+    /// The key in base64.
+    pub(super) key: &'a str,
+    pub(super) comment: &'a str,
+}
+
+impl<'a> KeyLine<'a> {
+    /// Returns `None` for a comment, and for a line without a complete public key.
+    pub(super) fn parse(line: &'a str) -> Option<Self> {
+        let line = line.trim_start_matches('\u{feff}').trim();
+        if line.starts_with('#') {
+            return None;
+        }
+        let with_options = |(options, rest): (&'a str, &'a str)| {
+            let (algorithm, rest) = word(rest)?;
+            let (key, comment) = word(rest)?;
+            (algorithm_of(key)? == algorithm).then_some(KeyLine {
+                options,
+                algorithm,
+                key,
+                comment,
+            })
+        };
+        with_options(("", line)).or_else(|| with_options(word(line)?))
+    }
+
+    pub(super) fn text(&self) -> String {
+        let parts = [self.options, self.algorithm, self.key, self.comment];
+        parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
+    }
+}
+
+/// Splits off the first word. White space in double quotes belongs to the word. Returns `None` if a
+/// quote is not closed.
+pub(super) fn word(text: &str) -> Option<(&str, &str)> {
+    let mut quoted = false;
+    let mut previous = ' ';
+    for (at, character) in text.char_indices() {
+        match character {
+            '"' if previous != '\\' => quoted = !quoted,
+            ' ' | '\t' if !quoted => return Some((&text[..at], text[at..].trim_start())),
+            _ => {}
+        }
+        previous = character;
+    }
+    (!quoted).then_some((text, ""))
+}
+
+/// The algorithm that a public key names. Returns `None` if the key is damaged. A key is a sequence
+/// of strings, each after its length (RFC 4253, 6.6), and the first one is the algorithm.
+pub(super) fn algorithm_of(key: &str) -> Option<String> {
+    let bytes = STANDARD.decode(key).ok()?;
+    let mut rest = &bytes[..];
+    let mut strings = Vec::new();
+    while !rest.is_empty() {
+        let (length, after) = rest.split_first_chunk()?;
+        let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
+        let (string, after) = after.split_at_checked(length)?;
+        strings.push(string);
+        rest = after;
+    }
+    let [name, _, ..] = strings[..] else { return None };
+    let is_name = !name.is_empty() && name.iter().all(u8::is_ascii_graphic);
+    is_name.then(|| String::from_utf8_lossy(name).into_owned())
+}
+
+/// Plans a file in which `wanted` is the only line with `key`. Without `wanted`, no such line stays.
+pub(super) fn plan(old: &[u8], key: &str, wanted: Option<&str>) -> Option<Edit> {
+    let mut content = Vec::with_capacity(old.len());
+    let mut missing = wanted;
+    for line in old.split_inclusive(|byte| *byte == b'\n') {
+        let text = String::from_utf8_lossy(line);
+        match KeyLine::parse(&text).filter(|found| found.key == key) {
+            None => content.extend(line),
+            Some(found) => match missing.take() {
+                Some(wanted) if found.text() == wanted => content.extend(line),
+                Some(wanted) => content.extend([wanted.as_bytes(), line_end::of(old)].concat()),
+                None => {}
+            },
+        }
+    }
+    let step = match (missing, wanted) {
+        (Some(line), _) => {
+            content.extend([line_end::missing(old), line.as_bytes(), line_end::of(old)].concat());
+            "key added"
+        }
+        (None, Some(_)) => "key updated",
+        (None, None) => "key removed",
+    };
+    (content != old).then_some(Edit { content, step })
+}

@@ -1,0 +1,239 @@
+//! The kind `ssh:authorized_key`: lets one public key log in as a user. The resource edits only the
+//! lines with this key.
+
+mod key;
+mod location;
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use key::KeyLine;
+use location::KeyFile;
+use nix::unistd::{Uid, User};
+
+use super::atomic_write::blocking;
+use super::confine::ConfinedPath;
+use super::fields::{Reader, text};
+use super::obstacle::OTHER_WRITER;
+use super::{
+    Aspect, Context, FieldDef, FieldError, Hints, Kind, Name, Outcome, Power, Relations, Resource,
+    Watch, edit, needs_root,
+};
+use crate::ident::ResourceId;
+use crate::spec::Fields;
+
+const USERS: &str = "/etc/passwd";
+
+/// The usual place of the keys in a home directory.
+const KEYS: &str = ".ssh/authorized_keys";
+
+const FIELDS: &[FieldDef] = &[
+    FieldDef::text("user", "the name of the user who may log in with the key"),
+    FieldDef::text("content", "the whole line, as in a `.pub` file; it may start with options"),
+    FieldDef::text("state", "`exists` (the default) or `absent`, which removes the key"),
+    FieldDef::text("key", "the public key in base64, instead of `content`"),
+    FieldDef::text("type", "the type of `key`, such as `ssh-ed25519`; default: the key's own type"),
+    FieldDef::text("comment", "the text after `key`"),
+    FieldDef::list("options", "the options before the key, such as `restrict`"),
+    FieldDef::text(
+        "file",
+        "absolute path of the file; default: `.ssh/authorized_keys` in the home",
+    ),
+    FieldDef::flag("mkdir", "creates missing directories in the user's home; default: true"),
+];
+
+/// The kind `ssh:authorized_key`.
+pub(super) static KIND: Kind = Kind {
+    places: &["user", "file"],
+    sealable: &["content", "key"],
+    power: Power::Powerful,
+    inverse: super::fields::with_state_absent,
+    subject,
+    managed_object,
+    aspects,
+    flapping_cause: |_| Some(OTHER_WRITER),
+    ..Kind::new("ssh:authorized_key", FIELDS, build)
+};
+
+fn subject(_: &ResourceId, fields: &Fields) -> Option<String> {
+    let (key, _) = read_line(&mut Reader::new(fields))?;
+    Some(format!("{} {key}", text(fields, "user")?))
+}
+
+fn managed_object(_: &ResourceId, fields: &Fields) -> Option<String> {
+    let by_user = || Some(format!("the SSH keys of {}", text(fields, "user")?));
+    text(fields, "file").map(super::file::clean).or_else(by_user)
+}
+
+fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
+    let mut reader = Reader::new(fields);
+    let present = reader.present();
+    let entry = |(key, line)| Aspect::Entry(key, Some(line).filter(|_| present));
+    read_line(&mut reader).map(entry).into_iter().collect()
+}
+
+fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+    let mut reader = Reader::new(fields);
+    let user = reader.owned("user").unwrap_or_default();
+    if user.is_empty() || user.contains(|c: char| c == '/' || c == ':' || c.is_control()) {
+        let message = "`user` is missing or is not the name of a user".to_owned();
+        reader.refuse("user", message, "name the user who may log in with the key");
+    }
+    let (key, line) = read_line(&mut reader).unwrap_or_default();
+    let wanted = Wanted {
+        user,
+        key,
+        line: Some(line).filter(|_| reader.present()),
+        file: reader.absolute("file"),
+        mkdir: reader.flag_or("mkdir", true),
+    };
+    reader.done(Arc::new(AuthorizedKey { wanted, watched: Mutex::default() }) as Arc<dyn Resource>)
+}
+
+/// Returns the key in base64 and its whole line, or records a mistake.
+fn read_line(reader: &mut Reader<'_>) -> Option<(String, String)> {
+    let options = reader.list("options").unwrap_or_default().join(",");
+    let is_word = key::word(&options).is_some_and(|(word, _)| word == options);
+    if !is_word || options.starts_with('#') || options.contains(char::is_control) {
+        let message = "an option has a line break, an open quote or an unquoted space".to_owned();
+        reader.refuse("options", message, "put its value in double quotes: `command=\"ls -l\"`");
+    }
+    reader.need(&["type", "comment"], "key");
+    let algorithm = reader.text("key").and_then(|key| key::algorithm_of(key.trim()));
+    let (field, line) = match (reader.text("content"), reader.text("key")) {
+        (Some(content), None) => ("content", KeyLine::parse(content)),
+        (None, Some(key)) => {
+            let comment = reader.text("comment").unwrap_or_default().trim();
+            let line = |algorithm| KeyLine { options: "", algorithm, key: key.trim(), comment };
+            ("key", algorithm.as_deref().map(line))
+        }
+        _ => {
+            let message = "the resource needs either `content` or `key`".to_owned();
+            reader.refuse("content", message, "set `content` to the line of the `.pub` file");
+            return None;
+        }
+    };
+    let Some(mut line) = line else {
+        let message = format!("`{field}` is not a complete public key");
+        reader.refuse(field, message, "set `content` to the whole line of the `.pub` file");
+        return None;
+    };
+    if reader.text("type").is_some_and(|given| given != line.algorithm) {
+        let message = format!("the key has the type `{}`", line.algorithm);
+        reader.refuse("type", message, "correct `type`, or remove it");
+    }
+    if line.options.is_empty() {
+        line.options = &options;
+    } else if !options.is_empty() {
+        let message = "`content` already starts with options".to_owned();
+        reader.refuse("options", message, "write all options in one place");
+    }
+    if reader.text("content").unwrap_or(line.comment).trim().contains(['\n', '\r', '\0']) {
+        let field = if field == "key" { "comment" } else { field };
+        let message = format!("`{field}` has more than one line");
+        reader.refuse(field, message, "declare one resource for each key");
+    }
+    Some((line.key.to_owned(), line.text()))
+}
+
+#[derive(Clone, Debug)]
+struct Wanted {
+    user: String,
+    key: String,
+    /// `None` if the key must be absent.
+    line: Option<String>,
+    file: Option<PathBuf>,
+    mkdir: bool,
+}
+
+impl Wanted {
+    fn converge(&self, cx: &Context) -> Result<Outcome, String> {
+        let name = &self.user;
+        let user = User::from_name(name)
+            .map_err(|error| format!("cannot look up the user `{name}`: {error}; try again"))?;
+        let missing =
+            format!("the user `{name}` does not exist; create it, or name another `user`");
+        match (user, &self.line, &self.file) {
+            (Some(user), ..) => self.converge_for(&user, cx),
+            (None, None, None) => Ok(Outcome::Unchanged),
+            // A later user of this name must not inherit the key.
+            (None, None, Some(path)) => {
+                let at = ConfinedPath { path, within: cx.within.as_deref() };
+                edit::file(&at, cx.apply, |old| Ok(key::plan(old, &self.key, None)))
+            }
+            (None, Some(_), _) if cx.apply => Err(missing),
+            (None, Some(_), _) => Ok(Outcome::NotYet(missing)),
+        }
+    }
+
+    fn converge_for(&self, user: &User, cx: &Context) -> Result<Outcome, String> {
+        let path = self.file.clone().unwrap_or_else(|| user.dir.join(KEYS));
+        let at = ConfinedPath { path: &path, within: cx.within.as_deref() };
+        let file = KeyFile { at, user, mkdir: self.mkdir };
+        // Only root can even read the keys of another user.
+        if cx.apply && user.uid != Uid::effective() {
+            needs_root("manage the SSH keys of another user")?;
+        }
+        edit::file(&file, cx.apply, |old| Ok(key::plan(old, &self.key, self.line.as_deref())))
+    }
+
+    /// The file to watch. This runs on the agent's loop, so it asks no directory service.
+    fn likely_path(&self) -> PathBuf {
+        self.file.clone().unwrap_or_else(|| {
+            let users = std::fs::read(USERS).unwrap_or_default();
+            let users = String::from_utf8_lossy(&users);
+            let entry = users.lines().find(|line| line.split(':').next() == Some(&self.user));
+            let home = entry.and_then(|line| line.split(':').nth(5));
+            let home = home.filter(|home| home.starts_with('/'));
+            let home = home.map_or_else(|| format!("/home/{}", self.user), str::to_owned);
+            super::file::clean(&format!("{home}/{KEYS}")).into()
+        })
+    }
+}
+
+#[derive(Debug)]
+struct AuthorizedKey {
+    wanted: Wanted,
+    /// The file that [`Resource::watches`] has named last.
+    watched: Mutex<PathBuf>,
+}
+
+impl AuthorizedKey {
+    fn watched(&self) -> MutexGuard<'_, PathBuf> {
+        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[async_trait]
+impl Resource for AuthorizedKey {
+    fn watches(&self) -> Vec<Watch> {
+        let path = self.wanted.likely_path();
+        self.watched().clone_from(&path);
+        [&path, Path::new(USERS)]
+            .map(|path| Watch::Path { path: path.into(), children: false })
+            .into()
+    }
+
+    fn watches_are_stale(&self) -> bool {
+        *self.watched() != self.wanted.likely_path()
+    }
+
+    fn hints(&self) -> Hints {
+        Hints { path: self.wanted.file.clone(), directory: false }
+    }
+
+    fn relations(&self) -> Option<Relations> {
+        let needs = vec![Name::User(self.wanted.user.clone())];
+        Some(Relations { needs, absent: self.wanted.line.is_none(), ..Relations::default() })
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        let wanted = self.wanted.clone();
+        let cx = cx.clone();
+        blocking(move || wanted.converge(&cx)).await
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,199 @@
+//! Edits a part of a file that other resources and programs may edit too.
+//!
+//! An edit does not follow a symbolic link at the end of the path. Just before it replaces the
+//! file, it reads the file again. If another program has changed the file in the meantime, the edit
+//! starts over.
+
+use std::collections::BTreeMap;
+use std::fs::{File, Metadata};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use super::Outcome;
+use super::atomic_write::{NewFile, explain, open_in, reason, replace_in, unlinked};
+use super::confine::ConfinedPath;
+use super::directory::OpenDirectory;
+
+/// The maximum file size, in bytes. Two copies of the content are held in memory.
+const FILE_MAX: u64 = 16 << 20;
+
+/// The maximum number of attempts to edit the file.
+const TRIES: usize = 5;
+
+/// A planned change of a file.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Edit {
+    /// The whole new content.
+    pub(super) content: Vec<u8>,
+    /// The change in words, such as `line added`.
+    pub(super) step: &'static str,
+}
+
+/// The result of planning: `None` if no change is needed. The error says what is wrong with the
+/// content, and follows the words `cannot edit PATH: `.
+pub(super) type Plan = Result<Option<Edit>, String>;
+
+/// Says how to reach a file, and how to create it.
+pub(super) trait Location {
+    /// The absolute path of the file.
+    fn path(&self) -> &Path;
+
+    /// Opens the directory of the file. `writing` is set if the file is about to be written.
+    fn open_directory(&self, writing: bool) -> io::Result<OpenDirectory<'_>>;
+
+    /// The mode and owner of the file if it has to be created.
+    fn new_file(&self) -> NewFile {
+        NewFile { mode: 0o644, owner: None }
+    }
+
+    /// Fails if the existing file must not be edited.
+    fn check(&self, _found: &Metadata) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+impl Location for ConfinedPath<'_> {
+    fn path(&self) -> &Path {
+        self.path
+    }
+
+    fn open_directory(&self, _writing: bool) -> io::Result<OpenDirectory<'_>> {
+        OpenDirectory::to(*self)
+    }
+}
+
+/// Changes a file as `plan` says, unless this is a dry run. `plan` gets the content of the file,
+/// which is empty if the file is missing. This function blocks.
+pub(super) fn file(
+    at: &impl Location,
+    apply: bool,
+    plan: impl Fn(&[u8]) -> Plan,
+) -> Result<Outcome, String> {
+    let path = at.path();
+    let lock = lock_of(path);
+    let _editing = lock.lock().unwrap_or_else(PoisonError::into_inner);
+    for _ in 0..TRIES {
+        let old = read(at)?;
+        let planned = plan(old.as_ref().map_or(&[], |old| &old.bytes));
+        let planned = planned.map_err(|why| format!("cannot edit {}: {why}", path.display()))?;
+        let Some(Edit { content, step }) = planned else { return Ok(Outcome::Unchanged) };
+        let words = step.to_owned() + unlinked(old.as_ref().map_or(1, |old| old.found.nlink()));
+        if !apply {
+            return Ok(Outcome::WouldChange(words));
+        }
+        let mut raced = false;
+        // Another program may have changed the file since it was read. Read the file again as late
+        // as possible, after the slow sync of the new content to disk.
+        let unchanged = || {
+            raced = read(at).map_err(io::Error::other)? != old;
+            if raced { Err(io::Error::other("changed by others")) } else { Ok(()) }
+        };
+        let written = at.open_directory(true).and_then(|directory| {
+            let old = old.as_ref().map(|old| &old.file);
+            replace_in(&directory, old, at.new_file(), |file| file.write_all(&content), unchanged)
+        });
+        match written {
+            Ok(()) => return Ok(Outcome::Changed(words)),
+            Err(_) if raced => {}
+            Err(error) => return Err(explain(path, &error)),
+        }
+    }
+    let path = path.display();
+    Err(format!(
+        "another program changed {path} {TRIES} times during this run; check which \
+         programs write to it"
+    ))
+}
+
+/// An open file and its content. Two snapshots differ if the file was replaced or rewritten between
+/// them.
+struct Snapshot {
+    file: File,
+    found: Metadata,
+    bytes: Vec<u8>,
+}
+
+impl PartialEq for Snapshot {
+    fn eq(&self, other: &Self) -> bool {
+        stamp(&self.found) == stamp(&other.found) && self.bytes == other.bytes
+    }
+}
+
+/// The metadata that changes when a file is replaced or rewritten.
+pub(super) fn stamp(found: &Metadata) -> (u64, u64, u64, u64, i64, i64) {
+    (found.dev(), found.ino(), found.nlink(), found.size(), found.mtime(), found.mtime_nsec())
+}
+
+/// Reads the file. Returns `None` if the file does not exist.
+fn read(at: &impl Location) -> Result<Option<Snapshot>, String> {
+    let Some(file) = open_in(at.open_directory(false), at.path())? else { return Ok(None) };
+    let path = at.path().display();
+    let found = file.metadata();
+    let found = found.map_err(|error| format!("cannot access {path}: {}", reason(&error)))?;
+    at.check(&found)?;
+    let mut bytes = Vec::new();
+    let read = (&file).take(FILE_MAX + 1).read_to_end(&mut bytes);
+    read.map_err(|error| format!("cannot read {path}: {}", reason(&error)))?;
+    if bytes.len() as u64 > FILE_MAX {
+        return Err(format!("{path} is larger than {FILE_MAX} bytes; edit it with an `exec`"));
+    }
+    Ok(Some(Snapshot { file, found, bytes }))
+}
+
+/// Returns the lock that lets only one resource at a time edit this file. Without it, resources
+/// that run in parallel would overwrite each other's edits.
+fn lock_of(path: &Path) -> Arc<Mutex<()>> {
+    static LOCKS: Mutex<BTreeMap<PathBuf, Weak<Mutex<()>>>> = Mutex::new(BTreeMap::new());
+    let mut locks = LOCKS.lock().unwrap_or_else(PoisonError::into_inner);
+    locks.retain(|_, lock| lock.strong_count() > 0);
+    let lock = locks.get(path).and_then(Weak::upgrade).unwrap_or_default();
+    locks.insert(path.to_owned(), Arc::downgrade(&lock));
+    lock
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn rewritten_or_replaced_file_counts_as_another() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("f");
+        let other = dir.path().join("g");
+        let time = |path: &Path, seconds| {
+            let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+            File::options().write(true).open(path).unwrap().set_modified(time).unwrap();
+        };
+        fs::write(&path, "x").unwrap();
+        fs::write(&other, "x").unwrap();
+        time(&path, 1);
+        let at = ConfinedPath::from(&path);
+        let before = read(&at).unwrap();
+        assert!(read(&at).unwrap() == before);
+        time(&path, 2);
+        assert!(read(&at).unwrap() != before);
+        time(&other, 1);
+        fs::rename(&other, &path).unwrap();
+        assert!(read(&at).unwrap() != before);
+    }
+
+    #[test]
+    fn edit_starts_over_after_a_concurrent_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("f");
+        let first = Cell::new(true);
+        let outcome = file(&ConfinedPath::from(&path), true, |old| {
+            if first.replace(false) {
+                fs::write(&path, "theirs\n").unwrap();
+            }
+            Ok(Some(Edit { content: [old, b"ours\n"].concat(), step: "line added" }))
+        });
+        assert_eq!(outcome, Ok(Outcome::Changed("line added".to_owned())));
+        assert_eq!(fs::read_to_string(&path).unwrap(), "theirs\nours\n");
+    }
+}

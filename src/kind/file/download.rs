@@ -1,0 +1,308 @@
+//! Downloads the content of a file from `url`, and checks it against `sha256`.
+//!
+//! A URL can hold secrets in its user name, path and query. So messages show only its server.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sha2::{Digest, Sha256};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use ureq::http::Uri;
+use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::{Agent, Error, Proxy};
+
+use super::job::os_reason;
+use super::root::go_on;
+use crate::kind::FieldError;
+use crate::kind::fields::{mistake, text};
+use crate::spec::Fields;
+
+/// The number of bytes that are read at a time.
+const CHUNK: usize = 64 << 10;
+
+/// The number of chunks that may wait for the disk.
+const QUEUE: usize = 4;
+
+/// How long a server may stay silent.
+const PATIENCE: Option<Duration> = Some(Duration::from_secs(60));
+
+/// The values of `url` and `sha256`.
+#[derive(Clone, PartialEq, Eq)]
+pub(in crate::kind) struct Download {
+    url: Uri,
+    /// The digest in lower-case hexadecimal digits.
+    sha256: String,
+}
+
+impl fmt::Debug for Download {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Download({})", self.server())
+    }
+}
+
+impl Download {
+    /// Reads both fields, and records their mistakes.
+    pub(super) fn read(fields: &Fields, errors: &mut Vec<FieldError>) -> Option<Self> {
+        let url = text(fields, "url").and_then(parse_url);
+        if url.is_none() {
+            let message = "`url` is missing or is not an HTTP or HTTPS URL".to_owned();
+            let help = "write `https://HOST/PATH`, and encode special characters, as in `%20`";
+            errors.push(mistake("url", message, help));
+        }
+        let sha256 = text(fields, "sha256").and_then(parse_digest);
+        if sha256.is_none() {
+            let message = "a download needs a `sha256` of 64 hexadecimal digits".to_owned();
+            errors.push(mistake("sha256", message, "use the output of `sha256sum FILE`"));
+        }
+        Some(Download { url: url?, sha256: sha256? })
+    }
+
+    fn server(&self) -> String {
+        let port = self.url.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
+        format!("{}{port}", self.url.host().unwrap_or_default())
+    }
+
+    /// Whether the file has the wanted digest.
+    pub(super) fn is_in(&self, mut file: File, cancel: &CancellationToken) -> io::Result<bool> {
+        let mut hasher = Sha256::new();
+        let mut buffer = vec![0; CHUNK];
+        loop {
+            go_on(cancel)?;
+            match file.read(&mut buffer)? {
+                0 => return Ok(hex(hasher) == self.sha256),
+                length => hasher.update(&buffer[..length]),
+            }
+        }
+    }
+
+    /// Writes the download to `file`, and fails unless it has the wanted digest. Call this on the
+    /// runtime's pool for blocking work.
+    pub(super) fn write_to(&self, file: &mut File, cancel: &CancellationToken) -> io::Result<()> {
+        // A read from the network cannot be interrupted. So it has its own thread, which ends when
+        // it finds the queue closed.
+        let (queue, mut chunks) = mpsc::channel(QUEUE);
+        let url = self.url.clone();
+        let reader = std::thread::Builder::new().name("download".to_owned());
+        reader.spawn(move || {
+            if let Err(error) = fetch(&url, |chunk| queue.blocking_send(Ok(chunk)).is_ok()) {
+                drop(queue.blocking_send(Err(error)));
+            }
+        })?;
+        let server = self.server();
+        let mut hasher = Sha256::new();
+        while let Some(Some(chunk)) =
+            Handle::current().block_on(cancel.run_until_cancelled(chunks.recv()))
+        {
+            let chunk = chunk.map_err(|error| {
+                io::Error::other(format!("the download from {server} failed: {}", explain(&error)))
+            })?;
+            hasher.update(&chunk);
+            file.write_all(&chunk)?;
+        }
+        go_on(cancel)?;
+        let found = hex(hasher);
+        if found != self.sha256 {
+            return Err(io::Error::other(format!(
+                "the download from {server} has the digest {found}; check `url` and `sha256`"
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn parse_url(text: &str) -> Option<Uri> {
+    let url: Uri = text.trim().parse().ok()?;
+    let host = url.host().filter(|host| !host.is_empty())?;
+    // A password with a slash ends the authority early, and then looks like a port.
+    let has_bad_port = url.port_u16().is_none() && !url.authority()?.as_str().ends_with(host);
+    (matches!(url.scheme_str(), Some("http" | "https")) && !has_bad_port).then_some(url)
+}
+
+/// Accepts upper case, the prefix `sha256:`, and a whole line of `sha256sum`.
+pub(super) fn parse_digest(text: &str) -> Option<String> {
+    let word = text.split_whitespace().next()?.to_ascii_lowercase();
+    let digits = word.strip_prefix("sha256:").unwrap_or(&word);
+    (digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        .then(|| digits.to_owned())
+}
+
+fn hex(hasher: Sha256) -> String {
+    hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Passes the body to `take` in chunks, until `take` returns false.
+fn fetch(url: &Uri, take: impl Fn(Vec<u8>) -> bool) -> Result<(), Error> {
+    let mut body = client(url).get(url).call()?.into_body().into_reader();
+    loop {
+        let mut chunk = vec![0; CHUNK];
+        let length = body.read(&mut chunk)?;
+        chunk.truncate(length);
+        if length == 0 || !take(chunk) {
+            return Ok(());
+        }
+    }
+}
+
+/// A client that trusts the machine's certificate authorities.
+fn client(url: &Uri) -> Agent {
+    let roots = rustls_native_certs::load_native_certs().certs;
+    let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
+    let provider = Arc::new(tokio_rustls::rustls::crypto::ring::default_provider());
+    let tls = TlsConfig::builder()
+        .root_certs(RootCerts::new_with_certs(&roots))
+        .unversioned_rustls_crypto_provider(provider);
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    Agent::config_builder()
+        .tls_config(tls.build())
+        .proxy(Proxy::try_from_env().filter(|_| !is_local))
+        .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
+        .timeout_connect(PATIENCE)
+        .timeout_per_read(PATIENCE)
+        .timeout_per_write(PATIENCE)
+        .build()
+        .new_agent()
+}
+
+/// The cause and the next step. The library's own texts may quote the URL.
+fn explain(error: &Error) -> String {
+    let certificate = |error: &dyn fmt::Display| {
+        format!("{error}; check the server's certificate and the package ca-certificates")
+    };
+    match error {
+        Error::StatusCode(code) => format!("the server answered with status {code}; check `url`"),
+        Error::HostNotFound => "the name of the server is unknown; check `url`".to_owned(),
+        Error::Timeout(_) => "the server does not answer; try again".to_owned(),
+        Error::Rustls(error) => certificate(error),
+        Error::Io(error)
+            if error.get_ref().is_some_and(|inner| inner.is::<tokio_rustls::rustls::Error>()) =>
+        {
+            certificate(error)
+        }
+        Error::Io(error) => format!("{}; check `url` and the network", os_reason(error)),
+        Error::ConnectionFailed => "cannot connect; check `url` and the network".to_owned(),
+        Error::TooManyRedirects | Error::RedirectFailed | Error::BadUri(_) => {
+            "the server's redirects lead nowhere; check `url`".to_owned()
+        }
+        Error::InvalidProxyUrl | Error::ConnectProxyFailed(_) => {
+            "the proxy does not connect; check `https_proxy` and `no_proxy`".to_owned()
+        }
+        _ => "the answer is not valid HTTP; check `url`".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::io::{BufRead, BufReader};
+    use std::net::{TcpListener, TcpStream};
+    use std::path::Path;
+
+    use super::*;
+    use crate::kind::test_run::{build, changed, context, would_change};
+    use crate::kind::{Context, Outcome, Resource};
+
+    /// The digest of `hello`.
+    const HELLO: &str = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
+
+    /// Starts a server that gives these answers, one for each connection. Returns its address and
+    /// the answered connections, which stay open.
+    fn server(answers: &'static [&str]) -> (String, mpsc::UnboundedReceiver<TcpStream>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let (answered, connections) = mpsc::unbounded_channel();
+        std::thread::spawn(move || {
+            for (answer, stream) in answers.iter().zip(listener.incoming()) {
+                let mut stream = stream.unwrap();
+                BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+                answered.send(stream.try_clone().unwrap()).unwrap();
+                stream.write_all(format!("HTTP/1.1 {answer}").as_bytes()).unwrap();
+            }
+        });
+        (address, connections)
+    }
+
+    fn file(path: &Path, address: &str) -> Arc<dyn Resource> {
+        let url = format!("http://ann:secret@{address}/secret?token=secret");
+        let digest = format!("{}  hello.txt\n", HELLO.to_uppercase());
+        build("file", path.to_str().unwrap(), &[("url", &url), ("sha256", &digest)]).unwrap()
+    }
+
+    #[tokio::test]
+    async fn case_24_file_with_the_right_digest_is_not_downloaded() {
+        const OK: &str = "200 OK\r\nContent-Length: 5\r\n\r\nhello";
+        const MOVED: &str = "302 Found\r\nLocation: /b\r\nConnection: close\r\n\
+            Content-Length: 0\r\n\r\n";
+        let (address, requests) = server(&[OK, MOVED, OK]);
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("f");
+        let dry = Context { apply: false, ..context() };
+        assert_eq!(would_change(file(&path, &address).run(&dry).await), "created");
+        assert_eq!(requests.len(), 0);
+        assert_eq!(changed(file(&path, &address).run(&context()).await), "created");
+        assert_eq!(file(&path, &address).run(&context()).await, Ok(Outcome::Unchanged));
+        assert_eq!(requests.len(), 1);
+        fs::write(&path, "jello").unwrap();
+        assert_eq!(changed(file(&path, &address).run(&context()).await), "content written");
+        assert_eq!(fs::read_to_string(&path).unwrap(), "hello");
+    }
+
+    #[tokio::test]
+    async fn failed_download_keeps_the_file_and_hides_the_url() {
+        let (address, _requests) = server(&[
+            "200 OK\r\nContent-Length: 5\r\n\r\njello",
+            "404 Not Found\r\nContent-Length: 5\r\n\r\nhello",
+            "secret\r\n\r\n",
+        ]);
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("f");
+        fs::write(&path, "old").unwrap();
+        for cause in ["has the digest 187c9bce", "with status 404", "is not valid HTTP"] {
+            let error = file(&path, &address).run(&context()).await.unwrap_err();
+            assert!(error.contains(cause) && !error.contains("secret"), "{error}");
+            assert_eq!(fs::read_to_string(&path).unwrap(), "old");
+            assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+        }
+    }
+
+    #[tokio::test]
+    async fn stalled_download_ends_when_it_is_cancelled() {
+        let (address, mut requests) = server(&["200 OK\r\nContent-Length: 5\r\n\r\nhe"]);
+        let dir = tempfile::tempdir().unwrap();
+        let file = file(&dir.path().join("f"), &address);
+        let cx = context();
+        let cancel = async {
+            let connection = requests.recv().await;
+            cx.cancel.cancel();
+            connection
+        };
+        let (result, _connection) = tokio::join!(file.run(&cx), cancel);
+        assert!(result.as_ref().is_err_and(|error| error.contains("cancelled")), "{result:?}");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn every_mistake_is_reported_without_the_url() {
+        let url = ("url", "https://example.org/secret");
+        for (name, fields, wrong) in [
+            ("/f", &[url][..], "sha256"),
+            ("/f", &[url, ("sha256", "abc")], "sha256"),
+            ("/f", &[("sha256", HELLO)], "url"),
+            ("/f", &[("url", "ftp://secret/f"), ("sha256", HELLO)], "url"),
+            ("/f", &[("url", "http://ann:secret/x@host/"), ("sha256", HELLO)], "url"),
+            ("/f", &[url, ("sha256", HELLO), ("content", "")], "url"),
+            ("/f", &[url, ("sha256", HELLO), ("state", "absent")], "url"),
+            ("/f/", &[url, ("sha256", HELLO)], "url"),
+        ] {
+            let errors = build("file", name, fields).unwrap_err();
+            assert_eq!(errors.iter().filter_map(|error| error.field).collect::<Vec<_>>(), [wrong]);
+            assert!(!format!("{errors:?}").contains("secret"), "{errors:?}");
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! The kind `hostname`: sets the name of the machine in the kernel and in its files. It needs no
+//! systemd.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+
+use async_trait::async_trait;
+use nix::unistd::{gethostname, sethostname};
+
+use super::atomic_write::blocking;
+use super::confine::ConfinedPath;
+use super::edit::{self, Edit, Plan};
+use super::fields::Reader;
+use super::kernel_file::Changes;
+use super::setting::ini;
+use super::{
+    Aspect, Context, FieldDef, FieldError, Kind, Outcome, Power, Resource, Source, Watch,
+    needs_root,
+};
+use crate::ident::{HostName, ResourceId};
+use crate::spec::Fields;
+
+const STATIC_FILE: &str = "/etc/hostname";
+const PRETTY_FILE: &str = "/etc/machine-info";
+
+/// The kernel's limit, in bytes.
+const NAME_MAX: usize = 64;
+
+const FIELDS: &[FieldDef] = &[
+    FieldDef::text("hostname", "the name of the machine; default: the resource's name"),
+    FieldDef::text(
+        "static_hostname",
+        "the name in `/etc/hostname`; default: `hostname`; an empty text leaves it alone",
+    ),
+    FieldDef::text(
+        "transient_hostname",
+        "the name in the running kernel; default: `hostname`; an empty text leaves it alone",
+    ),
+    FieldDef::text("pretty_hostname", "a free text for people, kept in `/etc/machine-info`"),
+];
+
+/// The kind `hostname`.
+pub(super) static KIND: Kind = Kind {
+    power: Power::Powerful,
+    subject: |_, _| Some(String::new()),
+    managed_object: |_, _| Some("the name of the machine".to_owned()),
+    aspects,
+    flapping_cause: |_| Some("another program, such as a DHCP client, also sets the name"),
+    ..Kind::new("hostname", FIELDS, build)
+};
+
+static AGENT_HAS_MACHINE_NAME: AtomicBool = AtomicBool::new(false);
+
+/// Records that the agent has taken its own name from the machine, and not from `--hostname`.
+pub(crate) fn note_agent_has_machine_name() {
+    AGENT_HAS_MACHINE_NAME.store(true, Ordering::Relaxed);
+}
+
+fn aspects(id: &ResourceId, fields: &Fields) -> Vec<Aspect> {
+    let names = Names::read(&mut Reader::new(fields), id);
+    let all = [("static", names.stored), ("transient", names.running), ("pretty", names.pretty)];
+    let managed = all.into_iter().filter(|(_, name)| name.is_some());
+    managed.map(|(which, name)| Aspect::Entry(which.to_owned(), name)).collect()
+}
+
+fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+    let mut reader = Reader::new(fields);
+    let names = Names::read(&mut reader, id);
+    reader.done(Arc::new(names) as Arc<dyn Resource>)
+}
+
+/// The wanted names. A name that is `None` is left alone.
+#[derive(Clone, Debug)]
+struct Names {
+    stored: Option<String>,
+    running: Option<String>,
+    pretty: Option<String>,
+}
+
+impl Names {
+    fn read(reader: &mut Reader<'_>, id: &ResourceId) -> Self {
+        let common = reader.text("hostname").unwrap_or(id.name());
+        let mut checked = Vec::new();
+        let mut name = |field| {
+            let (field, name) =
+                reader.raw(field).map_or(("hostname", common.into()), |n| (field, n));
+            let name = Some(name.trim().to_owned()).filter(|name| !name.is_empty())?;
+            if !is_valid(&name) && !checked.contains(&field) {
+                let help = "use at most 64 letters, digits, dots and dashes";
+                reader.refuse(field, format!("{name:?} is not a valid host name"), help);
+            }
+            checked.push(field);
+            Some(name)
+        };
+        let stored = name("static_hostname");
+        let running = name("transient_hostname");
+        let pretty = reader.text("pretty_hostname").map(|name| name.trim().to_owned());
+        if pretty.as_ref().is_some_and(|name| name.contains(char::is_control)) {
+            let message = "`pretty_hostname` contains a control character".to_owned();
+            reader.refuse("pretty_hostname", message, "write one line of text");
+        }
+        Names { stored, running, pretty }
+    }
+
+    /// Fails if the agent would come back under another name, and so as another host.
+    fn check_agent_keeps(&self, host: &HostName) -> Result<(), String> {
+        let mut names = self.running.iter().chain(&self.stored);
+        let Some(name) = names.find(|name| *name != host.as_str()) else { return Ok(()) };
+        Err(format!(
+            "the agent would be the host {name} instead of {host} after its next start; start it \
+             with `--hostname {host}`, or set `QUORATE_HOSTNAME={host}` in /etc/default/quorate"
+        ))
+    }
+
+    fn converge(&self, cx: &Context, apply: bool) -> Result<Outcome, String> {
+        let at = |path| ConfinedPath { path: Path::new(path), within: cx.within.as_deref() };
+        let mut steps = Vec::new();
+        if let Some(name) = &self.running
+            && !gethostname().is_ok_and(|now| now == name.as_str())
+        {
+            if apply {
+                sethostname(name).map_err(|error| {
+                    let reason = error.desc().to_lowercase();
+                    format!("cannot set the host name: {reason}; give the agent CAP_SYS_ADMIN")
+                })?;
+            }
+            steps.push(format!("name set to {name}"));
+        }
+        if let Some(name) = &self.stored {
+            let outcome = edit::file(&at(STATIC_FILE), apply, |old| Ok(plan_static(old, name)))?;
+            steps.extend(outcome.status_text());
+        }
+        if let Some(name) = &self.pretty {
+            let outcome = edit::file(&at(PRETTY_FILE), apply, |old| plan_pretty(old, name))?;
+            steps.extend(outcome.status_text());
+        }
+        Ok(Outcome::of_steps(&steps, apply))
+    }
+}
+
+fn is_valid(name: &str) -> bool {
+    let is_label = |label: &str| {
+        label.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && !label.ends_with('-')
+            && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+    };
+    name.len() <= NAME_MAX && name.split('.').all(is_label)
+}
+
+/// Plans `/etc/hostname`. Its comments stay.
+fn plan_static(old: &[u8], name: &str) -> Option<Edit> {
+    let lines = old.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let (mut kept, names): (Vec<_>, Vec<_>) =
+        lines.filter(|line| !line.is_empty()).partition(|line| line.starts_with(b"#"));
+    kept.extend([name.as_bytes(), b""]);
+    let edit = Edit { content: kept.join(&b'\n'), step: "static name written" };
+    (names != [name.as_bytes()]).then_some(edit)
+}
+
+/// Plans `/etc/machine-info`, which has the syntax of a shell.
+fn plan_pretty(old: &[u8], name: &str) -> Plan {
+    let escape = |text: String, special| text.replace(special, &format!("\\{special}"));
+    let escaped = ['\\', '"', '$', '`'].into_iter().fold(name.to_owned(), escape);
+    let planned = ini::plan(old, None, "PRETTY_HOSTNAME", Some(&format!("\"{escaped}\"")))?;
+    Ok(planned.map(|edit| Edit { step: "pretty name written", ..edit }))
+}
+
+#[async_trait]
+impl Resource for Names {
+    fn watches(&self) -> Vec<Watch> {
+        static KERNEL: LazyLock<Arc<dyn Source>> =
+            LazyLock::new(|| Arc::new(Changes("/proc/sys/kernel/hostname")));
+        let file = |path| Watch::Path { path: Path::new(path).into(), children: false };
+        let watches = [
+            self.running.as_ref().map(|_| Watch::Source(KERNEL.clone())),
+            self.stored.as_ref().map(|_| file(STATIC_FILE)),
+            self.pretty.as_ref().map(|_| file(PRETTY_FILE)),
+        ];
+        watches.into_iter().flatten().collect()
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        let names = self.clone();
+        let cx = cx.clone();
+        blocking(move || {
+            let planned = names.converge(&cx, false)?;
+            if planned == Outcome::Unchanged {
+                return Ok(planned);
+            }
+            if cx.apply {
+                needs_root("set the host name")?;
+            }
+            if AGENT_HAS_MACHINE_NAME.load(Ordering::Relaxed) {
+                names.check_agent_keeps(&cx.host)?;
+            }
+            if cx.apply { names.converge(&cx, true) } else { Ok(planned) }
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kind::test_run::mistakes;
+    use crate::spec::Value;
+
+    #[test]
+    fn invalid_name_is_reported_once() {
+        for name in ["a b", "-a", "a-", "a..b", "a_b", "a\nb", &"a".repeat(65)] {
+            assert_eq!(mistakes("hostname", name, &[]), ["hostname"], "{name}");
+        }
+        let given = [("hostname", Value::Str("web-1.example.org\n".to_owned()))];
+        assert_eq!(mistakes("hostname", "any text", &given), [""; 0]);
+    }
+
+    #[test]
+    fn files_keep_their_other_lines() {
+        assert_eq!(plan_static(b"# ours\r\n\r\nweb \r\n", "web"), None);
+        assert_eq!(plan_static(b"# ours\nold", "web").unwrap().content, b"# ours\nweb\n");
+        let new = plan_pretty(b"CHASSIS=vm\n", "Ann's \"$\"").unwrap().unwrap().content;
+        assert_eq!(new, b"CHASSIS=vm\nPRETTY_HOSTNAME=\"Ann's \\\"\\$\\\"\"\n");
+    }
+}

@@ -1,0 +1,251 @@
+//! The kind `setting`: manages one value in an INI, JSON or TOML file, and changes no other byte.
+//!
+//! Each format has a module with a pure function that plans the edit. Messages never quote the
+//! value or the file, because both may hold secrets.
+
+pub(super) mod ini;
+mod json;
+mod toml;
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+
+use super::atomic_write::blocking;
+use super::confine::ConfinedPath;
+use super::edit::{self, Edit, Plan};
+use super::fields::{Reader, text};
+use super::file::clean;
+use super::obstacle::OTHER_WRITER;
+use super::{
+    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Resource, Watch, line_end,
+    str_field,
+};
+use crate::ident::ResourceId;
+use crate::spec::Fields;
+
+const FIELDS: &[FieldDef] = &[
+    FieldDef::text("file", "absolute path of the file"),
+    FieldDef::text("key", "the name of the setting; default: the resource's name"),
+    FieldDef::text("value", "the value; a final line break is ignored"),
+    FieldDef::text(
+        "section",
+        "the section of an INI file, or the path to a JSON object or TOML table, such as `a.b`",
+    ),
+    FieldDef::text(
+        "format",
+        "`ini`, `json` or `toml`; default: `json` or `toml` if the file has this suffix, or `ini`",
+    ),
+    FieldDef::text("state", "`exists` (the default) or `absent`, which removes the setting"),
+];
+
+/// The kind `setting`.
+pub(super) static KIND: Kind = Kind {
+    places: &["file"],
+    sealable: &["value"],
+    power: Power::Powerful,
+    inverse: super::fields::with_state_absent,
+    subject: |id, fields| Some(subject(id, fields)),
+    managed_object: |_, fields| text(fields, "file").map(clean),
+    aspects,
+    flapping_cause: |_| Some(OTHER_WRITER),
+    ..Kind::new("setting", FIELDS, build)
+};
+
+const ADDED: &str = "setting added";
+const CHANGED: &str = "value changed";
+const REMOVED: &str = "setting removed";
+
+fn subject(id: &ResourceId, fields: &Fields) -> String {
+    let section = text(fields, "section").map_or("", without_brackets);
+    format!("[{section}] {}", text(fields, "key").unwrap_or(id.name()).trim())
+}
+
+fn aspects(id: &ResourceId, fields: &Fields) -> Vec<Aspect> {
+    let value = str_field(fields, "value").filter(|_| text(fields, "state") != Some("absent"));
+    vec![Aspect::Entry(subject(id, fields), value.map(|value| chomp(value).to_owned()))]
+}
+
+/// Users may write a section as it appears in the file.
+fn without_brackets(section: &str) -> &str {
+    let section = section.trim();
+    section.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(section).trim()
+}
+
+/// Removes the line break that ends the output of a command.
+fn chomp(value: &str) -> &str {
+    &value[..line_end::without(value.as_bytes()).len()]
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Format {
+    Ini,
+    Json,
+    Toml,
+}
+
+/// The place of a setting in its file.
+#[derive(Clone, Debug)]
+enum Address {
+    Ini { section: Option<String>, key: String },
+    Json { objects: Vec<String>, key: String },
+    Toml { tables: Vec<String>, key: String },
+}
+
+fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+    let mut reader = Reader::new(fields);
+    let path = reader.absolute("file").unwrap_or_else(|| {
+        let message = "a `setting` resource needs `file`".to_owned();
+        reader.refuse("file", message, "add the absolute path of the file");
+        PathBuf::new()
+    });
+    let format = read_format(&mut reader, &path);
+    let address = read_address(&mut reader, id, format);
+    let present = reader.present();
+    let value = str_field(fields, "value").map(chomp).filter(|_| present);
+    if present && value.is_none() {
+        let message = "a `setting` resource needs `value`".to_owned();
+        reader.refuse("value", message, "add the value, or write `state: absent`");
+    }
+    if format == Format::Ini && value.is_some_and(|value| value.contains(['\n', '\r', '\0'])) {
+        let message = "`value` contains a line break or a NUL byte".to_owned();
+        reader.refuse("value", message, "write only one line of text");
+    }
+    let setting = Setting { path, address, value: value.map(str::to_owned) };
+    reader.done(Arc::new(setting) as Arc<dyn Resource>)
+}
+
+fn read_format(reader: &mut Reader<'_>, path: &Path) -> Format {
+    let suffix = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    let by_suffix = match suffix.as_str() {
+        "json" => Format::Json,
+        "toml" => Format::Toml,
+        "yaml" | "yml" | "xml" if reader.text("format").is_none() => {
+            let message = format!("a `setting` resource cannot edit a .{suffix} file");
+            reader.refuse("file", message, "manage the whole file with a `file` resource");
+            Format::Ini
+        }
+        _ => Format::Ini,
+    };
+    let formats = [("ini", Format::Ini), ("json", Format::Json), ("toml", Format::Toml)];
+    reader.choice("format", &formats, by_suffix)
+}
+
+fn read_address(reader: &mut Reader<'_>, id: &ResourceId, format: Format) -> Address {
+    let key = reader.text("key").unwrap_or(id.name()).trim();
+    let section = reader.text("section").map(without_brackets).filter(|name| !name.is_empty());
+    let mut parts = |field, path: &str| {
+        toml::parts(path).unwrap_or_else(|| {
+            let message = format!("`{field}` is not a list of names with dots between them");
+            reader.refuse(field, message, "put unusual names in double quotes, as in `a.\"b c\"`");
+            Vec::new()
+        })
+    };
+    match format {
+        Format::Json => {
+            let objects = section.map(|path| parts("section", path)).unwrap_or_default();
+            Address::Json { objects, key: key.to_owned() }
+        }
+        Format::Toml => {
+            let mut tables = section.map(|path| parts("section", path)).unwrap_or_default();
+            tables.extend(parts("key", key));
+            let key = tables.pop().unwrap_or_default();
+            Address::Toml { tables, key }
+        }
+        Format::Ini => {
+            if !ini::is_key(key) {
+                let message = format!("{key:?} cannot be a key in an INI file");
+                reader.refuse("key", message, "set `key` to the name before the `=`");
+            }
+            if section.is_some_and(|name| name.contains(|c: char| c == ']' || c.is_control())) {
+                let message = "`section` contains `]` or a control character".to_owned();
+                reader.refuse("section", message, "write the name between the brackets");
+            }
+            Address::Ini { section: section.map(str::to_owned), key: key.to_owned() }
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+struct Setting {
+    path: PathBuf,
+    address: Address,
+    /// `None` if the setting must be absent.
+    value: Option<String>,
+}
+
+impl Setting {
+    fn plan(&self, old: &[u8]) -> Plan {
+        if old.contains(&0) {
+            return Err("it is binary or UTF-16; convert it to UTF-8".to_owned());
+        }
+        let body = old.strip_prefix("\u{feff}".as_bytes()).unwrap_or(old);
+        let mark = &old[..old.len() - body.len()];
+        let text = || str::from_utf8(body).map_err(|_| "it is not UTF-8; convert it".to_owned());
+        let value = self.value.as_deref();
+        let planned = match &self.address {
+            Address::Ini { section, key } => ini::plan(body, section.as_deref(), key, value),
+            Address::Json { objects, key } => json::plan(text()?, objects, key, value),
+            Address::Toml { tables, key } => toml::plan(text()?, tables, key, value),
+        };
+        Ok(planned?.map(|edit| Edit { content: [mark, &edit.content].concat(), ..edit }))
+    }
+}
+
+/// The edit that replaces a range of `old` with `new`.
+fn splice(old: &[u8], range: Range<usize>, new: &[u8], step: &'static str) -> Edit {
+    Edit { content: [&old[..range.start], new, &old[range.end..]].concat(), step }
+}
+
+/// The edit that inserts `lines` at `offset`, which is the start of a line or the end of the file.
+fn insert_lines(old: &[u8], offset: usize, lines: &[&[u8]]) -> Edit {
+    let mut new = line_end::missing(&old[..offset]).to_vec();
+    for line in lines {
+        new.extend([line, line_end::of(old)].concat());
+    }
+    splice(old, offset..offset, &new, ADDED)
+}
+
+/// The edit that appends a section with one line. An empty line separates it from earlier text.
+fn append_section(old: &[u8], header: &[u8], line: &[u8]) -> Edit {
+    let last = old.split_inclusive(|byte| *byte == b'\n').next_back().unwrap_or_default();
+    let lines = [b"", header, line];
+    insert_lines(old, old.len(), &lines[usize::from(last.trim_ascii().is_empty())..])
+}
+
+/// The start of the line that contains `offset`.
+fn line_start(text: &str, offset: usize) -> usize {
+    text[..offset].rfind('\n').map_or(0, |end| end + 1)
+}
+
+/// The white space at the start of the line that contains `offset`.
+fn indentation(text: &str, offset: usize) -> &str {
+    let line = &text[line_start(text, offset)..];
+    &line[..line.len() - line.trim_start_matches([' ', '\t']).len()]
+}
+
+#[async_trait]
+impl Resource for Setting {
+    fn watches(&self) -> Vec<Watch> {
+        vec![Watch::Path { path: self.path.as_path().into(), children: false }]
+    }
+
+    fn hints(&self) -> Hints {
+        Hints { path: Some(self.path.clone()), directory: false }
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        let setting = self.clone();
+        let cx = cx.clone();
+        blocking(move || {
+            let at = ConfinedPath { path: &setting.path, within: cx.within.as_deref() };
+            edit::file(&at, cx.apply, |old| setting.plan(old))
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests;
