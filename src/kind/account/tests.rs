@@ -24,6 +24,15 @@ impl Host for MadeUp {
     }
 }
 
+fn value(json: &serde_json::Value) -> Value {
+    match json {
+        serde_json::Value::Bool(flag) => Value::Bool(*flag),
+        serde_json::Value::Number(number) => Value::Int(number.as_i64().unwrap()),
+        serde_json::Value::Array(items) => Value::List(items.iter().map(value).collect()),
+        text => Value::Str(text.as_str().unwrap().to_owned()),
+    }
+}
+
 /// The calls for a resource with the fields in `json`, or the reason why there are none.
 fn plan(kind: &str, name: &str, json: &str) -> String {
     fn calls(wanted: Result<impl Plan, Vec<FieldError>>) -> String {
@@ -38,7 +47,8 @@ fn plan(kind: &str, name: &str, json: &str) -> String {
         }
     }
     let id = ResourceId::new(kind, name);
-    let fields: Fields = serde_json::from_str(&format!("{{{json}}}")).unwrap();
+    let given: serde_json::Map<_, _> = serde_json::from_str(&format!("{{{json}}}")).unwrap();
+    let fields: Fields = given.iter().map(|(name, json)| (name.clone(), value(json))).collect();
     match kind {
         "user" => calls(user::Wanted::read(&id, &fields)),
         _ => calls(group::Wanted::read(&id, &fields)),

@@ -153,6 +153,7 @@ fn fetch(url: &Uri, take: impl Fn(Vec<u8>) -> bool) -> Result<(), Error> {
 fn client(url: &Uri) -> Agent {
     let roots = rustls_native_certs::load_native_certs().certs;
     let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
+    #[expect(deprecated, reason = "the other provider, AWS-LC, is much larger and slower to build")]
     let provider = Arc::new(tokio_rustls::rustls::crypto::ring::default_provider());
     let tls = TlsConfig::builder()
         .root_certs(RootCerts::new_with_certs(&roots))

@@ -10,8 +10,8 @@ mod nodes;
 mod pkg;
 mod support;
 mod svc;
-mod web_farm;
 mod system;
+mod web_farm;
 
 // Reading this variable makes cargo rebuild the program when the checkout's path changes; see
 // `.cargo/config.toml`.
