@@ -87,8 +87,8 @@ pub(super) struct NewFile {
     pub(super) owner: Option<(u32, u32)>,
 }
 
-/// Like [`replace`], in an open directory. The file takes its owner and mode from `old`. The closure
-/// `last` runs just before the rename. If it fails, the old file stays in place.
+/// Like [`replace`], in an open directory. The file takes its owner and mode from `old`. The
+/// closure `last` runs just before the rename. If it fails, the old file stays in place.
 pub(super) fn replace_in(
     directory: &OpenDirectory<'_>,
     old: Option<&File>,

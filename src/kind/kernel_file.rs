@@ -1,5 +1,5 @@
-//! Files in `/proc` on which the kernel signals a change with `POLLPRI`. inotify reports nothing for
-//! them.
+//! Files in `/proc` on which the kernel signals a change with `POLLPRI`. inotify reports nothing
+//! for them.
 
 use std::fs::File;
 use std::io;

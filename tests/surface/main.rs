@@ -48,6 +48,7 @@ const FILES: &str = "tests/surface/files.rs";
 const METAS: &str = "tests/surface/metas.rs";
 const DRIVEN: &str = "tests/surface/driven.rs";
 const CLUSTER: &str = "tests/surface/cluster.rs";
+const ACCOUNT: &str = "xtask/tests/debian/account.rs";
 const PKG: &str = "xtask/tests/debian/pkg.rs";
 const SVC: &str = "xtask/tests/debian/svc.rs";
 const REFUSED: &str = "tests/surface/refused.rs";
@@ -57,6 +58,7 @@ const REFUSED: &str = "tests/surface/refused.rs";
 const ROWS: &[(&str, Shown)] = &[
     ("autoedges1", (FILES, "fn files_come_after_their_managed_directory")),
     ("autoedges3", (REFUSED, "fn invalid_directory_is_rejected_beside_valid_resources")),
+    ("autoedges4", (ACCOUNT, "fn accounts_come_before_their_files_and_go_after_them")),
     ("autoedges5", (PKG, "fn case_08_dry_run_changes_nothing")),
     ("autogroup1", (PKG, "fn failed_packages_do_not_trigger_each_other")),
     ("autogroup2", (PKG, "fn case_01_lock_holder_is_named_and_awaited")),
@@ -91,6 +93,8 @@ const ROWS: &[(&str, Shown)] = &[
     ("graph6", (FILES, "fn smallest_graph_converges")),
     ("graph7", (ORDER, "fn resource_without_edges_does_not_delay_others")),
     ("graph9", (ORDER, "fn command_waits_for_all_three_predecessors")),
+    ("group1", (ACCOUNT, "fn accounts_come_before_their_files_and_go_after_them")),
+    ("hostname", ("xtask/tests/debian/system.rs", "hostname")),
     ("kv1", (DRIVEN, "fn keys_are_set_removed_and_compared")),
     ("kv2", (DRIVEN, "fn keys_are_set_removed_and_compared")),
     ("kv3", (DRIVEN, "fn keys_are_set_removed_and_compared")),
@@ -111,6 +115,7 @@ const ROWS: &[(&str, Shown)] = &[
     ("svc2", (SVC, "fn session_service_starts")),
     ("timer1", (DRIVEN, "fn command_runs_at_the_interval_of_its_timer")),
     ("timer2", (DRIVEN, "fn command_runs_at_the_interval_of_its_timer")),
+    ("user1", (ACCOUNT, "fn removed_user_comes_back")),
 ];
 
 /// Maps each test script of mgmt to the quorate test that covers the same behaviour. Only the

@@ -29,36 +29,14 @@ const ROWS: &[Row] = &[
         said: &["file[file2]: a directory cannot have `content`"],
     },
     Row {
-        file: "autoedges4",
-        resources: "  user:\n  - {name: ann, state: exists, groups: [one, two]}\n  group:\n  - \
-        {name: \
-                    one, state: exists}\n",
-        said: &["kind `user` is not supported yet", "kind `group` is not supported yet"],
-    },
-    Row {
         file: "aws_ec2_1",
         resources: "  aws:ec2:\n  - {name: host, state: running, region: eu-west-1}\n",
         said: &["kind `aws:ec2` is not supported yet"],
     },
     Row {
-        file: "group1",
-        resources: "  group:\n  - {name: g, gid: 10000, state: exists}\n",
-        said: &["kind `group` is not supported yet"],
-    },
-    Row {
-        file: "hostname",
-        resources: "  hostname:\n  - {name: h, hostname: h.example}\n",
-        said: &["kind `hostname` is not supported yet"],
-    },
-    Row {
         file: "nspawn1",
         resources: "  nspawn:\n  - {name: machine, state: running}\n",
         said: &["kind `nspawn` is not supported yet"],
-    },
-    Row {
-        file: "user1",
-        resources: "  user:\n  - {name: u, uid: 1002, gid: 100, state: exists}\n",
-        said: &["kind `user` is not supported yet"],
     },
     Row {
         file: "virt1",

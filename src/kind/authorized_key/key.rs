@@ -77,7 +77,7 @@ pub(super) fn algorithm_of(key: &str) -> Option<String> {
     is_name.then(|| String::from_utf8_lossy(name).into_owned())
 }
 
-/// Plans a file in which `wanted` is the only line with `key`. Without `wanted`, no such line stays.
+/// Plans a file in which `wanted` is the only line with `key`. Without `wanted`, none stays.
 pub(super) fn plan(old: &[u8], key: &str, wanted: Option<&str>) -> Option<Edit> {
     let mut content = Vec::with_capacity(old.len());
     let mut missing = wanted;

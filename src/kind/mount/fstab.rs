@@ -65,8 +65,8 @@ pub(super) fn find(text: &[u8], point: &Path) -> Option<Entry> {
     lines(text).filter_map(|(_, entry)| entry).find(|entry| Path::new(&entry.point) == point)
 }
 
-/// Plans a file in which `wanted` is the only entry for `point`. Without `wanted`, none stays. A new
-/// entry goes before the entries below it, because `mount -a` follows the order of the file.
+/// Plans a file in which `wanted` is the only entry for `point`. Without `wanted`, none stays. A
+/// new entry goes before the entries below it, because `mount -a` follows the order of the file.
 pub(super) fn plan(old: &[u8], point: &Path, wanted: Option<&Entry>) -> Option<Edit> {
     let exists = find(old, point).is_some();
     let line_of = |entry: &Entry| [entry.text().as_bytes(), line_end::of(old)].concat();

@@ -154,8 +154,8 @@ impl Resource for Mount {
         vec![Watch::Source(MOUNTS.clone()), fstab]
     }
 
-    /// The path orders a mount after the mounts above it. An unmount has none, because the outer one
-    /// of two unmounts fails until the inner one is done.
+    /// The path orders a mount after the mounts above it. An unmount has none, because the outer
+    /// one of two unmounts fails until the inner one is done.
     fn hints(&self) -> Hints {
         Hints { path: self.entry.as_ref().map(|_| self.point.clone()), directory: false }
     }

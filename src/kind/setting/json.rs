@@ -1,5 +1,5 @@
-//! Plans the change of one member of a JSON object. `serde_json` reads all keys and values, and this
-//! module notes where they are.
+//! Plans the change of one member of a JSON object. `serde_json` reads all keys and values, and
+//! this module notes where they are.
 
 use std::ops::Range;
 

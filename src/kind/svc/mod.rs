@@ -137,7 +137,8 @@ impl Resource for Svc {
         let name = &self.tracker.name;
         let mut relations = Relations::default();
         relations.needs.push(Name::Package(name.program().to_owned()));
-        if name.scope() == Scope::System {
+        // A package does not start a unit that the graph provides. Without `state`, nobody would.
+        if name.scope() == Scope::System && self.wanted.state.is_some() {
             relations.provides.push(Name::Unit(name.to_string()));
         }
         match self.wanted.refresh {
@@ -197,13 +198,15 @@ mod tests {
     #[test]
     fn configuration_refreshes_the_service_unless_refresh_is_none() {
         let config = ("config", Value::List(vec![Value::Str("/srv/web/".to_owned())]));
-        let relations = build_values("svc", "web.service", &[config]).unwrap().relations().unwrap();
+        let fields = [config, ("state", Value::Str("running".to_owned()))];
+        let relations = build_values("svc", "web.service", &fields).unwrap().relations().unwrap();
         assert_eq!(relations.provides, [Name::Unit("web.service".to_owned())]);
         assert_eq!(relations.needs, [Name::Package("web".to_owned())]);
         for path in ["/srv/web", "/etc/web", "/etc/systemd/system/web.service.d"] {
             assert!(relations.refreshed_by.contains(&path.into()), "{path}");
         }
         let relations = build("svc", "web", &[("refresh", "none")]).unwrap().relations().unwrap();
+        assert_eq!(relations.provides, [], "without `state`, the package starts the service");
         assert!(relations.refreshed_by.is_empty() && relations.after.contains(&"/etc/web".into()));
     }
 }

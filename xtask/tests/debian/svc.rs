@@ -178,7 +178,7 @@ fn cron_runs_a_job_and_removes_it(node: &Nodes) {
 
 fn session_service_starts(node: &Nodes) {
     let unit = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/touch /run/own\n";
-    node.write("/root/.config/systemd/user/own.service", unit);
+    node.write("/etc/systemd/user/own.service", unit);
     node.sh("mkdir -p /run/user/0; systemd-run -q -p Type=notify -E XDG_RUNTIME_DIR=/run/user/0 \
              -E HOME=/root /usr/lib/systemd/systemd --user");
     let own = graph("  svc: [{name: own, state: running, session: true}]");
