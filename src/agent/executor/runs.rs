@@ -255,10 +255,8 @@ fn limit_delay(delay: Duration, timeout: Option<Duration>) -> Duration {
 mod tests {
     use super::*;
     use crate::agent::executor::flapping::Ended;
-    use crate::ident::HostName;
+    use crate::kind::Watch;
     use crate::kind::test_run::context;
-    use crate::kind::{SentValues, Watch};
-    use crate::store::memory::MemoryStore;
 
     #[derive(Debug)]
     struct Panics;

@@ -62,7 +62,7 @@ impl Global {
 pub(crate) enum Verb {
     /// Start a cluster and wait until it is ready; if the cluster exists, start only its missing
     /// nodes
-    Up(Up),
+    Up(Box<Up>),
     /// Show the state of each node. Exit code: 0 if healthy, 1 if degraded, 4 if there is no
     /// cluster
     Status(Status),

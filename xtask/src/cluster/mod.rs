@@ -92,7 +92,7 @@ async fn act(
         Verb::Up(up) => {
             let sent = up.deploy.as_deref().map(Sent::read).transpose()?;
             let sent = sent.filter(|_| !up.plan);
-            let code = bring_up(engine, global, up, stop, &ui).await?;
+            let code = bring_up(engine, global, *up, stop, &ui).await?;
             match sent {
                 Some(sent) => inside::deploy::deploy(engine, global, &sent, &[], (stop, &ui)).await,
                 None => Ok(code),

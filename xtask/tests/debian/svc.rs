@@ -136,7 +136,9 @@ fn case_11_and_case_13_unusable_services_fail_with_the_reason(node: &Nodes) {
     add_service(node, "exits", "ExecStart=/bin/sh -c 'echo >>/run/starts; exit 3'");
     add_service(node, "loops", "ExecStart=/bin/false\nRestart=always");
     add_service(node, "skipped", "ExecStart=/bin/true\n[Unit]\nConditionPathExists=/missing");
-    node.sh("systemctl mask masked");
+    // The link can look newer than the reload of `mask`. The agent would then reload systemd, and
+    // that gives each failed service another try.
+    node.sh("systemctl mask masked; systemctl daemon-reload");
     let services = graph(
         "  svc:\n  - {name: exits, state: running}\n  - {name: loops, state: running}\n  \
          - {name: skipped, state: running}\n  - {name: masked, startup: enabled}",
@@ -150,7 +152,7 @@ fn case_11_and_case_13_unusable_services_fail_with_the_reason(node: &Nodes) {
     ] {
         assert!(log.contains(text), "{text}\n{log}");
     }
-    assert_eq!(node.sh("wc -l </run/starts"), "1");
+    assert_eq!(node.sh("wc -l </run/starts"), "1", "{log}");
 }
 
 fn cron_runs_a_job_and_removes_it(node: &Nodes) {

@@ -8,14 +8,12 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::ident::{HostName, ResourceId};
+use crate::ident::ResourceId;
 use crate::kind::test_run::context;
 use crate::kind::{self, Context, Resource};
 use crate::spec::Value;
-use crate::store::memory::MemoryStore;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
