@@ -6,6 +6,7 @@
 #![expect(clippy::unwrap_used, reason = "all of this is test, the helpers included")]
 
 mod account;
+mod idle;
 mod nodes;
 mod pkg;
 mod support;

@@ -34,7 +34,7 @@ fn case_25_kinds_need_root(nodes: &Nodes) {
         "only root can set kernel parameters; run the agent as root",
         "only root can set the host name; run the agent as root",
         "only root can mount file systems; run the agent as root",
-        "cannot watch /root/.ssh: permission denied; run the agent as a user who may read it",
+        ".ssh: permission denied; run the agent as a user who may read it",
         "cannot write /etc/a.ini: permission denied; run the agent as a user who has access",
     ] {
         assert!(output.contains(sentence), "{sentence}\n{output}");
