@@ -189,7 +189,7 @@ impl Cron {
     async fn missing(&self) -> Result<Option<String>, String> {
         if let Some(user) = self.user.clone().filter(|user| user.parse::<u32>().is_err()) {
             let problem =
-                format!("the user {user} does not exist; declare it as a `user` resource");
+                format!("the user {user} does not exist; add a `user`, or an edge from its `pkg`");
             return blocking(move || {
                 Ok(matches!(User::from_name(&user), Ok(None)).then_some(problem))
             })
