@@ -30,6 +30,9 @@ const ID_MAX: i64 = u32::MAX as i64 - 1;
 /// The exit code with which `usermod` and `userdel` say that the user has running processes.
 const IS_BUSY: i32 = 8;
 
+/// How often one run tries a change while other programs keep changing the account.
+const TRIES: usize = 3;
+
 /// One call of a tool.
 #[derive(Debug, PartialEq, Eq)]
 struct Step {
@@ -112,6 +115,7 @@ async fn converge(wanted: &Arc<impl Plan>, cx: &Context) -> Result<Outcome, Stri
     /// The tools lock the account files themselves, but give up after 15 seconds.
     static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let mut turn = None;
+    let mut tries = 0;
     loop {
         let steps = match look(wanted).await? {
             Ok(steps) if steps.is_empty() => return Ok(Outcome::Unchanged),
@@ -130,11 +134,22 @@ async fn converge(wanted: &Arc<impl Plan>, cx: &Context) -> Result<Outcome, Stri
             turn = Some(waited.ok_or("the change was interrupted by the agent")?);
             continue;
         }
-        for step in steps {
-            step.run(cx).await?;
+        let Err(why) = run_all(&steps, cx).await else { return Ok(Outcome::Changed(what)) };
+        // Another program may have changed the files since the look. For example, `userdel` removes
+        // a user and then its group. The agent drops the events of a failed run, so plan again now.
+        tries += 1;
+        let is_outdated = look(wanted).await?.is_ok_and(|next| !steps.ends_with(&next));
+        if !is_outdated || tries == TRIES {
+            return Err(why);
         }
-        return Ok(Outcome::Changed(what));
     }
+}
+
+async fn run_all(steps: &[Step], cx: &Context) -> Result<(), String> {
+    for step in steps {
+        step.run(cx).await?;
+    }
+    Ok(())
 }
 
 /// The ID of a process that runs as the user `uid`.

@@ -24,6 +24,7 @@ fn engine_users_and_groups() {
     case_19_password_is_set_once_and_is_no_argument(&node);
     case_20_user_with_processes_gets_a_group(&node);
     case_25_without_root_only_accounts_fail(&node);
+    change_by_another_program_during_a_run_gives_a_new_plan(&node);
     removed_user_comes_back(&node);
 }
 
@@ -92,6 +93,15 @@ fn case_25_without_root_only_accounts_fail(node: &Nodes) {
         assert!(log.contains(&format!("{id} {error}")), "{log}");
     }
     assert_eq!(node.sh("cat /tmp/ran"), "x");
+}
+
+fn change_by_another_program_during_a_run_gives_a_new_plan(node: &Nodes) {
+    // The group goes after the agent has planned to use it.
+    node.write("/root/bin/useradd", "#!/bin/sh\ngroupdel joe\nexec /sbin/useradd \"$@\"\n");
+    node.write("/root/joe.yaml", &graph("user: [{name: joe}]"));
+    node.sh("groupadd joe; chmod +x /root/bin/*; PATH=/root/bin:$PATH
+         quorate run --tmp-prefix --converged-timeout 0 yaml /root/joe.yaml");
+    assert_eq!(node.sh("id -nG joe"), "joe");
 }
 
 fn removed_user_comes_back(node: &Nodes) {
