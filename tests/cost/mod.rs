@@ -121,12 +121,17 @@ fn calls(n: usize) -> [u64; 2] {
     std::fs::create_dir(site.path("target")).expect("a folder");
     site.write("site.yaml", &files(n));
     ["apply", "again"].map(|phase| {
-        let output = traced(&site, &["-c", "-e", COUNTED], phase, &[]);
+        let output = traced(&site, &["-e", COUNTED], phase, &[]);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        let text = site.read(phase).expect("a summary");
-        let total = text.lines().rev().find(|line| line.trim_end().ends_with(" total"));
-        let calls = total.and_then(|line| line.split_whitespace().nth(3)?.parse().ok());
-        calls.unwrap_or_else(|| panic!("no total in {text}"))
+        let target = site.path("target");
+        // Each mount on this machine makes the agent renew the watches of all parent directories.
+        // Other tests start containers, so calls with other absolute paths are left out.
+        let is_about_files = |line: &&str| {
+            let path = Path::new(line.split('"').nth(1).unwrap_or_default());
+            let is_below = path.starts_with(&target) && (path != target || line.contains("open"));
+            line.contains('(') && !line.contains("resumed>") && (path.is_relative() || is_below)
+        };
+        site.read(phase).expect("a trace").lines().filter(is_about_files).count() as u64
     })
 }
 
@@ -144,6 +149,7 @@ fn file_needs_at_most_five_system_calls() {
     // directory, look up the target, and open the target.
     for (phase, most, at) in [("apply", 5.2, 0), ("again", 3.2, 1)] {
         let each = (many[at] as f64 - few[at] as f64) / 300.0;
+        assert!(each >= 2.0, "{phase}: the trace was not understood");
         assert!(each <= most, "{phase}: {each:.1} a file ({} then {})", few[at], many[at]);
     }
 }
