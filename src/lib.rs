@@ -52,6 +52,8 @@ pub mod diag;
 pub mod engine;
 #[doc(hidden)]
 pub mod exchange;
+#[doc(hidden)]
+pub mod facts;
 pub mod graph;
 pub mod ident;
 #[doc(hidden)]
