@@ -52,6 +52,7 @@ pub mod diag;
 pub mod engine;
 #[doc(hidden)]
 pub mod exchange;
+pub mod expand;
 #[doc(hidden)]
 pub mod facts;
 pub mod graph;

@@ -2,10 +2,12 @@
 
 mod render;
 mod secret;
+mod sources;
 
 use std::collections::BTreeMap;
 
 pub use render::{render, render_for_log};
+pub use sources::Sources;
 
 /// A range in a text. Lines and columns count from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, PartialOrd, Ord)]

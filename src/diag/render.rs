@@ -5,7 +5,7 @@
 
 use unicode_width::UnicodeWidthChar;
 
-use super::{Diagnostic, Severity, Span, secret};
+use super::{Diagnostic, Severity, Sources, Span, secret};
 
 /// The maximum width of a source line. A longer line is shortened to the part near the error.
 const SHOWN_COLUMNS: usize = 100;
@@ -26,13 +26,28 @@ const TAB: &str = "    ";
 /// Formats diagnostics about `text`, with an empty line between them. A diagnostic with line number
 /// 0 is shown without a position.
 pub fn render(file_name: &str, text: &str, diagnostics: &[Diagnostic], colour: bool) -> String {
-    render_all((file_name, text, diagnostics), Style { colour, secret: false })
+    render_all(&|span| (file_name, text, span), diagnostics, Style { colour, secret: false })
 }
 
 /// Formats diagnostics for a log, without colours and without values that may be secret.
 pub fn render_for_log(file_name: &str, text: &str, diagnostics: &[Diagnostic]) -> String {
-    render_all((file_name, text, diagnostics), Style { colour: false, secret: true })
+    render_all(&|span| (file_name, text, span), diagnostics, Style { colour: false, secret: true })
 }
+
+impl Sources {
+    /// Like [`render`], for diagnostics about several files.
+    pub fn render(&self, diagnostics: &[Diagnostic], colour: bool) -> String {
+        render_all(&|span| self.locate(span), diagnostics, Style { colour, secret: false })
+    }
+
+    /// Like [`render_for_log`], for diagnostics about several files.
+    pub fn render_for_log(&self, diagnostics: &[Diagnostic]) -> String {
+        render_all(&|span| self.locate(span), diagnostics, Style { colour: false, secret: true })
+    }
+}
+
+/// Finds the name and the text of the file that has a span, and the span within that file.
+type Locate<'a, 'f> = &'a dyn Fn(Span) -> (&'f str, &'f str, Span);
 
 #[derive(Clone, Copy)]
 struct Style {
@@ -41,10 +56,10 @@ struct Style {
     secret: bool,
 }
 
-fn render_all((file_name, text, diagnostics): (&str, &str, &[Diagnostic]), style: Style) -> String {
+fn render_all(locate: Locate<'_, '_>, diagnostics: &[Diagnostic], style: Style) -> String {
     let shown = &diagnostics[..diagnostics.len().min(RENDERED_MAX)];
     let mut blocks: Vec<String> =
-        shown.iter().map(|diagnostic| render_one(file_name, text, diagnostic, style)).collect();
+        shown.iter().map(|diagnostic| render_one(locate, diagnostic, style)).collect();
     if diagnostics.len() > RENDERED_MAX {
         let rest = diagnostics.len() - RENDERED_MAX;
         blocks.push(format!("... and {rest} more problems\n"));
@@ -52,7 +67,7 @@ fn render_all((file_name, text, diagnostics): (&str, &str, &[Diagnostic]), style
     blocks.join("\n")
 }
 
-fn render_one(file_name: &str, text: &str, diagnostic: &Diagnostic, style: Style) -> String {
+fn render_one(locate: Locate<'_, '_>, diagnostic: &Diagnostic, style: Style) -> String {
     let paint = Paint { colour: style.colour };
     let (word, tint) = match diagnostic.severity {
         Severity::Error => ("error", RED),
@@ -70,12 +85,16 @@ fn render_one(file_name: &str, text: &str, diagnostic: &Diagnostic, style: Style
         .chain([diagnostic.span.line])
         .max()
         .map_or(1, |line| line.to_string().len());
-    let place = Snippet { file_name, text, gutter, paint, secret: style.secret };
+    let mut write = |arrow, span, mark, tint, label| {
+        let (file_name, text, span) = locate(span);
+        let place = Snippet { file_name, text, gutter, paint, secret: style.secret };
+        place.write(&mut out, arrow, span, mark, tint, label);
+    };
     if diagnostic.span.line > 0 {
-        place.write(&mut out, "-->", diagnostic.span, "^", tint, "");
+        write("-->", diagnostic.span, "^", tint, "");
     }
     for (span, label) in &diagnostic.related {
-        place.write(&mut out, ":::", *span, "-", BLUE, label);
+        write(":::", *span, "-", BLUE, label);
     }
     if let Some(help) = &diagnostic.help {
         let label = paint.with(BLUE, "help:");

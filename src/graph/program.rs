@@ -152,6 +152,21 @@ impl ResourceSpec {
         kind.warnings(&self.id, &self.fields).into_iter().map(|found| self.warning(found)).collect()
     }
 
+    /// Like [`ResourceSpec::warnings`], for a resource of a site. Its braces were templates, so
+    /// they get no warning.
+    pub(crate) fn expanded_warnings(&self, kind: &Kind) -> Vec<Diagnostic> {
+        let export = self.export.as_ref().and(kind.export_warning).map(|(message, help)| {
+            FieldError { field: None, message: message.to_owned(), help: Some(help.to_owned()) }
+        });
+        let found = (kind.warnings)(&self.id, &self.fields).into_iter().chain(export);
+        found.map(|found| self.warning(found)).collect()
+    }
+
+    /// Whether the resource only stands in for one whose fields are not known.
+    pub(crate) fn is_stand_in(&self) -> bool {
+        self.fields.contains_key(kind::WAITS)
+    }
+
     /// The former name of [`ResourceSpec::warnings`].
     #[deprecated(note = "use `warnings`")]
     pub fn doubts(&self, kinds: &[&Kind]) -> Vec<Diagnostic> {

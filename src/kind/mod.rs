@@ -63,6 +63,7 @@ mod timer;
 mod unfilled;
 mod value;
 
+pub(crate) use unfilled::{WAITS, stand_in};
 pub use unfilled::{unfilled, withheld};
 
 pub use self::directory::OpenDirectories;

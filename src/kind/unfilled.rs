@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::{Context, Outcome, Resource, Watch};
+use super::{Context, Hints, Outcome, Relations, Resource, Watch};
 use crate::ident::ResourceId;
 
 /// Creates the substitute for a resource whose `recv` value has not arrived yet.
@@ -22,7 +22,7 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
          {from}, or give `{field}` an initial value"
     );
     let planned = format!("`{field}` set to a value from {from} (field `{key}`)");
-    Arc::new(Unfilled { why, planned: Outcome::WouldChange(planned) })
+    Arc::new(Unfilled { why, planned: Some(Outcome::WouldChange(planned)), like: None })
 }
 
 /// Creates the substitute for a resource that cannot get its `recv` value. For example, a command's
@@ -30,14 +30,31 @@ pub fn unfilled(field: &str, from: &ResourceId, key: &str) -> Arc<dyn Resource> 
 /// message ends with the text `why`.
 pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn Resource> {
     let why = format!("`{field}` needs `{key}` from {from}, but that value {why}");
-    Arc::new(Unfilled { planned: Outcome::NotYet(why.clone()), why })
+    Arc::new(Unfilled { planned: Some(Outcome::NotYet(why.clone())), why, like: None })
+}
+
+/// The field that marks a [`stand_in`], and holds its reason. No file can set it. It makes the
+/// graph see a change when the stand-in comes or goes.
+pub(crate) const WAITS: &str = "(waits)";
+
+/// Creates the substitute for a resource of a site whose fields are not known. It fails with `why`.
+/// If it only `waits` for an output, a dry run does not fail. It takes the place of `like` in the
+/// automatic order.
+pub(crate) fn stand_in(
+    why: &str,
+    waits: bool,
+    like: Option<Arc<dyn Resource>>,
+) -> Arc<dyn Resource> {
+    let planned = waits.then(|| Outcome::NotYet(why.to_owned()));
+    Arc::new(Unfilled { why: why.to_owned(), planned, like })
 }
 
 #[derive(Debug)]
 struct Unfilled {
     why: String,
-    /// The outcome of a dry run.
-    planned: Outcome,
+    /// The outcome of a dry run. Without one, a dry run fails too.
+    planned: Option<Outcome>,
+    like: Option<Arc<dyn Resource>>,
 }
 
 #[async_trait]
@@ -46,12 +63,20 @@ impl Resource for Unfilled {
         Vec::new()
     }
 
+    fn hints(&self) -> Hints {
+        self.like.as_ref().map(|like| like.hints()).unwrap_or_default()
+    }
+
+    fn relations(&self) -> Option<Relations> {
+        self.like.as_ref()?.relations()
+    }
+
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        match cx.apply {
-            true => Err(self.why.clone()),
+        match &self.planned {
             // Some resources send their value only in a real run. So in a dry run, a missing value
             // is not an error.
-            false => Ok(self.planned.clone()),
+            Some(planned) if !cx.apply => Ok(planned.clone()),
+            _ => Err(self.why.clone()),
         }
     }
 }

@@ -1,10 +1,12 @@
 //! The compiled conditions of a rule's `where`. If an export does not match, the result names the
 //! condition that failed.
 
+use std::sync::Arc;
+
 use super::pattern::Test;
-use super::{Expression, Pattern, Scope, Subject, ThisHost, Vars};
-use crate::spec::Value;
+use super::{Expression, Pattern, Subject, ThisHost, Vars};
 use crate::spec::rule::{LabelTest, Matcher, Where};
+use crate::spec::{Bindings, Value};
 
 /// A [`Where`], compiled.
 #[derive(Debug)]
@@ -62,6 +64,15 @@ pub struct Miss {
 impl Filter {
     /// Compiles a condition.
     pub fn new(filter: &Where) -> Result<Self, String> {
+        Filter::of_rule(filter, None)
+    }
+
+    /// Compiles the condition of a rule. The rule of a site has `bindings`.
+    pub(crate) fn of_rule(
+        filter: &Where,
+        bindings: Option<&Arc<Bindings>>,
+    ) -> Result<Self, String> {
+        let inner = |filter: &Where| Filter::of_rule(filter, bindings);
         let part = |part: Part, matcher: &Matcher| {
             let pattern = match &part {
                 Part::Field(name) if name == "path" => Pattern::of_path(matcher),
@@ -69,7 +80,7 @@ impl Filter {
             };
             Ok(Filter::Part(part, pattern?, shown(matcher)))
         };
-        let all = |list: &[Where]| list.iter().map(Filter::new).collect::<Result<Vec<_>, _>>();
+        let all = |list: &[Where]| list.iter().map(inner).collect::<Result<Vec<_>, _>>();
         let label = |whose, key: &String, test: &LabelTest| {
             let shown = match test {
                 LabelTest::Exists(true) => "any value".to_owned(),
@@ -81,13 +92,13 @@ impl Filter {
         match filter {
             Where::All(list) => all(list).map(Filter::All),
             Where::Any(list) => all(list).map(Filter::Any),
-            Where::Not(one) => Filter::new(one).map(|one| Filter::Not(Box::new(one))),
+            Where::Not(one) => inner(one).map(|one| Filter::Not(Box::new(one))),
             Where::Name(matcher) => part(Part::Name, matcher),
             Where::Host(matcher) => part(Part::Host, matcher),
             Where::Field(name, matcher) => part(Part::Field(name.clone()), matcher),
             Where::Label(key, test) => label(Whose::Export, key, test),
             Where::HostLabel(key, test) => label(Whose::Host, key, test),
-            Where::If(text) => Expression::new(text, Scope::Export).map(Filter::If),
+            Where::If(text) => Expression::of_rule(text, bindings).map(Filter::If),
         }
     }
 

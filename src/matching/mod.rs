@@ -14,10 +14,12 @@ use crate::spec::{Fields, HostSelector};
 mod conditions;
 mod eval;
 mod pattern;
+mod site;
 mod template;
 mod vars;
 
 pub use pattern::{Globs, Labels, Pattern};
+pub(crate) use site::{Bound, Read, SiteTemplate, Work};
 pub use template::{
     AtLine, CompileError, Expression, Finding, Rendered, Scope, Template, TemplateError,
     literal_prefix,

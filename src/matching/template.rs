@@ -1,13 +1,15 @@
 //! Compiled expressions and templates. Their source text always comes from files on this host. The
 //! values of an export are only data, and are never compiled.
 
+use std::sync::Arc;
+
 use thiserror::Error as ThisError;
 
-use super::Vars;
 use super::eval::parse::{Expr, Line, Part};
 use super::eval::{Run, lint, parse};
 use super::vars::Val;
-use crate::spec::Value;
+use super::{Bound, Vars};
+use crate::spec::{Bindings, Value};
 
 /// The values that an expression or template may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +24,7 @@ pub enum Scope {
 }
 
 impl Scope {
-    pub(super) fn names(self) -> &'static [&'static str] {
+    pub(crate) fn names(self) -> &'static [&'static str] {
         match self {
             Scope::Export => {
                 &["name", "kind", "host", "channel", "labels", "host_labels", "fields", "me"]
@@ -39,6 +41,9 @@ pub enum CompileError {
     /// The text uses a variable that its [`Scope`] does not have.
     #[error("unknown variable {0}")]
     UnknownVariable(String),
+    /// The text is not in Jinja's syntax.
+    #[error("not a valid template: {0}")]
+    Syntax(String),
     /// Any other error, with its message.
     #[error("{0}")]
     Other(String),
@@ -102,6 +107,9 @@ pub enum TemplateError {
     /// A variable in the template is undefined.
     #[error("{0} is undefined")]
     Undefined(String),
+    /// The result is `omit`, which leaves a field unset.
+    #[error("`omit` cannot be used here")]
+    Omitted,
     /// Any other error, with its message.
     #[error("{0}")]
     Other(String),
@@ -140,12 +148,23 @@ fn segment_fault(value: &str) -> &'static str {
 
 /// A compiled expression from the `if` condition of a collect rule.
 #[derive(Clone, Debug)]
-pub struct Expression(Expr);
+pub struct Expression(Expr, Option<Arc<Bindings>>);
 
 impl Expression {
     /// Compiles an expression and checks its syntax, its length and its variable names.
     pub fn new(source: &str, scope: Scope) -> Result<Self, String> {
-        Ok(Expression(parse::expression(source, scope)?))
+        Ok(Expression(parse::expression(source, scope)?, None))
+    }
+
+    /// Compiles an expression of a collect rule. The rule of a site has `bindings`.
+    pub(crate) fn of_rule(source: &str, bindings: Option<&Arc<Bindings>>) -> Result<Self, String> {
+        if bindings.is_none() {
+            return Expression::new(source, Scope::Export);
+        }
+        match parse::of_site(source, true).map_err(|found| found.error)?.0.pop() {
+            Some((_, Part::Put(expr))) => Ok(Expression(expr, bindings.cloned())),
+            _ => Err("expected an expression".to_owned()),
+        }
     }
 
     /// Finds the mistakes that need no values.
@@ -155,7 +174,8 @@ impl Expression {
 
     /// Evaluates the expression. If the result is not a boolean, returns an error with the reason.
     pub fn truth(&self, vars: &Vars<'_>) -> Result<bool, String> {
-        let value = Run::new(vars).and_then(|mut run| run.value(&self.0));
+        let run = Run::new(vars, self.1.as_deref().map(Bound::of));
+        let value = run.and_then(|mut run| run.value(&self.0));
         match value.map_err(|error| error.to_string())? {
             Val::Bool(truth) => Ok(truth),
             other => Err(format!("`if` returned {}, expected true or false", other.named())),
@@ -165,7 +185,7 @@ impl Expression {
 
 /// A text with `{{ … }}` in it.
 #[derive(Clone, Debug)]
-pub struct Template(Vec<Line>);
+pub struct Template(Vec<Line>, Option<Arc<Bindings>>);
 
 impl Template {
     /// Compiles a template and checks its syntax, its length and its variable names.
@@ -179,7 +199,38 @@ impl Template {
 
     /// Like [`Template::new`], but returns the line of an error separately.
     pub fn with_lines(source: &str, scope: Scope) -> Result<Self, AtLine<CompileError>> {
-        parse::template(source, scope).map(Template)
+        parse::template(source, scope).map(|parts| Template(parts, None))
+    }
+
+    /// Compiles a template of a collect rule. The rule of a site has `bindings`.
+    pub(crate) fn of_rule(
+        source: &str,
+        scope: Scope,
+        bindings: Option<&Arc<Bindings>>,
+    ) -> Result<Self, String> {
+        if bindings.is_none() {
+            return Ok(Template::new(source, scope)?);
+        }
+        let (parts, _) = parse::of_site(source, false).map_err(|found| found.to_string())?;
+        Ok(Template(parts, bindings.cloned()))
+    }
+
+    /// The source of a template whose result is exactly `text`.
+    pub(crate) fn quote(text: &str) -> String {
+        let mut source = String::with_capacity(text.len());
+        for (at, c) in text.char_indices() {
+            // A brace at the end could start a tag together with a text that is appended.
+            let next = || text.as_bytes().get(at + 1);
+            match c {
+                '{' if next().is_none_or(|next| b"{%#".contains(next)) => source += "{{ '{' }}",
+                _ => source.push(c),
+            }
+        }
+        source
+    }
+
+    fn run<'v>(&'v self, vars: &'v Vars<'v>) -> Result<Run<'v>, TemplateError> {
+        Run::new(vars, self.1.as_deref().map(Bound::of))
     }
 
     /// Finds the mistakes that need no values.
@@ -189,7 +240,7 @@ impl Template {
 
     /// Like [`Template::text`], but also returns the line of an error, and warnings.
     pub fn render(&self, vars: &Vars<'_>) -> Rendered {
-        let mut run = match Run::new(vars) {
+        let mut run = match self.run(vars) {
             Ok(run) => run,
             Err(error) => {
                 return Rendered { text: Err(AtLine { line: 1, error }), surprises: Vec::new() };
@@ -206,7 +257,7 @@ impl Template {
 
     /// Identifies the branches that an evaluation takes.
     pub(crate) fn branches(&self, vars: &Vars<'_>) -> Vec<String> {
-        let Ok(mut run) = Run::new(vars) else { return Vec::new() };
+        let Ok(mut run) = self.run(vars) else { return Vec::new() };
         run.branches = Some(Default::default());
         drop(run.text(&self.0, false));
         run.branches.into_iter().flatten().collect()
@@ -228,20 +279,20 @@ impl Template {
         let [(_, Part::Put(expr))] = self.0.as_slice() else {
             return self.text(vars).map(Value::Str);
         };
-        let mut run = Run::new(vars)?;
+        let mut run = self.run(vars)?;
         let value = run.value(expr)?;
         run.kept(&value)
     }
 
     /// Renders the template as a string.
     pub fn text(&self, vars: &Vars<'_>) -> Result<String, TemplateError> {
-        Run::new(vars)?.text(&self.0, false)
+        self.run(vars)?.text(&self.0, false)
     }
 
     /// Renders the template as a path. Each inserted value must be a single path segment, unless it
     /// comes from the `subpath` filter.
     pub fn path(&self, vars: &Vars<'_>) -> Result<String, TemplateError> {
-        Run::new(vars)?.text(&self.0, true)
+        self.run(vars)?.text(&self.0, true)
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::{Subject, ThisHost};
-use crate::spec::{Fields, Value};
+use crate::spec::{Fields, Named, Value};
 
 /// The variables that an expression or template can read during one evaluation.
 #[derive(Clone, Debug)]
@@ -57,12 +57,15 @@ pub(super) enum Val<'v> {
     /// A list created during evaluation.
     List(Rc<[Val<'v>]>),
     Map(Map<'v>),
+    /// A map created during evaluation.
+    Entries(Rc<BTreeMap<&'v str, Val<'v>>>),
 }
 
-/// A map value during evaluation. Maps are always borrowed, because expressions cannot create them.
+/// A borrowed map.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Map<'v> {
     Values(&'v BTreeMap<String, Value>),
+    Named(&'v Named),
     Texts(&'v BTreeMap<String, String>),
     Fields(&'v Fields),
     Export(&'v Subject<'v>),
@@ -96,8 +99,25 @@ impl<'v> Val<'v> {
             Val::Int(value) => Some(Scalar::Int(*value)),
             Val::Text(text) => Some(Scalar::Text(text)),
             Val::Made(text) | Val::Subpath(text) => Some(Scalar::Text(text)),
-            Val::Items(_) | Val::List(_) | Val::Map(_) => None,
+            Val::Items(_) | Val::List(_) | Val::Map(_) | Val::Entries(_) => None,
         }
+    }
+
+    /// The keys of a map, sorted. `None` for any other value.
+    pub(super) fn keys(&self) -> Option<Box<dyn Iterator<Item = &'v str> + '_>> {
+        match self {
+            Val::Map(map) => Some(map.keys()),
+            Val::Entries(entries) => Some(Box::new(entries.keys().copied())),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_map(&self) -> bool {
+        matches!(self, Val::Map(_) | Val::Entries(_))
+    }
+
+    pub(super) fn is_list(&self) -> bool {
+        matches!(self, Val::Items(_) | Val::List(_))
     }
 
     /// Whether the value counts as true. Only `false`, zero and empty values count as false.
@@ -105,7 +125,7 @@ impl<'v> Val<'v> {
         match self {
             Val::Items(items) => !items.is_empty(),
             Val::List(items) => !items.is_empty(),
-            Val::Map(map) => map.keys().next().is_some(),
+            Val::Map(_) | Val::Entries(_) => self.keys().is_some_and(|mut it| it.next().is_some()),
             scalar => !matches!(
                 scalar.scalar(),
                 Some(Scalar::Bool(false) | Scalar::Int(0) | Scalar::Text(""))
@@ -120,7 +140,7 @@ impl<'v> Val<'v> {
             Val::Int(_) => "a number",
             Val::Text(_) | Val::Made(_) | Val::Subpath(_) => "a string",
             Val::Items(_) | Val::List(_) => "a list",
-            Val::Map(_) => "a map",
+            Val::Map(_) | Val::Entries(_) => "a map",
         }
     }
 }
@@ -130,6 +150,7 @@ impl<'v> Map<'v> {
         let number = |number: usize| Some(Val::Int(i64::try_from(number).unwrap_or(i64::MAX)));
         match (self, key) {
             (Map::Values(map), _) => map.get(key).map(Val::of),
+            (Map::Named(map), _) => map.get(key).map(|value| Val::of(value)),
             (Map::Texts(map), _) => map.get(key).map(|text| Val::Text(text)),
             (Map::Fields(fields), _) => fields.get(key).map(Val::of),
             (Map::Export(one), "name") => Some(Val::Text(one.name)),
@@ -154,6 +175,7 @@ impl<'v> Map<'v> {
     pub(super) fn keys(self) -> Box<dyn Iterator<Item = &'v str> + 'v> {
         match self {
             Map::Values(map) => Box::new(map.keys().map(String::as_str)),
+            Map::Named(map) => Box::new(map.keys().map(String::as_str)),
             Map::Texts(map) => Box::new(map.keys().map(String::as_str)),
             Map::Fields(fields) => Box::new(fields.keys()),
             Map::Export(_) => Box::new(

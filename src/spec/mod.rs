@@ -9,18 +9,20 @@ use std::sync::Arc;
 use crate::diag::Span;
 use crate::ident::ResourceId;
 
+mod bindings;
 mod fields;
 mod lifetime;
 mod meta;
 pub mod rule;
 
+pub use bindings::{Bindings, Named};
 pub use fields::Fields;
 pub use meta::{Limit, Meta, Retry, Semaphore, SemaphoreError};
 pub use rule::{FullRule, HostSelector, Terms};
 
 /// The value of one field. The value already has the type that the resource kind declares for this
 /// field.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Value {
     /// A boolean.
     Bool(bool),

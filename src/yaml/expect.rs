@@ -14,7 +14,7 @@ use crate::kind::{FieldDef, Kind};
 
 /// The entries of a map. For any other node, reports the error `{subject} must be a map {shape}`.
 /// Example: "a graph file must be a map with `graph: NAME`".
-pub(super) fn map<'a>(
+pub(crate) fn map<'a>(
     node: &'a Node,
     subject: &(impl Display + ?Sized),
     shape: &str,
@@ -29,7 +29,7 @@ pub(super) fn map<'a>(
 }
 
 /// Like [`map`], but returns owned entries.
-pub(super) fn owned_map(
+pub(crate) fn owned_map(
     node: Rc<Node>,
     subject: &str,
     shape: &str,
@@ -44,7 +44,7 @@ pub(super) fn owned_map(
 
 /// The items of a list. Null counts as an empty list. For any other node, reports the error
 /// `{subject} takes a list {shape}`. Example: "`edges` takes a list of edges".
-pub(super) fn list<'a>(
+pub(crate) fn list<'a>(
     node: &'a Node,
     subject: &str,
     shape: &str,
@@ -66,7 +66,7 @@ pub(super) fn list<'a>(
 }
 
 /// Like [`list`], but returns owned items.
-pub(super) fn owned_list(
+pub(crate) fn owned_list(
     node: Rc<Node>,
     subject: &str,
     shape: &str,
@@ -80,7 +80,7 @@ pub(super) fn owned_list(
 }
 
 /// A list of texts.
-pub(super) fn texts(subject: &str, value: &Node, sink: &mut Findings) -> Option<Vec<String>> {
+pub(crate) fn texts(subject: &str, value: &Node, sink: &mut Findings) -> Option<Vec<String>> {
     let Data::List(items) = &value.data else {
         let message = format!("{subject} takes a list, not {}", value.what());
         sink.add(Diagnostic::error(value.span, message));
@@ -91,7 +91,7 @@ pub(super) fn texts(subject: &str, value: &Node, sink: &mut Findings) -> Option<
 
 /// Looks up the field `name` in `kind`. If there is no such field, reports an error whose message
 /// starts with `lead`.
-pub(super) fn field(
+pub(crate) fn field(
     kind: &Kind,
     lead: &str,
     name: &str,
@@ -111,7 +111,7 @@ pub(super) fn field(
 
 /// Looks up the resource kind `name` in `kinds`. If there is no such kind, reports an error whose
 /// message starts with `lead`.
-pub(super) fn kind<'a>(
+pub(crate) fn kind<'a>(
     kinds: &[&'a Kind],
     lead: &str,
     name: &str,
@@ -126,7 +126,7 @@ pub(super) fn kind<'a>(
 }
 
 /// Reports an unknown kind. `lead` is the start of the message.
-pub(super) fn refuse_kind(
+pub(crate) fn refuse_kind(
     kinds: &[&Kind],
     lead: &str,
     typed: &str,

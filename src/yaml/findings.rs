@@ -7,11 +7,11 @@ use crate::matching::Finding;
 
 /// The maximum number of messages to keep. With this limit, a file with many mistakes cannot fill
 /// the memory.
-pub(super) const FOUND_MAX: usize = 2_000;
+pub(crate) const FOUND_MAX: usize = 2_000;
 
 /// The approximate length limit of a message, in characters. Messages need a limit because they
 /// quote names, which can have any length.
-pub(super) const MESSAGE_MAX: usize = 2_000;
+pub(crate) const MESSAGE_MAX: usize = 2_000;
 
 /// The maximum number of messages that get a "did you mean" hint. Hints are expensive, because each
 /// one compares a name with all known names.
@@ -19,22 +19,28 @@ const HINTS_MAX: usize = 50;
 
 /// The diagnostics of one file.
 #[derive(Default)]
-pub(super) struct Findings {
-    pub(super) found: Vec<Diagnostic>,
-    pub(super) errors: usize,
+pub(crate) struct Findings {
+    pub(crate) found: Vec<Diagnostic>,
+    pub(crate) errors: usize,
     hints: usize,
     /// Whether a part of a template that can only fail is an error. An agent only warns, because
     /// the template may never reach that part, and stored graph files must stay valid.
     is_strict: bool,
+    /// Whether the values come from a site (`language: 2`), whose templates are already checked.
+    pub(crate) is_expanded: bool,
 }
 
 impl Findings {
-    pub(super) fn strict() -> Self {
+    pub(crate) fn strict() -> Self {
         Findings { is_strict: true, ..Findings::default() }
     }
 
+    pub(crate) fn expanded() -> Self {
+        Findings { is_expanded: true, ..Findings::default() }
+    }
+
     /// Adds the findings about the template or expression at `span`.
-    pub(super) fn add_template(&mut self, lead: &str, span: Span, findings: Vec<Finding>) {
+    pub(crate) fn add_template(&mut self, lead: &str, span: Span, findings: Vec<Finding>) {
         for Finding { line, message, always_fails } in findings {
             let line = if line > 1 { format!(" (template line {line})") } else { String::new() };
             let message = format!("{lead}: {message}{line}");
@@ -45,7 +51,7 @@ impl Findings {
         }
     }
 
-    pub(super) fn add(&mut self, mut diagnostic: Diagnostic) {
+    pub(crate) fn add(&mut self, mut diagnostic: Diagnostic) {
         self.errors += usize::from(diagnostic.is_error());
         if self.found.len() < FOUND_MAX {
             if let Some(named) = syntax_errors::named(&diagnostic.message) {
@@ -64,13 +70,13 @@ impl Findings {
 
     /// The number of errors so far. Callers compare it before and after a step to find out whether
     /// the step reported an error.
-    pub(super) fn mark(&self) -> usize {
+    pub(crate) fn mark(&self) -> usize {
         self.errors
     }
 
     /// Adds `diagnostic`, and calls `hint` to compute its help text. Only the first [`HINTS_MAX`]
     /// calls of this method compute a hint.
-    pub(super) fn add_with_hint(
+    pub(crate) fn add_with_hint(
         &mut self,
         diagnostic: Diagnostic,
         hint: impl FnOnce() -> Option<String>,
@@ -82,7 +88,7 @@ impl Findings {
 
     /// Adds an error about a key that is not in `known`. The message starts with the text `lead`.
     /// It ends with the text `place`, such as " in an edge".
-    pub(super) fn unknown_key<'a>(
+    pub(crate) fn unknown_key<'a>(
         &mut self,
         lead: &str,
         key: &Key,

@@ -3,20 +3,22 @@
 //! Unknown content is always an error. The file format comes from the configuration tool mgmt, but
 //! mgmt is less strict. It silently ignores misspelt keys, extra YAML documents and the key `meta`.
 
+use std::rc::Rc;
+
 use crate::diag::{self, Diagnostic};
 use crate::graph::Program;
 use crate::kind::{self, Kind};
 use crate::spec::CollectRule;
 
-mod expect;
-mod findings;
+pub(crate) mod expect;
+pub(crate) mod findings;
 mod lines;
 mod partial;
-mod program;
-mod rules;
-mod scalar;
+pub(crate) mod program;
+pub(crate) mod rules;
+pub(crate) mod scalar;
 mod schema;
-mod tree;
+pub(crate) mod tree;
 
 pub use schema::schema;
 
@@ -25,6 +27,7 @@ pub use self::partial::edit::{Edit, edit};
 pub use self::partial::pieces::{Part, Piece, cut, join};
 pub use self::partial::seams::Seams;
 pub use self::rules::policy::{policy, policy_text};
+use self::tree::node::Node;
 use self::tree::parser::Document;
 
 /// The maximum size of a YAML text, in bytes. A graph of this size can declare a hundred thousand
@@ -34,8 +37,21 @@ pub const TEXT_BYTES_MAX: usize = 32 << 20;
 /// Parses the text of a graph file. Finds all mistakes in one call, and sorts them by position. The
 /// checks cover the syntax, keys, field values, duplicate names, edges to missing resources, and
 /// cycles. The program is returned only if there are no errors; warnings are allowed.
+///
+/// A file that starts with `language: 2` is an error here. [`crate::expand`] reads such files.
 pub fn parse(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
     parse_with(kind::all(), text)
+}
+
+/// Parses a text to its tree, with the same messages about the syntax as [`parse`].
+pub(crate) fn parse_tree(text: &str) -> (Option<Rc<Node>>, Vec<Diagnostic>) {
+    let mut sink = Findings::default();
+    let root = tree::parser::document(text, &mut sink).map(|document| document.root);
+    tree::syntax_errors::explain(text, &mut sink.found);
+    if sink.errors > 0 {
+        sink.found.extend(tree::syntax_errors::strange_space(text));
+    }
+    (root, sink.found)
 }
 
 /// Like [`parse`], but supports only the resource kinds in `kinds`.

@@ -15,7 +15,7 @@ use crate::yaml::findings::Findings;
 
 /// Reads the value of the field `name`. Returns `None` if the value is null, so that the field gets
 /// its default. For an invalid value, reports an error and also returns `None`.
-pub(super) fn value(ty: FieldType, name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
+pub(crate) fn value(ty: FieldType, name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     if node.is_null() {
         return None;
     }
@@ -30,7 +30,7 @@ pub(super) fn value(ty: FieldType, name: &str, node: &Node, sink: &mut Findings)
 
 /// Like [`value`], for a field of a resource. If a field counts seconds and the value has a unit,
 /// such as `5m`, the error shows the number to write.
-pub(super) fn field(field: &FieldDef, node: &Node, sink: &mut Findings) -> Option<Value> {
+pub(crate) fn field(field: &FieldDef, node: &Node, sink: &mut Findings) -> Option<Value> {
     let counts_seconds = field.ty == FieldType::Int && field.doc.starts_with("seconds");
     match counts_seconds.then(|| in_units(node, Duration::from_secs(1))).flatten() {
         Some(count) => {
@@ -43,7 +43,7 @@ pub(super) fn field(field: &FieldDef, node: &Node, sink: &mut Findings) -> Optio
 
 /// Parses a duration such as `30s`, and divides it by `unit`. Rounds up, because 0 often means
 /// "no limit".
-pub(super) fn in_units(value: &Node, unit: Duration) -> Option<u128> {
+pub(crate) fn in_units(value: &Node, unit: Duration) -> Option<u128> {
     let Data::Scalar { text, .. } = &value.data else { return None };
     let digits = text.find(|c: char| !c.is_ascii_digit())?;
     let (number, word) = text.split_at(digits);
@@ -59,7 +59,7 @@ pub(super) fn in_units(value: &Node, unit: Duration) -> Option<u128> {
 }
 
 /// The raw text of a scalar.
-pub(super) fn text(name: &str, node: &Node, sink: &mut Findings) -> Option<String> {
+pub(crate) fn text(name: &str, node: &Node, sink: &mut Findings) -> Option<String> {
     match &node.data {
         Data::Scalar { text, .. } => {
             if !text.is_ascii() {
@@ -99,7 +99,7 @@ fn doubt(name: &str, text: &str, node: &Node, sink: &mut Findings) {
 }
 
 /// A boolean in one of the spellings of YAML 1.1.
-pub(super) fn boolean(name: &str, node: &Node, sink: &mut Findings) -> Option<bool> {
+pub(crate) fn boolean(name: &str, node: &Node, sink: &mut Findings) -> Option<bool> {
     let found = match &node.data {
         Data::Scalar { text, .. } => truth(text),
         _ => None,
@@ -124,13 +124,13 @@ fn truth(text: &str) -> Option<bool> {
 }
 
 /// Reads a whole number. A number in quotes is an error.
-pub(super) fn integer(name: &str, node: &Node, sink: &mut Findings) -> Option<i64> {
+pub(crate) fn integer(name: &str, node: &Node, sink: &mut Findings) -> Option<i64> {
     integer_or(name, node, None, sink)
 }
 
 /// Like [`integer`], but takes a fallback hint (`otherwise`) for the error message. The hint is
 /// shown if the text is not a whole number and [`whole`] has no better hint.
-pub(super) fn integer_or(
+pub(crate) fn integer_or(
     name: &str,
     node: &Node,
     otherwise: Option<&str>,
@@ -149,7 +149,7 @@ pub(super) fn integer_or(
 
 /// Parses a whole number in the notation of YAML 1.1. The error may contain a hint on how to write
 /// the number.
-pub(super) fn whole(text: &str) -> Result<i64, Option<&'static str>> {
+pub(crate) fn whole(text: &str) -> Result<i64, Option<&'static str>> {
     let (negative, digits) = match text.as_bytes() {
         [b'-', ..] => (true, &text[1..]),
         [b'+', ..] => (false, &text[1..]),
@@ -183,7 +183,7 @@ pub(super) fn whole(text: &str) -> Result<i64, Option<&'static str>> {
 }
 
 /// Parses a rate, which is a number above zero. Fractions and `.inf` are allowed.
-pub(super) fn rate(name: &str, node: &Node, sink: &mut Findings) -> Option<f64> {
+pub(crate) fn rate(name: &str, node: &Node, sink: &mut Findings) -> Option<f64> {
     let wanted = "a number above 0, or .inf";
     match &node.data {
         Data::Scalar { text, plain } => match (real(text), plain) {
@@ -256,7 +256,7 @@ fn element(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
 
 /// Reports an error such as "`name` takes a string, not a list". Always returns `None`, for the
 /// caller to pass on.
-pub(super) fn refuse<T>(
+pub(crate) fn refuse<T>(
     name: &str,
     wanted: &str,
     node: &Node,

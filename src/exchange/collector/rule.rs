@@ -21,7 +21,7 @@ use crate::matching::{
     Filter, Globs, Scope, Template, TemplateError, ThisHost, Vars, literal_prefix,
 };
 use crate::spec::rule::{Conflict, Take};
-use crate::spec::{Fields, FullRule, Value};
+use crate::spec::{Bindings, Fields, FullRule, Value};
 
 /// A rule with compiled patterns and templates. It is compiled again only if the rule changes.
 pub(super) struct CompiledRule {
@@ -54,16 +54,18 @@ impl CompiledRule {
     pub(super) fn new(rule: &Arc<FullRule>) -> Result<Self, String> {
         #[cfg(test)]
         super::tests::COMPILED.with(|count| count.set(count.get() + 1));
+        let bindings = rule.bindings.as_ref();
         let settings = |all: &BTreeMap<String, Value>, scope| {
             let one = |(name, value): (&String, &Value)| {
-                Ok((name.clone(), FieldTemplate::new(value, scope)?))
+                Ok((name.clone(), FieldTemplate::new(value, scope, bindings)?))
             };
             all.iter().map(one).collect::<Result<Vec<_>, String>>()
         };
-        let name = rule.name.as_ref().map(|name| Template::new(name, Scope::Export)).transpose()?;
+        let name = rule.name.as_ref().map(|name| Template::of_rule(name, Scope::Export, bindings));
+        let name = name.transpose()?;
         let gather = rule.gather.as_ref().map(|gather| settings(&gather.fields, Scope::Gather));
         Ok(CompiledRule {
-            filter: Filter::new(&rule.filter)?,
+            filter: Filter::of_rule(&rule.filter, bindings)?,
             name,
             set: settings(&rule.set, Scope::Export)?,
             gather: gather.transpose()?,
@@ -184,19 +186,21 @@ fn code_of(error: &TemplateError) -> ReasonCode {
 }
 
 impl FieldTemplate {
-    fn new(value: &Value, scope: Scope) -> Result<Self, String> {
+    fn new(value: &Value, scope: Scope, bindings: Option<&Arc<Bindings>>) -> Result<Self, String> {
         Ok(match value {
-            Value::Str(text) => FieldTemplate::Text(Template::new(text, scope)?),
+            Value::Str(text) => FieldTemplate::Text(Template::of_rule(text, scope, bindings)?),
             Value::List(items) => FieldTemplate::List(
                 items
                     .iter()
-                    .map(|item| FieldTemplate::new(item, scope))
+                    .map(|item| FieldTemplate::new(item, scope, bindings))
                     .collect::<Result<_, _>>()?,
             ),
             Value::Map(entries) => FieldTemplate::Map(
                 entries
                     .iter()
-                    .map(|(key, value)| Ok((key.clone(), FieldTemplate::new(value, scope)?)))
+                    .map(|(key, value)| {
+                        Ok((key.clone(), FieldTemplate::new(value, scope, bindings)?))
+                    })
                     .collect::<Result<_, String>>()?,
             ),
             value => FieldTemplate::Is(value.clone()),
@@ -329,7 +333,7 @@ fn make(
     let mut given = fields.clone();
     for (field, setting) in &rule.set {
         let value = setting.value_of(kind, field, seen)?;
-        match seen.hides(kind, field) {
+        match seen.hides(kind, field) || said.has_hidden_values() {
             true => trace.say("set", format!("{field}: hidden, because it may be secret")),
             false => tell_set(trace, field, fields.get(field), &value),
         }

@@ -128,6 +128,10 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
                     resource.fields.clone(),
                 )
             };
+            if resource.is_stand_in() {
+                // No resource has this ID, so the store keeps the earlier version of the export.
+                published.awaits = Some(ResourceId::new(kind::WAITS, resource.id.to_string()));
+            }
             if let Some(only) = &terms.only {
                 published.fields.retain(|name, _| only.iter().any(|one| one == name));
             }
@@ -136,6 +140,7 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
                 published.problem = Some(format!("XE01 {} is not published: {why}", resource.id));
             }
             let refusal = || denied(&published, me, &judge).or_else(|| missing(terms, &published));
+            let refusal = || refusal().filter(|_| !resource.is_stand_in());
             published.problem = published.problem.clone().or_else(refusal);
             if !terms.seal.is_empty() {
                 published.sealing = Sealing::Wanted(terms.seal.clone());

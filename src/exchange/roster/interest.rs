@@ -53,7 +53,10 @@ impl Interest {
     pub fn wanting(&self) -> Wanting {
         let full = |rule: &CollectRule| match rule {
             CollectRule::Legacy { .. } => None,
-            CollectRule::Full(rule) => Some((Arc::clone(rule), Filter::new(&rule.filter).ok()?)),
+            CollectRule::Full(rule) => Some((
+                Arc::clone(rule),
+                Filter::of_rule(&rule.filter, rule.bindings.as_ref()).ok()?,
+            )),
         };
         let full: Vec<(Arc<FullRule>, Filter)> = self.rules.iter().filter_map(full).collect();
         let legacy = self.rules.iter().filter_map(|rule| match rule {

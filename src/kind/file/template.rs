@@ -85,7 +85,7 @@ fn compile(text: &[u8]) -> Result<Template, String> {
         let help = match error {
             CompileError::UnknownVariable(_) => "; use `me.host` or `me.labels`",
             _ if is_shell => "; `{#` starts a comment, so write it as `{{ '{#' }}`",
-            CompileError::Other(_) => "",
+            CompileError::Syntax(_) | CompileError::Other(_) => "",
         };
         AtLine { line, error: format!("{error}{help}") }.to_string()
     })

@@ -23,8 +23,8 @@ pub(crate) struct Pipe {
     pub(crate) run: Function,
 }
 
-type Given<'g, 'v> = &'g [Option<Val<'v>>];
-type Function = for<'v> fn(&mut Run<'v>, &Val<'v>, Given<'_, 'v>) -> Found<'v>;
+pub(super) type Given<'g, 'v> = &'g [Option<Val<'v>>];
+pub(super) type Function = for<'v> fn(&mut Run<'v>, &Val<'v>, Given<'_, 'v>) -> Found<'v>;
 
 /// All filters except `default`. The parser treats `default` separately, because that filter
 /// accepts undefined values.
@@ -53,7 +53,7 @@ pub(crate) static PIPES: [Pipe; 20] = [
     pipe("upper", &[], 0, |run, of, _| remade(run, of, str::to_uppercase)),
 ];
 
-const fn pipe(
+pub(super) const fn pipe(
     name: &'static str,
     takes: &'static [&'static str],
     needs: usize,
@@ -63,6 +63,15 @@ const fn pipe(
 }
 
 impl Pipe {
+    /// Finds a filter. A site's template has more of them.
+    pub(crate) fn find(name: &str, is_site: bool) -> Option<&'static Pipe> {
+        Pipe::all(is_site).find(|pipe| pipe.name == name)
+    }
+
+    pub(crate) fn all(is_site: bool) -> impl Iterator<Item = &'static Pipe> {
+        PIPES.iter().chain(super::site_filters::PIPES.iter().filter(move |_| is_site))
+    }
+
     /// Describes the filter's arguments, for use in an error message.
     pub(crate) fn usage(&self) -> String {
         match self.takes {
@@ -75,13 +84,17 @@ impl Pipe {
 }
 
 /// Converts an optional argument of a filter to a string. Fails if the argument is a list or a map.
-fn text<'g>(given: &'g Option<Val<'_>>) -> Result<Option<Cow<'g, str>>, TemplateError> {
+pub(super) fn text<'g>(given: &'g Option<Val<'_>>) -> Result<Option<Cow<'g, str>>, TemplateError> {
     given.as_ref().map(|one| scalar(one).map(written)).transpose()
 }
 
 /// Applies the function `make` to a filter's input text, and returns the new text. Used by filters
 /// such as `lower`.
-fn remade<'v>(run: &mut Run<'v>, of: &Val<'v>, make: impl FnOnce(&str) -> String) -> Found<'v> {
+pub(super) fn remade<'v>(
+    run: &mut Run<'v>,
+    of: &Val<'v>,
+    make: impl FnOnce(&str) -> String,
+) -> Found<'v> {
     let text = written(scalar(of)?);
     run.pay(STEP + text.len().saturating_mul(3 * SLOW))?;
     run.made(text.len(), || make(&text))
@@ -237,7 +250,8 @@ fn join<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> 
 /// item.
 fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     let name = text(&given[0])?;
-    let filter = PIPES.iter().find(|one| Some(one.name) == name.as_deref() && one.needs == 0);
+    let filter = name.as_ref().and_then(|name| Pipe::find(name, run.bound.is_some()));
+    let filter = filter.filter(|filter| filter.needs == 0);
     if filter.is_none() && name.is_some() {
         return Err(wrong("the filter that you passed to `map` is unknown, or needs arguments"));
     }
@@ -257,12 +271,18 @@ fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
             None => item,
         });
     }
-    Ok(Val::List(made.into()))
+    let made = Val::List(made.into());
+    // Filters of a site, such as `items`, can nest lists.
+    if run.bound.is_some() {
+        run.weigh_result(&made)?;
+    }
+    Ok(made)
 }
 
 fn select<'v>(run: &mut Run<'v>, of: &Val<'v>, by: Given<'_, 'v>, wanted: bool) -> Found<'v> {
     let test = text(&by[1])?;
-    let op = test.as_deref().and_then(Op::test);
+    let is_equality = run.bound.is_some() && matches!(test.as_deref(), Some("equalto" | "=="));
+    let op = if is_equality { Some(Op::Equal) } else { test.as_deref().and_then(Op::test) };
     let name = || short(test.as_deref().unwrap_or("defined"));
     if op.is_none() && !matches!(test.as_deref(), None | Some("defined")) {
         return Err(wrong(format!(
@@ -348,7 +368,7 @@ fn tojson<'v>(run: &mut Run<'v>, of: &Val<'v>, _: Given<'_, 'v>) -> Found<'v> {
     Ok(Val::Made(text.into()))
 }
 
-fn json(value: &Value) -> serde_json::Value {
+pub(super) fn json(value: &Value) -> serde_json::Value {
     match value {
         Value::Bool(value) => (*value).into(),
         Value::Int(value) => (*value).into(),

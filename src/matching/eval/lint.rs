@@ -220,6 +220,7 @@ impl<'t> Lint<'t> {
         match expr {
             Expr::Is(value) => Type::of(value),
             Expr::Name(name) => self.name(name),
+            Expr::List(_) | Expr::Map(_) => Type::Unknown,
             Expr::Item(of) => self.item(expr, of),
             Expr::Not(of) => Type::Bool(self.expr(of).truth().map(|truth| !truth)),
             Expr::If(of) => {

@@ -7,19 +7,21 @@
 //!
 //! Existing values are never copied. Expressions cannot compare or concatenate lists and maps. A
 //! list or map literal cannot contain variables, so `[x, x]` is an error. Otherwise a template
-//! could repeat `set x = [x, x]` and double the size of `x` each time.
+//! could repeat `set x = [x, x]` and double the size of `x` each time. The templates of a site
+//! (`language: 2`) may do both, and pay for the whole size of the result.
 
 mod filters;
 pub(super) mod lint;
 pub(crate) mod parse;
+mod site_filters;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use self::parse::{Expr, Line, Loop, Op, Part};
-use super::TemplateError;
 use super::vars::{Exports, Map, Scalar, Val, Vars};
+use super::{Bound, TemplateError};
 use crate::spec::Value;
 
 /// The limit on the work for evaluating one template or expression. One unit is the work of copying
@@ -39,6 +41,9 @@ pub(super) const RESULT_BYTES_MAX: usize = 1 << 20;
 const ITEM_BYTES: usize = 64;
 const TOO_MUCH: &str = "the output is larger than 1 MiB";
 
+/// How deeply the lists and maps that a template creates can be nested.
+const DEPTH_MAX: usize = 64;
+
 /// The value of an expression, or the reason why it has none.
 pub(super) type Found<'v> = Result<Val<'v>, TemplateError>;
 
@@ -53,8 +58,10 @@ fn mismatch(left: &str, right: &str) -> String {
 
 /// One evaluation.
 pub(super) struct Run<'v> {
-    left: usize,
-    vars: &'v Vars<'v>,
+    pub(super) left: usize,
+    vars: Option<&'v Vars<'v>>,
+    /// The values of the site. Only with them does the evaluation follow the rules of language 2.
+    bound: Option<Bound<'v>>,
     exports: Val<'v>,
     /// The names defined by `set` and `for`. If a name appears more than once, its last value is
     /// used.
@@ -70,23 +77,30 @@ pub(super) struct Run<'v> {
     pub(super) surprises: BTreeSet<(usize, &'static str)>,
     /// If set, gets a text for each condition and its result.
     pub(super) branches: Option<BTreeSet<String>>,
+    /// The line and the result of each condition in a site's template.
+    pub(super) trail: BTreeSet<(usize, bool)>,
 }
 
 impl<'v> Run<'v> {
-    pub(super) fn new(vars: &'v Vars<'v>) -> Result<Self, TemplateError> {
-        let (named, out, path) = (Vec::new(), String::new(), false);
-        let (exports, surprises) = (Val::Items(&[]), BTreeSet::new());
-        let mut run = Run {
-            left: BUDGET,
-            vars,
-            exports,
-            named,
-            out,
-            path,
+    /// Starts an evaluation that reads neither exports nor a [`Vars`].
+    pub(super) fn with(bound: Option<Bound<'v>>, budget: usize) -> Self {
+        Run {
+            left: budget,
+            vars: None,
+            bound,
+            exports: Val::Items(&[]),
+            named: Vec::new(),
+            out: String::new(),
+            path: false,
             line: 1,
-            surprises,
+            surprises: BTreeSet::new(),
             branches: None,
-        };
+            trail: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn new(vars: &'v Vars<'v>, bound: Option<Bound<'v>>) -> Result<Self, TemplateError> {
+        let mut run = Run { vars: Some(vars), ..Run::with(bound, BUDGET) };
         if let Exports::All(all) = &vars.exports {
             run.pay(all.len().saturating_mul(STEP))?;
             run.exports = Val::List(all.iter().map(|one| Val::Map(Map::Export(one))).collect());
@@ -97,7 +111,10 @@ impl<'v> Run<'v> {
     /// Renders a template. If `path` is set, each inserted value must be a single path segment.
     pub(super) fn text(&mut self, parts: &'v [Line], path: bool) -> Result<String, TemplateError> {
         self.path = path;
-        self.write(parts)?;
+        self.write(parts).map_err(|error| match error {
+            TemplateError::Omitted => wrong("`omit` leaves a whole field unset, not a part of it"),
+            other => other,
+        })?;
         Ok(std::mem::take(&mut self.out))
     }
 
@@ -122,13 +139,16 @@ impl<'v> Run<'v> {
         if let Some(branches) = &mut self.branches {
             branches.insert(format!("{} {test:?} {holds}", self.line));
         }
+        if self.vars.is_none() {
+            self.trail.insert((self.line, holds));
+        }
         Ok(holds)
     }
 
     pub(super) fn pay(&mut self, price: usize) -> Result<(), TemplateError> {
         let left = self.left.checked_sub(price);
-        self.left = left.ok_or_else(|| wrong("evaluation needs too much time or memory"))?;
-        Ok(())
+        self.left = left.unwrap_or(0);
+        left.map(drop).ok_or_else(|| wrong("evaluation needs too much time or memory"))
     }
 
     fn write(&mut self, parts: &'v [Line]) -> Result<(), TemplateError> {
@@ -141,7 +161,8 @@ impl<'v> Run<'v> {
                     let value = self.value(expr)?;
                     let text = written(scalar(&value)?);
                     self.pay(text.len().saturating_mul(SLOW))?;
-                    if self.path && !matches!(value, Val::Subpath(_)) && !is_segment(&text) {
+                    let is_limited = self.path && !self.is_of_site(expr);
+                    if is_limited && !matches!(value, Val::Subpath(_)) && !is_segment(&text) {
                         return Err(TemplateError::Segment(short(&text)));
                     }
                     self.push(&text)?;
@@ -160,6 +181,32 @@ impl<'v> Run<'v> {
         Ok(())
     }
 
+    /// Whether the expression reads only values of the site, and so nothing from an export.
+    fn is_of_site(&self, expr: &Expr) -> bool {
+        let Some(bound) = self.bound else { return false };
+        match expr {
+            Expr::Name(name) => {
+                bound.get(name).is_some() && self.named.iter().all(|(own, _)| own != name)
+            }
+            _ => expr.operands().into_iter().all(|operand| self.is_of_site(operand)),
+        }
+    }
+
+    /// Sets the variable of a loop, or both variables of `for key, value`.
+    fn assign(&mut self, all: &'v Loop, item: &Val<'v>) -> Result<(), TemplateError> {
+        let Some(second) = &all.second else {
+            self.named.push((&all.name, item.clone()));
+            return Ok(());
+        };
+        match item.is_list().then(|| self.items(item)).transpose()?.as_deref() {
+            Some([key, value]) => {
+                self.named.extend([(&*all.name, key.clone()), (second, value.clone())]);
+                Ok(())
+            }
+            _ => Err(wrong("a loop with two variables needs pairs; write `| items` after a map")),
+        }
+    }
+
     fn push(&mut self, text: &str) -> Result<(), TemplateError> {
         if self.out.len() + text.len() > RESULT_BYTES_MAX {
             return Err(wrong(TOO_MUCH));
@@ -175,7 +222,7 @@ impl<'v> Run<'v> {
         if let Some(filter) = &all.filter {
             let mut kept = Vec::new();
             for item in items.iter() {
-                self.named.push((&all.name, item.clone()));
+                self.assign(all, item)?;
                 if self.is_true(filter)? {
                     self.pay(STEP)?;
                     kept.push(item.clone());
@@ -186,7 +233,7 @@ impl<'v> Run<'v> {
         }
         for (at, item) in items.iter().enumerate() {
             self.pay(STEP)?;
-            self.named.push((&all.name, item.clone()));
+            self.assign(all, item)?;
             self.named.push(("loop", Val::Map(Map::Turn(at, items.len()))));
             self.write(&all.body)?;
             self.named.truncate(outer);
@@ -235,7 +282,39 @@ impl<'v> Run<'v> {
                 let given = given.map(Option::transpose).collect::<Result<Vec<_>, _>>()?;
                 (pipe.run)(self, &of, &given)
             }
+            Expr::List(items) => {
+                let items = items.iter().map(|item| self.value(item));
+                let list = Val::List(items.collect::<Result<_, _>>()?);
+                self.weigh(&list, DEPTH_MAX).map(|()| list)
+            }
+            Expr::Map(entries) => {
+                let entries = entries.iter().map(|(key, value)| Ok((&**key, self.value(value)?)));
+                let map = Val::Entries(Rc::new(entries.collect::<Result<_, TemplateError>>()?));
+                self.weigh(&map, DEPTH_MAX).map(|()| map)
+            }
         }
+    }
+
+    /// Pays for every part of a new list or map, and limits its depth.
+    pub(super) fn weigh(&mut self, value: &Val<'v>, depth: usize) -> Result<(), TemplateError> {
+        self.pay(STEP)?;
+        if value.scalar().is_some() {
+            return Ok(());
+        }
+        let too_deep = || wrong(format!("the value is nested deeper than {DEPTH_MAX} levels"));
+        let depth = depth.checked_sub(1).ok_or_else(too_deep)?;
+        self.values(value)?.iter().try_for_each(|inner| self.weigh(inner, depth))
+    }
+
+    /// Pays for a result, and limits its depth.
+    pub(super) fn weigh_result(&mut self, value: &Val<'v>) -> Result<(), TemplateError> {
+        self.weigh(value, DEPTH_MAX)
+    }
+
+    /// The items of a list, or the values of a map.
+    fn values(&mut self, of: &Val<'v>) -> Result<Rc<[Val<'v>]>, TemplateError> {
+        let Some(keys) = of.keys() else { return self.items(of) };
+        keys.filter_map(|key| self.item(of, Scalar::Text(key)).transpose()).collect()
     }
 
     fn name(&mut self, name: &'v str) -> Found<'v> {
@@ -243,12 +322,17 @@ impl<'v> Run<'v> {
         if let Some((_, value)) = self.named.iter().rev().find(|(own, _)| *own == name) {
             return Ok(value.clone());
         }
-        let found = match (name, &self.vars.exports) {
-            ("me", _) => Some(Val::Map(Map::Me(self.vars.me))),
+        match self.bound.map(|bound| bound.get(name)) {
+            Some(Some(value)) => return Ok(value),
+            Some(None) if name == "omit" => return Err(TemplateError::Omitted),
+            _ => {}
+        }
+        let found = self.vars.and_then(|vars| match (name, &vars.exports) {
+            ("me", _) => Some(Val::Map(Map::Me(vars.me))),
             ("exports", Exports::All(_)) => Some(self.exports.clone()),
             (_, Exports::One(one)) => Map::Export(one).get(name),
             _ => None,
-        };
+        });
         found.ok_or_else(|| TemplateError::Undefined(name.to_owned()))
     }
 
@@ -258,15 +342,23 @@ impl<'v> Run<'v> {
         of: &Val<'v>,
         key: Scalar<'_>,
     ) -> Result<Option<Val<'v>>, TemplateError> {
-        let place = |at: i64| usize::try_from(at).unwrap_or(usize::MAX);
+        let counts_back = self.bound.is_some();
+        let place = |at: i64, length: usize| {
+            let back = || length.checked_add_signed(isize::try_from(at).ok()?);
+            usize::try_from(at).ok().or_else(|| back().filter(|_| counts_back)).unwrap_or(length)
+        };
         Ok(match (of, key) {
             (Val::Map(map), Scalar::Text(key)) => {
                 let fields = if let Map::Fields(fields) = map { fields.len() } else { 0 };
                 self.pay((fields + key.len()).saturating_mul(SLOW))?;
                 map.get(key)
             }
-            (Val::Items(items), Scalar::Int(at)) => items.get(place(at)).map(Val::of),
-            (Val::List(items), Scalar::Int(at)) => items.get(place(at)).cloned(),
+            (Val::Entries(entries), Scalar::Text(key)) => {
+                self.pay(key.len().saturating_mul(SLOW))?;
+                entries.get(key).cloned()
+            }
+            (Val::Items(items), Scalar::Int(at)) => items.get(place(at, items.len())).map(Val::of),
+            (Val::List(items), Scalar::Int(at)) => items.get(place(at, items.len())).cloned(),
             _ => None,
         })
     }
@@ -279,8 +371,12 @@ impl<'v> Run<'v> {
                 self.pay(items.len().saturating_mul(STEP))?;
                 Ok(items.iter().map(Val::of).collect())
             }
-            Val::Map(map) => {
-                let keys = map.keys().map(|key| self.pay(STEP).map(|()| Val::Text(key)));
+            Val::Map(_) | Val::Entries(_) => {
+                let keys = of
+                    .keys()
+                    .into_iter()
+                    .flatten()
+                    .map(|key| self.pay(STEP).map(|()| Val::Text(key)));
                 Ok(keys.collect::<Result<Vec<_>, _>>()?.into())
             }
             one => Err(wrong(format!("expected a list, found {}", one.named()))),
@@ -295,7 +391,15 @@ impl<'v> Run<'v> {
         if op == Op::In && !matches!(b.scalar(), Some(Scalar::Text(_))) {
             return self.is_in(a, b).map(Val::Bool);
         }
+        let joins = op == Op::Plus && self.bound.is_some();
+        if joins && a.is_list() && b.is_list() {
+            let parts = [self.items(a)?, self.items(b)?];
+            self.pay((parts[0].len() + parts[1].len()).saturating_mul(STEP))?;
+            return Ok(Val::List(parts.concat().into()));
+        }
         let (left, right) = (scalar(a)?, scalar(b)?);
+        let is_text = matches!((left, right), (Scalar::Text(_), Scalar::Text(_)));
+        let op = if joins && is_text { Op::Join } else { op };
         if let (Op::Over | Op::Rest, Scalar::Int(a), Scalar::Int(b @ ..0)) = (op, left, right)
             && a.checked_rem(b) != Some(0)
         {
@@ -334,7 +438,7 @@ impl<'v> Run<'v> {
     }
 
     fn is_in(&mut self, one: &Val<'v>, all: &Val<'v>) -> Result<bool, TemplateError> {
-        if let Val::Map(_) = all {
+        if all.is_map() {
             return Ok(self.item(all, scalar(one)?)?.is_some());
         }
         for item in self.items(all)?.iter() {
@@ -359,7 +463,12 @@ impl<'v> Run<'v> {
         self.keep(value, &mut RESULT_BYTES_MAX.clone())
     }
 
-    fn keep(&mut self, value: &Val<'v>, room: &mut usize) -> Result<Value, TemplateError> {
+    /// Like [`Run::kept`], for a result of at most `room` bytes.
+    pub(super) fn keep(
+        &mut self,
+        value: &Val<'v>,
+        room: &mut usize,
+    ) -> Result<Value, TemplateError> {
         Ok(match (value, value.scalar()) {
             (_, Some(Scalar::Bool(value))) => Value::Bool(value),
             (_, Some(Scalar::Int(value))) => Value::Int(value),
@@ -367,9 +476,9 @@ impl<'v> Run<'v> {
                 self.take(room, text.len())?;
                 Value::Str(text.to_owned())
             }
-            (Val::Map(map), None) => {
+            (Val::Map(_) | Val::Entries(_), None) => {
                 let mut entries = BTreeMap::new();
-                for key in map.keys() {
+                for key in value.keys().into_iter().flatten() {
                     self.take(room, ITEM_BYTES + key.len())?;
                     if let Some(one) = self.item(value, Scalar::Text(key))? {
                         entries.insert(key.to_owned(), self.keep(&one, room)?);

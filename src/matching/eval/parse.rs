@@ -13,9 +13,11 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::value::ValueKind;
 use minijinja::{Error, ErrorKind};
 
-use super::filters::{PIPES, Pipe};
+use super::filters::Pipe;
+use super::site_filters::{RANGE, VERSION};
 use super::{lint, short};
-use crate::matching::{AtLine, CompileError, Scope};
+use crate::diag::nearest;
+use crate::matching::{AtLine, CompileError, Read, Scope};
 use crate::spec::Value;
 
 /// The maximum number of names, constants and operators in an expression. This maximum also limits
@@ -26,6 +28,10 @@ const SOURCE_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of statements `{% … %}` in a template. This maximum also limits how deeply
 /// statements can be nested.
 const STATEMENTS_MAX: usize = 128;
+/// The maximum number of statements in the template of a site.
+const SITE_STATEMENTS_MAX: usize = 1024;
+/// How deeply the statements of a site's template can be nested.
+const NESTING_MAX: usize = 32;
 
 /// A part of a template, with the line on which it starts.
 pub(crate) type Line = (usize, Part);
@@ -49,6 +55,8 @@ pub(crate) enum Part {
 #[derive(Clone, Debug)]
 pub(crate) struct Loop {
     pub(crate) name: String,
+    /// The second variable of `for key, value`.
+    pub(crate) second: Option<String>,
     pub(crate) list: Expr,
     /// The condition that selects the items to loop over. `None` means all items.
     pub(crate) filter: Option<Expr>,
@@ -73,6 +81,34 @@ pub(crate) enum Expr {
     /// `a|default(b)`
     Default(Box<[Expr; 2]>),
     Pipe(&'static Pipe, Box<Expr>, Vec<Option<Expr>>),
+    /// A list with variables in it.
+    List(Vec<Expr>),
+    /// A map with variables in it.
+    Map(Vec<(String, Expr)>),
+}
+
+impl Expr {
+    /// The expressions directly inside this one.
+    pub(super) fn operands(&self) -> Vec<&Expr> {
+        match self {
+            Expr::Is(_) | Expr::Name(_) => Vec::new(),
+            Expr::Not(of) | Expr::Defined(of) => vec![of],
+            Expr::Item(of) | Expr::Both(_, of) | Expr::Default(of) => of.iter().collect(),
+            Expr::If(of) => of.iter().collect(),
+            Expr::Pipe(_, of, given) => given.iter().flatten().chain([&**of]).collect(),
+            Expr::List(items) => items.iter().collect(),
+            Expr::Map(entries) => entries.iter().map(|(_, value)| value).collect(),
+        }
+    }
+
+    /// How many literal keys follow a name, as in `me.facts.ip`. `None` for any other expression.
+    fn keys(&self) -> Option<usize> {
+        match self {
+            Expr::Name(_) => Some(0),
+            Expr::Item(of) if matches!(of[1], Expr::Is(Value::Str(_))) => Some(of[0].keys()? + 1),
+            _ => None,
+        }
+    }
 }
 
 /// An operation on two values.
@@ -126,40 +162,68 @@ impl fmt::Display for Expr {
 
 /// Compiles a template into its parts.
 pub(crate) fn template(source: &str, scope: Scope) -> Result<Vec<Line>, AtLine<CompileError>> {
-    let unclosed = measure(source, false)?;
-    let all = parse(source, "", syntax()).map_err(|error| {
-        // The parser notices a missing `endif` only at the end of the text.
-        let line = error.line().unwrap_or(1);
-        let opened = unclosed.filter(|unclosed| line >= unclosed.last_line);
-        AtLine { line: opened.map_or(line, |opened| opened.line), error: wrong(&error).into() }
-    })?;
-    let mut reader = Reader::new(scope);
-    let parts = match &all {
-        ast::Stmt::Template(all) => reader.parts(&all.children),
-        _ => Err(NO_STATEMENT.into()),
-    };
-    let parts = parts.map_err(|error| AtLine { line: reader.line, error })?;
+    let mut reader = Reader::new(Some(scope));
+    let parts = read_template(source, &mut reader)?;
     reader.check_names(&parts, scope)?;
     Ok(parts)
 }
 
+/// Compiles the template of a site, and lists the names that it reads. With `alone`, the text is a
+/// single expression.
+pub(crate) fn of_site(source: &str, alone: bool) -> Result<SiteParts, AtLine<CompileError>> {
+    let mut reader = Reader::new(None);
+    let parts = if alone {
+        let expr = read_expression(source, &mut reader);
+        vec![(1, Part::Put(expr.map_err(|error| AtLine { line: 1, error })?))]
+    } else {
+        read_template(source, &mut reader)?
+    };
+    Ok((parts, reader.reads))
+}
+
+type SiteParts = (Vec<Line>, Vec<Read>);
+
+fn read_template<'s>(
+    source: &'s str,
+    reader: &mut Reader<'s>,
+) -> Result<Vec<Line>, AtLine<CompileError>> {
+    let unclosed = measure(source, false, reader.is_site)?;
+    let all = parse(source, "", syntax(reader.is_site)).map_err(|error| {
+        // The parser notices a missing `endif` only at the end of the text.
+        let line = error.line().unwrap_or(1);
+        let opened = unclosed.filter(|unclosed| line >= unclosed.last_line);
+        AtLine { line: opened.map_or(line, |opened| opened.line), error: wrong(&error) }
+    })?;
+    let parts = match &all {
+        ast::Stmt::Template(all) => reader.parts(&all.children),
+        _ => Err(NO_STATEMENT.into()),
+    };
+    parts.map_err(|error| AtLine { line: reader.line, error })
+}
+
 /// Compiles a single expression.
 pub(crate) fn expression(source: &str, scope: Scope) -> Result<Expr, CompileError> {
-    if source.trim_start().starts_with("{{") {
-        return Err("expected an expression, not a template; remove `{{` and `}}`".into());
-    }
-    measure(source, true).map_err(|found| found.error)?;
-    let mut reader = Reader::new(scope);
-    let expr = reader.expr(&parse_expr(source).map_err(|error| wrong(&error))?)?;
+    let mut reader = Reader::new(Some(scope));
+    let expr = read_expression(source, &mut reader)?;
     if reader.has_unknown {
         reader.check_names(&[(1, Part::Put(expr.clone()))], scope).map_err(|found| found.error)?;
     }
     Ok(expr)
 }
 
-fn syntax() -> SyntaxConfig {
-    let built = SyntaxConfig::builder().keep_trailing_newline(true).build();
-    built.unwrap_or_default()
+fn read_expression<'s>(source: &'s str, reader: &mut Reader<'s>) -> Result<Expr, CompileError> {
+    if source.trim_start().starts_with("{{") {
+        return Err("expected an expression, not a template; remove `{{` and `}}`".into());
+    }
+    measure(source, true, reader.is_site).map_err(|found| found.error)?;
+    reader.expr(&parse_expr(source).map_err(|error| wrong(&error))?)
+}
+
+/// In a site's template, a line with only a statement leaves no output.
+fn syntax(is_site: bool) -> SyntaxConfig {
+    let mut builder = SyntaxConfig::builder();
+    builder.keep_trailing_newline(true).trim_blocks(is_site).lstrip_blocks(is_site);
+    builder.build().unwrap_or_default()
 }
 
 /// An `if` or `for` without its end.
@@ -172,17 +236,23 @@ struct Unclosed {
 
 /// Rejects texts that are too long, before they are parsed. Returns the innermost statement that
 /// has no end.
-fn measure(source: &str, alone: bool) -> Result<Option<Unclosed>, AtLine<CompileError>> {
+fn measure(
+    source: &str,
+    alone: bool,
+    is_site: bool,
+) -> Result<Option<Unclosed>, AtLine<CompileError>> {
     let at = |line: usize, why: String| AtLine { line, error: CompileError::Other(why) };
     if source.len() > SOURCE_BYTES_MAX {
         return Err(at(1, format!("a template may have at most {SOURCE_BYTES_MAX} bytes")));
     }
-    let (mut tokens, mut statements, mut open) = (0, 0, Vec::new());
+    let most = if is_site { SITE_STATEMENTS_MAX } else { STATEMENTS_MAX };
+    // `open` has the line of each open statement, and the number of its `elif` branches.
+    let (mut tokens, mut statements, mut open) = (0, 0, Vec::<(usize, usize)>::new());
     // The tokenizer reports an unclosed comment or string at the end of the text. `line` is where
     // the current tag starts instead.
     let (mut line, mut last_line, mut is_keyword) = (1, 1, false);
-    for token in tokenize(source, alone, syntax()) {
-        let (token, span) = token.map_err(|error| at(line, wrong(&error)))?;
+    for token in tokenize(source, alone, syntax(is_site)) {
+        let (token, span) = token.map_err(|error| AtLine { line, error: wrong(&error) })?;
         last_line = span.start_line.into();
         match token {
             Token::TemplateData(_) => (tokens, line) = (0, span.end_line.into()),
@@ -192,7 +262,10 @@ fn measure(source: &str, alone: bool) -> Result<Option<Unclosed>, AtLine<Compile
             _ => tokens += 1,
         }
         match token {
-            Token::Ident("if" | "for") if is_keyword => open.push(line),
+            Token::Ident("if" | "for") if is_keyword => open.push((line, 0)),
+            Token::Ident("elif") if is_keyword => {
+                open.last_mut().into_iter().for_each(|it| it.1 += 1)
+            }
             Token::Ident(word) if is_keyword && word.starts_with("end") => drop(open.pop()),
             _ => {}
         }
@@ -200,19 +273,25 @@ fn measure(source: &str, alone: bool) -> Result<Option<Unclosed>, AtLine<Compile
         if tokens > TOKENS_MAX {
             return Err(at(line, format!("an expression may have at most {TOKENS_MAX} tokens")));
         }
-        if statements > STATEMENTS_MAX {
-            let why = format!("a template may have at most {STATEMENTS_MAX} statements");
-            return Err(at(line, why));
+        if statements > most {
+            return Err(at(line, format!("a template may have at most {most} statements")));
+        }
+        if is_site && open.len() > NESTING_MAX {
+            return Err(at(line, format!("statements can be nested only {NESTING_MAX} deep")));
+        }
+        // The parser nests each `elif` in the one before.
+        if open.iter().map(|(_, branches)| branches + 1).sum::<usize>() > STATEMENTS_MAX {
+            return Err(at(line, "this `if` has too many branches; use a map".to_owned()));
         }
     }
-    Ok(open.pop().map(|line| Unclosed { line, last_line }))
+    Ok(open.pop().map(|(line, _)| Unclosed { line, last_line }))
 }
 
-fn wrong(error: &Error) -> String {
+fn wrong(error: &Error) -> CompileError {
     let detail = error.detail().map_or_else(|| error.kind().to_string(), short);
     match error.kind() {
-        ErrorKind::SyntaxError => format!("not a valid template: {detail}"),
-        _ => detail,
+        ErrorKind::SyntaxError => CompileError::Syntax(detail),
+        _ => CompileError::Other(detail),
     }
 }
 
@@ -225,11 +304,17 @@ struct Reader<'s> {
     has_unknown: bool,
     /// The line of the statement or expression that is being read.
     line: usize,
+    /// Whether the text belongs to a site (`language: 2`).
+    is_site: bool,
+    /// The names that the template reads but does not set.
+    reads: Vec<Read>,
 }
 
 impl<'s> Reader<'s> {
-    fn new(scope: Scope) -> Self {
-        Reader { names: scope.names().to_vec(), has_unknown: false, line: 1 }
+    /// Without a scope, reads the template of a site.
+    fn new(scope: Option<Scope>) -> Self {
+        let names = scope.map(Scope::names).unwrap_or_default().to_vec();
+        Reader { names, has_unknown: false, line: 1, is_site: scope.is_none(), reads: Vec::new() }
     }
 
     /// Rejects an unknown variable, unless `default` or `is defined` guards it.
@@ -261,13 +346,21 @@ impl<'s> Reader<'s> {
             }
             ast::Stmt::ForLoop(all) if !all.recursive => {
                 let (list, outer) = (self.expr(&all.iter)?, self.names.len());
-                let name = self.declare(&all.target)?;
+                let (name, second) = match &all.target {
+                    ast::Expr::List(pair) if self.is_site && pair.items.len() == 2 => {
+                        (self.declare(&pair.items[0])?, Some(self.declare(&pair.items[1])?))
+                    }
+                    ast::Expr::Tuple(pair) if self.is_site && pair.items.len() == 2 => {
+                        (self.declare(&pair.items[0])?, Some(self.declare(&pair.items[1])?))
+                    }
+                    single => (self.declare(single)?, None),
+                };
                 let filter = all.filter_expr.as_ref().map(|one| self.expr(one)).transpose()?;
                 self.names.push("loop");
                 let body = self.parts(&all.body)?;
                 self.names.truncate(outer);
                 let none = self.parts(&all.else_body)?;
-                Part::For(Box::new(Loop { name, list, filter, body, none }))
+                Part::For(Box::new(Loop { name, second, list, filter, body, none }))
             }
             _ => return Err(NO_STATEMENT.into()),
         })
@@ -293,11 +386,16 @@ impl<'s> Reader<'s> {
         let text = |text: &str| Expr::Is(Value::Str(text.to_owned()));
         Ok(match expr {
             ast::Expr::Var(name) => {
-                self.has_unknown |= !self.names.contains(&name.id);
+                let is_free = !self.names.contains(&name.id);
+                self.has_unknown |= is_free;
+                if is_free && self.is_site && name.id != "omit" {
+                    let offset = name.span().start_offset as usize;
+                    self.reads.push(Read { root: name.id.to_owned(), keys: Vec::new(), offset });
+                }
                 Expr::Name(name.id.to_owned())
             }
-            ast::Expr::GetAttr(of) => Expr::Item(Box::new([self.expr(&of.expr)?, text(of.name)])),
-            ast::Expr::GetItem(of) => Expr::Item(self.two(&of.expr, &of.subscript_expr)?),
+            ast::Expr::GetAttr(of) => self.item(&of.expr, |_| Ok(text(of.name)))?,
+            ast::Expr::GetItem(of) => self.item(&of.expr, |it| it.expr(&of.subscript_expr))?,
             ast::Expr::UnaryOp(of) => match of.op {
                 ast::UnaryOpKind::Not => Expr::Not(Box::new(self.expr(&of.expr)?)),
                 ast::UnaryOpKind::Neg => {
@@ -317,18 +415,84 @@ impl<'s> Reader<'s> {
                     Expr::Both(op, self.two(&of.expr, other)?)
                 }
                 (None, []) if of.name == "defined" => Expr::Defined(Box::new(self.expr(&of.expr)?)),
+                (None, []) if of.name == "undefined" && self.is_site => {
+                    Expr::Not(Box::new(Expr::Defined(Box::new(self.expr(&of.expr)?))))
+                }
+                (None, args) if of.name == "version" && self.is_site => {
+                    self.piped(&VERSION, &of.expr, args)?
+                }
                 _ => {
                     let why = format!("unknown test `{}`, or wrong arguments for it", of.name);
                     return Err(why.into());
                 }
             },
+            ast::Expr::Call(call) if self.is_site => self.call(call)?,
             ast::Expr::Call(_) => return Err("functions are not supported".into()),
             ast::Expr::Slice(_) => return Err("slices are not supported".into()),
             ast::Expr::Compare(_) => {
                 return Err("chained comparisons are not supported; use `and`".into());
             }
-            constant => Expr::Is(value(constant)?),
+            other => match (value(other), other) {
+                (Err(_), ast::Expr::List(of)) if self.is_site => self.list(&of.items)?,
+                (Err(_), ast::Expr::Tuple(of)) if self.is_site => self.list(&of.items)?,
+                (Err(_), ast::Expr::Map(of)) if self.is_site => {
+                    let entries =
+                        of.keys.iter().zip(&of.values).map(|(key, of)| match value(key) {
+                            Ok(Value::Str(key)) => Ok((key, self.expr(of)?)),
+                            _ => Err("the keys of a map must be fixed texts in quotes".into()),
+                        });
+                    Expr::Map(entries.collect::<Result<_, CompileError>>()?)
+                }
+                (constant, _) => Expr::Is(constant?),
+            },
         })
+    }
+
+    fn list(&mut self, items: &[ast::Expr<'s>]) -> Result<Expr, CompileError> {
+        items.iter().map(|item| self.expr(item)).collect::<Result<_, _>>().map(Expr::List)
+    }
+
+    /// Reads `a.b` or `a[b]`. A literal key also extends the name that the template reads.
+    fn item(
+        &mut self,
+        of: &ast::Expr<'s>,
+        key: impl FnOnce(&mut Self) -> Result<Expr, CompileError>,
+    ) -> Result<Expr, CompileError> {
+        let first = self.reads.len();
+        let of = self.expr(of)?;
+        let key = key(self)?;
+        if let (Some(read), Expr::Is(Value::Str(key))) = (self.reads.get_mut(first), &key)
+            && of.keys().is_some()
+        {
+            read.keys.push(key.clone());
+        }
+        Ok(Expr::Item(Box::new([of, key])))
+    }
+
+    /// Reads `range(…)`, or a method that does the same as a filter.
+    fn call(&mut self, call: &ast::Call<'s>) -> Result<Expr, CompileError> {
+        match (&call.expr, call.args.as_slice()) {
+            (ast::Expr::Var(name), [ast::CallArg::Pos(first), rest @ ..]) if name.id == "range" => {
+                self.piped(&RANGE, first, rest)
+            }
+            (ast::Expr::GetAttr(of), args) => match (of.name, Pipe::find(of.name, true)) {
+                ("items" | "keys" | "values" | "split", Some(pipe)) => {
+                    self.piped(pipe, &of.expr, args)
+                }
+                (name, pipe) => {
+                    let help = match (name, pipe) {
+                        (_, Some(_)) => format!("; write `| {name}`"),
+                        ("strip", _) => "; write `| trim`".to_owned(),
+                        ("get", _) => "; write `[KEY] | default(VALUE)`".to_owned(),
+                        ("startswith", _) => "; write `is startingwith(TEXT)`".to_owned(),
+                        ("endswith", _) => "; write `is endingwith(TEXT)`".to_owned(),
+                        _ => String::new(),
+                    };
+                    Err(format!("unknown method `{name}`{help}").into())
+                }
+            },
+            _ => Err("the only function is `range`, and it takes one to three numbers".into()),
+        }
     }
 
     fn both(&mut self, of: &ast::BinOp<'s>) -> Result<Expr, CompileError> {
@@ -364,19 +528,41 @@ impl<'s> Reader<'s> {
     }
 
     fn filter(&mut self, of: &ast::Filter<'s>) -> Result<Expr, CompileError> {
-        let unknown = || format!("unknown filter `{}`", of.name);
+        let is_site = self.is_site;
+        let unknown = || {
+            let names = Pipe::all(true).map(|pipe| pipe.name).chain(["default"]);
+            let meant = nearest(of.name, names).filter(|_| is_site);
+            let help = meant.map(|name| format!("; did you mean `{name}`?")).unwrap_or_default();
+            format!("unknown filter `{}`{help}", of.name)
+        };
         let value = of.expr.as_ref().ok_or_else(unknown)?;
         match (of.name, of.args.as_slice()) {
             ("default", [ast::CallArg::Pos(other)]) => {
                 return Ok(Expr::Default(self.two(value, other)?));
             }
+            // `default(x, true)` also replaces an empty value.
+            ("default", [ast::CallArg::Pos(other), ast::CallArg::Pos(ast::Expr::Const(flag))])
+                if is_site && flag.value.is_true() =>
+            {
+                let or_false = Box::new([self.expr(value)?, Expr::Is(Value::Bool(false))]);
+                let sides = [Expr::Default(or_false), self.expr(other)?];
+                return Ok(Expr::Both(Op::Or, Box::new(sides)));
+            }
             ("default", _) => return Err("the filter `default` takes one value".into()),
             _ => {}
         }
-        let filter = PIPES.iter().find(|one| one.name == of.name).ok_or_else(unknown)?;
+        self.piped(Pipe::find(of.name, is_site).ok_or_else(unknown)?, value, &of.args)
+    }
+
+    fn piped(
+        &mut self,
+        filter: &'static Pipe,
+        value: &ast::Expr<'s>,
+        args: &[ast::CallArg<'s>],
+    ) -> Result<Expr, CompileError> {
         let value = self.expr(value)?;
         let mut given = vec![None; filter.takes.len()];
-        for (at, one) in of.args.iter().enumerate() {
+        for (at, one) in args.iter().enumerate() {
             let (at, one) = match one {
                 ast::CallArg::Pos(one) => (Some(at), one),
                 ast::CallArg::Kwarg(name, one) => {

@@ -22,6 +22,9 @@ use crate::yaml::{expect, scalar};
 
 pub(super) const KEYS: [&str; 5] = ["graph", "comment", "resources", "edges", "collect"];
 
+/// The help for a key that only a site has.
+const NEEDS_LANGUAGE: &str = "write `language: 2` as the first key of the file";
+
 /// Converts a YAML document to a [`Program`], and reports all mistakes to `sink`.
 pub(super) fn read(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Program {
     let span = root.span;
@@ -72,11 +75,16 @@ pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Par
                 let dead = "`remote` has no effect: graphs do not run over ssh";
                 sink.add(Diagnostic::warning(key.span, dead).with_help("remove it"));
             }
+            "language" => {
+                let found = Diagnostic::error(key.span, "`language` must be the first key");
+                sink.add(found.with_help("move it to the top; a library reads it with `expand`"));
+            }
             unknown => {
                 let found = Diagnostic::error(key.span, format!("unknown key `{unknown}`"));
                 sink.add_with_hint(found, || match unknown {
                     // Other tools use these names for the list of resources.
                     "types" | "tasks" => Some("did you mean `resources`?".to_owned()),
+                    "vars" | "overrides" | "groups" | "roles" => Some(NEEDS_LANGUAGE.to_owned()),
                     _ => suggest(unknown, KEYS, "known keys"),
                 });
             }
@@ -88,7 +96,7 @@ pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Par
     Parts { program, shelf, named: Some(named) }
 }
 
-fn graph_name(value: &Node, sink: &mut Findings) -> String {
+pub(crate) fn graph_name(value: &Node, sink: &mut Findings) -> String {
     let name =
         if value.is_null() { Some(String::new()) } else { scalar::text("graph", value, sink) };
     if name.as_deref() == Some("") {

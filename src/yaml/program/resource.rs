@@ -2,7 +2,7 @@
 //! of its kind.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use super::{export, meta, received, unsupported};
 use crate::diag::{Diagnostic, Span, nearest, suggest};
@@ -32,6 +32,13 @@ pub(crate) struct ReadSoFar {
 }
 
 impl ReadSoFar {
+    /// Starts with the usual meta parameters, of which all callers share one copy.
+    pub(crate) fn usual(kind: &Kind) -> Self {
+        static META: LazyLock<Arc<Meta>> = LazyLock::new(Arc::default);
+        let (unknown_kinds, damaged) = Default::default();
+        ReadSoFar { unknown_kinds, damaged, meta: META.clone(), kind: Some(kind.name().into()) }
+    }
+
     /// Lets consecutive resources share one copy of their meta parameters, if the parameters are
     /// equal.
     fn share(&mut self, meta: Meta) -> Arc<Meta> {
@@ -52,6 +59,9 @@ const MARK: &str = "@@";
 
 /// The keys that every resource can have, in addition to its kind's fields.
 pub(crate) const COMMON_KEYS: [&str; 6] = ["name", "meta", "recv", "hidden", "export", "hosts"];
+
+/// The keys that every resource, rule and use of a role can have in a site, besides `hosts`.
+pub(crate) const SITE_KEYS: [&str; 5] = ["for_each", "if", "after", "before", "notify"];
 
 /// Some versions of mgmt accepted these keys as meta parameters, because of a bug in mgmt's
 /// decoder.
@@ -263,7 +273,16 @@ fn unknown_key(kind: &Kind, key: &Key, sink: &mut Findings) -> bool {
     }
     let message = format!("unknown key `{name}` in `{kind_name}`");
     let found = Diagnostic::error(key.span, message);
-    if let Some(help) = help_for_puppet_key(kind, name) {
+    let help = match name {
+        "require" | "subscribe" if sink.is_expanded => {
+            Some("write `after`, or write `notify` in the other resource".to_owned())
+        }
+        "when" | "only_if" if sink.is_expanded => Some("did you mean `if`?".to_owned()),
+        "loop" | "with_items" if sink.is_expanded => Some("did you mean `for_each`?".to_owned()),
+        "for_each" | "if" | "after" => Some(super::NEEDS_LANGUAGE.to_owned()),
+        _ => help_for_puppet_key(kind, name),
+    };
+    if let Some(help) = help {
         sink.add(found.with_help(help));
         return false;
     }
@@ -275,7 +294,8 @@ fn unknown_key(kind: &Kind, key: &Key, sink: &mut Findings) -> bool {
         return false;
     }
     let fields = kind.fields().iter().map(|field| field.name);
-    let known: Vec<&str> = COMMON_KEYS.into_iter().chain(fields).collect();
+    let of_site = SITE_KEYS.into_iter().filter(|_| sink.is_expanded);
+    let known: Vec<&str> = COMMON_KEYS.into_iter().chain(of_site).chain(fields).collect();
     let meant_name = nearest(name, known.iter().copied()) == Some("name");
     sink.add_with_hint(found, || suggest(name, known.iter().copied(), "known keys"));
     meant_name

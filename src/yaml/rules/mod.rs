@@ -67,7 +67,7 @@ pub(super) fn side(kinds: &[&Kind], root: &Node, sink: &mut Findings) -> Vec<Col
 
 /// Warns if a [`CollectRule::Full`] has no effect because earlier rules already collect every
 /// export that it matches. Also reports duplicate rule names.
-fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
+pub(crate) fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
     for (at, rule) in rules.iter().enumerate() {
         let CollectRule::Full(rule) = rule else { continue };
         let earlier = &rules[..at];

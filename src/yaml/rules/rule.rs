@@ -259,6 +259,9 @@ impl<'a> Reader<'a> {
             return None;
         }
         let text = scalar::text("name", value, self.sink)?;
+        if self.sink.is_expanded {
+            return Some(text);
+        }
         match Template::new(&text, Scope::Export) {
             Ok(template) => {
                 self.sink.add_template("`as`", value.span, template.findings(Scope::Export));

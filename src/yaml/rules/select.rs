@@ -177,6 +177,7 @@ pub(crate) fn condition(lead: &str, value: &Node, sink: &mut Findings) -> Option
                     all.extend(matcher.map(|one| Where::Field(key.text.as_ref().to_owned(), one)));
                 }
             }
+            "if" if sink.is_expanded => all.extend(scalar::text("if", value, sink).map(Where::If)),
             "if" => {
                 if let Some(text) = scalar::text("if", value, sink) {
                     let condition = Where::If(text);

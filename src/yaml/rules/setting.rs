@@ -52,6 +52,9 @@ pub(crate) fn field(
         }
         (_, ty) => scalar::value(ty, name, value, sink)?,
     };
+    if sink.is_expanded {
+        return Some(made);
+    }
     let mut findings = Vec::new();
     match check(&made, scope, &mut findings) {
         Ok(()) => {

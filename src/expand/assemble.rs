@@ -1,0 +1,424 @@
+//! Builds the program of a host from its expanded declarations. Equal declarations become one
+//! resource, and an edge to or from a role becomes an edge for each member.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use super::Expansion;
+use super::declaration::Relation;
+use super::ends::{Pattern, Target, patterns, rule_id};
+use super::fill::{Item, Link, Made, RESOURCES_MAX, is_hidden};
+use super::walk::{Frame, Placed, Walk};
+use crate::diag::{Diagnostic, Span};
+use crate::graph::{EdgeSpec, Program, ResourceSpec};
+use crate::ident::ResourceId;
+use crate::kind;
+use crate::spec::rule::Reference;
+use crate::spec::{CollectRule, FullRule};
+use crate::yaml::findings::Findings;
+use crate::yaml::program::checks;
+use crate::yaml::rules::shadowed;
+
+/// How many collect rules a host can have. Each export is compared with each rule.
+const RULES_MAX: usize = 1_000;
+
+pub(super) fn too_many(what: &str) -> String {
+    format!("a host can have at most {RESOURCES_MAX} {what}")
+}
+
+/// An end of an edge on this host.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Member {
+    Resource(ResourceId),
+    /// The rule with this index.
+    Rule(usize),
+}
+
+/// What has links: one resource or rule, or all members of a frame.
+enum Owner {
+    Member(Member),
+    Frame(usize),
+}
+
+struct Assembler<'w> {
+    walk: &'w Walk<'w>,
+    program: Program,
+    rules: Vec<FullRule>,
+    /// The index of each resource that the host applies, and the frame of its first declaration.
+    applied: HashMap<ResourceId, (usize, usize)>,
+    /// The index of each resource that the host only exports.
+    hidden: HashMap<ResourceId, usize>,
+    /// The members of each frame, with those of the frames inside it.
+    members: Vec<Vec<Member>>,
+    /// The frames of each role, by the name of the use.
+    uses: BTreeMap<usize, BTreeMap<&'w str, Vec<usize>>>,
+    /// The list `refresh` of each frame that has one.
+    refreshes: HashMap<usize, &'w [Link]>,
+    /// The resources that stand for a failed declaration, with the names that it could have.
+    failures: Vec<(ResourceId, Vec<Pattern>)>,
+    /// The names that `hosts` and `if` may have removed. Computed when an end is missing.
+    removed: Option<Vec<Pattern>>,
+    edges: usize,
+    sink: Findings,
+}
+
+pub(super) fn of(walk: &Walk<'_>) -> Expansion {
+    let count = walk.placed.iter().map(|placed| placed.expanded.items.len()).sum();
+    let (name, resources) = (walk.source.name.clone(), Vec::with_capacity(count));
+    let mut assembler = Assembler {
+        walk,
+        program: Program { name, resources, ..Program::default() },
+        rules: Vec::new(),
+        applied: HashMap::with_capacity(count),
+        hidden: HashMap::new(),
+        members: vec![Vec::new(); walk.frames.len()],
+        uses: BTreeMap::new(),
+        refreshes: HashMap::new(),
+        failures: Vec::new(),
+        removed: None,
+        edges: 0,
+        sink: Findings::expanded(),
+    };
+    for (at, Frame { role, name, .. }) in walk.frames.iter().enumerate() {
+        assembler.uses.entry(*role).or_default().entry(name).or_default().push(at);
+    }
+    let (mut expansion, mut linked) = (Expansion::default(), Vec::new());
+    for placed in &walk.placed {
+        let findings = placed.expanded.findings.iter().cloned();
+        expansion.findings.extend(findings.map(|found| with_uses(walk, placed.frame, found)));
+        expansion.kept.extend(placed.expanded.kept.clone());
+        for (at, item) in placed.expanded.items.iter().enumerate() {
+            let owner = assembler.add(placed, at, item);
+            if !item.links.is_empty() || matches!(item.made, Made::Edge(_)) {
+                linked.push((placed, item, owner));
+            }
+        }
+    }
+    for (placed, item, owner) in linked {
+        assembler.link(placed, item, owner);
+    }
+    let (program, sink) = assembler.finish();
+    expansion.is_whole = !program.resources.iter().any(ResourceSpec::is_stand_in);
+    expansion.program = (sink.errors == 0).then(|| Arc::new(program));
+    expansion.findings.extend(sink.found);
+    expansion
+}
+
+/// Adds the places at which the roles around a finding are used.
+fn with_uses(walk: &Walk<'_>, mut frame: usize, mut found: Diagnostic) -> Diagnostic {
+    while let Some((outer, placed)) = walk.frames[frame].parent {
+        let label = format!("role {} is used here", walk.path(frame));
+        found.related.push((walk.placed[placed].declaration.span, label));
+        frame = outer;
+    }
+    found
+}
+
+/// The first key in which two declarations of a resource differ.
+fn difference<'s>(first: &'s ResourceSpec, second: &'s ResourceSpec) -> Option<&'s str> {
+    let receives =
+        |spec: &'s ResourceSpec| spec.receives.iter().map(|(key, it)| (key, &it.receive));
+    let mut fields = first.fields.keys().chain(second.fields.keys());
+    let others = [
+        ("meta", first.meta == second.meta),
+        ("export", first.export == second.export),
+        ("recv", receives(first).eq(receives(second))),
+    ];
+    let field = fields.find(|key| first.fields.get(key) != second.fields.get(key));
+    field.or_else(|| others.into_iter().find(|(_, is_same)| !is_same).map(|(key, _)| key))
+}
+
+impl<'w> Assembler<'w> {
+    fn add(&mut self, placed: &'w Placed<'w>, at: usize, item: &'w Item) -> Option<Owner> {
+        let member = match &item.made {
+            Made::Resource(spec) => self.add_resource(spec, placed.frame)?,
+            Made::Failure(spec) => {
+                if self.failures.last().is_none_or(|(id, _)| *id != spec.id) {
+                    self.failures.push((spec.id.clone(), patterns(placed.declaration)));
+                }
+                self.add_resource(spec, placed.frame)?
+            }
+            Made::Rule(rule) => self.add_rule(rule)?,
+            Made::Use(..) => return placed.frames.get(at).copied().flatten().map(Owner::Frame),
+            Made::Refresh => {
+                self.refreshes.insert(placed.frame, &item.links);
+                return None;
+            }
+            Made::Edge(_) => return None,
+        };
+        let mut frame = placed.frame;
+        while let Some((outer, _)) = self.walk.frames[frame].parent {
+            self.members[frame].push(member.clone());
+            frame = outer;
+        }
+        Some(Owner::Member(member))
+    }
+
+    /// Adds a resource, unless an equal one is there. A resource that is only exported is no member.
+    fn add_resource(&mut self, spec: &ResourceSpec, frame: usize) -> Option<Member> {
+        let (walk, resources) = (self.walk, &mut self.program.resources);
+        let mut spec = ResourceSpec { id: walk.qualified(frame, &spec.id), ..spec.clone() };
+        for one in spec.receives.values_mut() {
+            one.receive.from = walk.qualified(frame, &one.receive.from);
+        }
+        if is_hidden(&spec) {
+            let first = *self.hidden.entry(spec.id.clone()).or_insert(resources.len());
+            if resources.get(first).is_none_or(|first| difference(first, &spec).is_some()) {
+                resources.push(spec);
+            }
+            return None;
+        }
+        let member = Member::Resource(spec.id.clone());
+        let (first, first_frame) = match self.applied.entry(spec.id.clone()) {
+            Entry::Occupied(first) => *first.get(),
+            Entry::Vacant(place) => {
+                place.insert((resources.len(), frame));
+                resources.push(spec);
+                return Some(member);
+            }
+        };
+        let first = &mut resources[first];
+        match difference(first, &spec) {
+            // The two cannot be compared yet, so neither may run.
+            Some(_) if spec.is_stand_in() => *first = spec,
+            Some(key) if !first.is_stand_in() => {
+                let message = format!("{} is declared twice, with different `{key}`", spec.id);
+                let mut found = Diagnostic::error(spec.span, message);
+                let help = match first.span == spec.span {
+                    true => "give each item and each use of a role its own `name`",
+                    false => {
+                        found = found.with_related(first.span, "first here");
+                        "make both equal, or remove one"
+                    }
+                };
+                let mut found = with_uses(walk, frame, with_uses(walk, first_frame, found));
+                found.related.dedup_by_key(|(span, _)| *span);
+                self.sink.add(found.with_help(help));
+            }
+            _ => {}
+        }
+        Some(member)
+    }
+
+    fn add_rule(&mut self, rule: &FullRule) -> Option<Member> {
+        let is_named = |rule: &FullRule| !rule.id.starts_with("collect[");
+        let is_same = |other: &FullRule| {
+            let id = if is_named(rule) || is_named(other) { &rule.id } else { &other.id };
+            (other.id == *id && other.filter == rule.filter)
+                && *other == FullRule { id: id.clone(), span: other.span, ..rule.clone() }
+        };
+        if let Some(at) = self.rules.iter().position(is_same) {
+            return Some(Member::Rule(at));
+        }
+        let at = self.rules.len();
+        if at == RULES_MAX {
+            let message = format!("a host can have at most {RULES_MAX} collect rules");
+            self.sink.add(Diagnostic::error(rule.span, message));
+            return None;
+        }
+        let id = if is_named(rule) { rule.id.clone() } else { format!("collect[{at}]").into() };
+        self.rules.push(FullRule { id, ..rule.clone() });
+        Some(Member::Rule(at))
+    }
+
+    fn link(&mut self, placed: &Placed<'_>, item: &Item, owner: Option<Owner>) {
+        let (frame, own_span) = (placed.frame, placed.declaration.span);
+        if let Made::Edge(edge) = &item.made {
+            let ends = [(&edge.from, edge.from_span), (&edge.to, edge.to_span)];
+            let ends = ends.map(|(id, span)| self.resource(&self.walk.qualified(frame, id), span));
+            if let [Some(Member::Resource(from)), Some(Member::Resource(to))] = ends {
+                self.program.edges.push(EdgeSpec { from, to, ..edge.clone() });
+            }
+        }
+        let own = match owner {
+            Some(Owner::Member(member)) => vec![member],
+            Some(Owner::Frame(frame)) => self.members[frame].clone(),
+            None => Vec::new(),
+        };
+        for link in &item.links {
+            let others = self.members_of(link, frame);
+            match link.relation {
+                Relation::After => self.connect((&others, link.span), (&own, own_span), false),
+                Relation::Before => self.connect((&own, own_span), (&others, link.span), false),
+                Relation::Notify => {
+                    let refreshed = self.refreshed_by(link, frame, 0);
+                    if matches!(link.target, Target::Role(..)) {
+                        self.connect((&own, own_span), (&others, link.span), false);
+                    }
+                    self.connect((&own, own_span), (&refreshed, link.span), true);
+                }
+            }
+        }
+    }
+
+    /// Finds what a link names on this host.
+    fn members_of(&mut self, link: &Link, frame: usize) -> Vec<Member> {
+        let found = match &link.target {
+            Target::Resource(id) => self.resource(&self.walk.qualified(frame, id), link.span),
+            Target::Output(id) => Some(Member::Resource(id.clone())),
+            Target::Rule(name) => match self.rules.iter().position(|rule| *rule.id == **name) {
+                Some(at) => Some(Member::Rule(at)),
+                None => self.missing(&rule_id(name), link.span),
+            },
+            Target::Role(..) => {
+                let frames = self.frames_of(link);
+                return frames.iter().flat_map(|frame| &self.members[*frame]).cloned().collect();
+            }
+        };
+        found.into_iter().collect()
+    }
+
+    /// Finds what a `notify` reaches. The `refresh` of a role can name another role.
+    fn refreshed_by(&mut self, link: &Link, frame: usize, depth: usize) -> Vec<Member> {
+        let Target::Role(..) = &link.target else { return self.members_of(link, frame) };
+        let mut all = Vec::new();
+        // Only the roles inside a role can pass a refresh on, so this ends.
+        let is_inside = |inner: &usize| {
+            depth == 0 || self.walk.frames[*inner].parent.is_some_and(|it| it.0 == frame)
+        };
+        let frames: Vec<usize> = self.frames_of_role(link).into_iter().filter(is_inside).collect();
+        for inner in frames {
+            for link in self.refreshes.get(&inner).copied().unwrap_or_default() {
+                all.extend(self.refreshed_by(link, inner, depth + 1));
+            }
+        }
+        all
+    }
+
+    /// The uses of a role that a link names. Empty if it names something else.
+    fn frames_of_role(&self, link: &Link) -> Vec<usize> {
+        let Target::Role(role, name) = &link.target else { return Vec::new() };
+        let role = self.walk.source.role_at(role, link.relation, link.span).ok();
+        let Some(uses) = role.and_then(|role| self.uses.get(&role)) else { return Vec::new() };
+        match name {
+            Some(name) => uses.get(name.as_str()).cloned().unwrap_or_default(),
+            None => uses.values().flatten().copied().collect(),
+        }
+    }
+
+    /// Like [`Self::frames_of_role`], but reports a role or a name that cannot be meant.
+    fn frames_of(&mut self, link: &Link) -> Vec<usize> {
+        let (frames, walk) = (self.frames_of_role(link), self.walk);
+        let Target::Role(role, name) = &link.target else { return frames };
+        match (walk.source.role_at(role, link.relation, link.span), name) {
+            (Err(found), _) => self.sink.add(found),
+            (Ok(at), Some(name)) if frames.is_empty() && self.uses.contains_key(&at) => {
+                let is_short =
+                    |it: &&Placed<'_>| it.expanded.is_partial || it.expanded.error().is_some();
+                let short = walk.placed.iter().filter(is_short).map(|it| it.declaration);
+                if !short.chain(walk.skipped.iter().copied()).any(|it| it.role() == Some(at)) {
+                    let message = format!("role {role} has no use with the name `{name}`");
+                    self.sink.add(Diagnostic::error(link.span, message));
+                }
+            }
+            _ => {}
+        }
+        frames
+    }
+
+    fn resource(&mut self, id: &ResourceId, span: Span) -> Option<Member> {
+        let collects = |rule: &FullRule| match &rule.gather {
+            Some(gather) => gather.id == *id,
+            None => rule.kinds.iter().any(|kind| kind == id.kind()),
+        };
+        if self.applied.contains_key(id) || self.rules.iter().any(collects) {
+            return Some(Member::Resource(id.clone()));
+        }
+        if self.hidden.contains_key(id) {
+            let message = format!("{id} is only exported, and not applied on this host");
+            self.sink.add(Diagnostic::error(span, message));
+            return None;
+        }
+        self.missing(id, span)
+    }
+
+    /// Handles an end that this host lacks. It is an error, unless `hosts` or `if` removed it.
+    fn missing(&mut self, id: &ResourceId, span: Span) -> Option<Member> {
+        let (walk, index) = (self.walk, &*self.walk.source.ends);
+        let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(id));
+        if let Some((failure, _)) = self.failures.iter().find(|(_, patterns)| matches(patterns)) {
+            return Some(Member::Resource(failure.clone()));
+        }
+        let in_other_role = |(role, pattern): &(usize, Pattern)| {
+            !self.uses.contains_key(role) && !pattern.is_vague() && pattern.matches(id)
+        };
+        if index.exact.contains(id) || index.open.iter().any(in_other_role) {
+            return None;
+        }
+        let removed = self.removed.get_or_insert_with(|| {
+            let partial = walk.placed.iter().filter(|placed| placed.expanded.is_partial);
+            let all = partial.map(|placed| placed.declaration).chain(walk.skipped.iter().copied());
+            let mut seen = BTreeSet::new();
+            all.filter(|it| seen.insert(it.span)).flat_map(patterns).collect()
+        });
+        if !matches(removed) {
+            index.report(id, span, self.applied.keys(), &mut self.sink);
+        }
+        None
+    }
+
+    /// Orders each member of `from` before each member of `to`. A member of both counts only for
+    /// `from`.
+    fn connect(&mut self, from: (&[Member], Span), to: (&[Member], Span), notify: bool) {
+        let ((from, from_span), (to, to_span)) = (from, to);
+        let mut seen = HashSet::new();
+        let from: Vec<&Member> = from.iter().filter(|member| seen.insert(*member)).collect();
+        let to: Vec<&Member> = to.iter().filter(|member| seen.insert(*member)).collect();
+        let was_below = self.edges <= RESOURCES_MAX;
+        self.edges = self.edges.saturating_add(from.len().saturating_mul(to.len()));
+        if self.edges > RESOURCES_MAX {
+            let help = "an edge between two roles counts once for each pair of their resources";
+            let found = Diagnostic::error(from_span, too_many("edges")).with_help(help);
+            return was_below.then_some(found).into_iter().for_each(|found| self.sink.add(found));
+        }
+        for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))) {
+            let reference = |member: &Member| match member {
+                Member::Resource(id) => Reference::Resource(id.clone()),
+                Member::Rule(at) => Reference::Rule(self.rules[*at].id.clone()),
+            };
+            match (from, to) {
+                (Member::Resource(from), Member::Resource(to)) => {
+                    let (from, to, name) = (from.clone(), to.clone(), None);
+                    self.program.edges.push(EdgeSpec {
+                        name,
+                        from,
+                        to,
+                        notify,
+                        from_span,
+                        to_span,
+                    });
+                }
+                (Member::Rule(at), to) => {
+                    let (to, rule) = (reference(to), &mut self.rules[*at]);
+                    if notify { &mut rule.notify } else { &mut rule.before }.push(to);
+                }
+                (_, Member::Rule(_)) if notify => {
+                    let found = Diagnostic::error(to_span, "a resource cannot notify a rule");
+                    self.sink
+                        .add(found.with_help("write `before`, or name the collected resource"));
+                }
+                (from, Member::Rule(at)) => {
+                    let from = reference(from);
+                    self.rules[*at].after.push(from);
+                }
+            }
+        }
+    }
+
+    fn finish(self) -> (Program, Findings) {
+        let Assembler { mut program, mut rules, mut sink, .. } = self;
+        if let Some(spec) = program.resources.get(RESOURCES_MAX) {
+            sink.add(Diagnostic::error(spec.span, too_many("resources")));
+        }
+        // A rule that claims nothing must also see the exports that another rule claims.
+        rules.sort_by_key(|rule| rule.gather.is_none() || rule.last);
+        program.collect = rules.into_iter().map(|it| CollectRule::Full(Arc::new(it))).collect();
+        program.resources.shrink_to_fit();
+        if sink.errors == 0 {
+            shadowed(&program.collect, &mut sink);
+            checks::between(kind::all(), &program, &mut sink);
+        }
+        (program, sink)
+    }
+}

@@ -1,0 +1,485 @@
+//! Compiles one declaration of a site: a resource, an edge, a collect rule or the use of a role.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::OUTPUT;
+use super::fill::{self, Expanded, Item, Made};
+use super::form::{
+    Consumer, Field, Form, Purpose, Shape, Usage, entry, has_templates, node, scalar,
+};
+use super::hosts::Selector;
+use super::read::{Reader, find};
+use crate::diag::{Diagnostic, Span};
+use crate::kind::{self, Kind};
+use crate::matching::{Read, Scope, SiteTemplate};
+use crate::yaml::program::resource::SITE_KEYS;
+use crate::yaml::program::{edges, export};
+use crate::yaml::rules::{rule, select};
+use crate::yaml::tree::node::{Data, Entry, Node};
+use crate::yaml::{expect, scalar as yaml_scalar};
+
+/// The keys of the use of a role, besides those of every declaration.
+pub(crate) const USE_KEYS: [&str; 3] = ["role", "name", "params"];
+
+/// The fields that name input files.
+const INPUTS: [&str; 6] = ["source", "template", "fragments", "input", "inputs", "script"];
+
+pub(super) struct Declaration {
+    pub(super) what: What,
+    pub(super) span: Span,
+    pub(super) selector: Option<Selector>,
+    pub(super) body: Body,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum What {
+    Resource(&'static Kind),
+    Edge,
+    /// A collect rule, with its index in its file.
+    Rule(usize),
+    /// The use of the role with this index.
+    Use(usize),
+    /// The list `refresh` of a role.
+    Refresh,
+}
+
+pub(super) enum Body {
+    /// A resource without templates and edges is read once, and all hosts share it.
+    Fixed(Arc<Expanded>),
+    Open(Box<Open>),
+}
+
+/// A declaration that is filled for each host.
+pub(super) struct Open {
+    pub(super) for_each: Option<Form>,
+    pub(super) test: Option<Form>,
+    pub(super) links: Vec<(Relation, Form)>,
+    /// A map with all other keys.
+    pub(super) form: Form,
+    /// The inputs, without duplicates. The result changes only if one of them does.
+    pub(super) inputs: Vec<Read>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Relation {
+    After,
+    Before,
+    Notify,
+}
+
+impl Declaration {
+    pub(super) fn role(&self) -> Option<usize> {
+        if let What::Use(role) = self.what { Some(role) } else { None }
+    }
+}
+
+impl Open {
+    pub(super) fn field(&self, key: &str) -> Option<&Form> {
+        field_of(&self.form, key)
+    }
+
+    pub(super) fn forms(&self) -> impl Iterator<Item = &Form> {
+        let links = self.links.iter().map(|(_, form)| form);
+        self.for_each.iter().chain(&self.test).chain(links).chain([&self.form])
+    }
+}
+
+pub(super) fn field_of<'f>(map: &'f Form, key: &str) -> Option<&'f Form> {
+    let Shape::Map(fields) = &map.shape else { return None };
+    fields.iter().find(|field| field.key == key).map(|field| &field.form)
+}
+
+fn is_common(entry: &Entry) -> bool {
+    &*entry.key.text == "hosts" || SITE_KEYS.contains(&&*entry.key.text)
+}
+
+fn own(entries: &[Entry]) -> impl Iterator<Item = &Entry> {
+    entries.iter().filter(|entry| !is_common(entry))
+}
+
+fn structure(key: &str) -> Purpose {
+    Purpose::new(key, Usage::Structure)
+}
+
+/// The purpose of a key that may be a field of `kind`.
+fn purpose_in(kind: Option<&'static Kind>, key: &str) -> Purpose {
+    let kind = kind.filter(|kind| !kind.places().contains(&key) && !INPUTS.contains(&key));
+    let field = kind.and_then(|kind| Some((kind, kind.fields().iter().find(|it| it.name == key)?)));
+    Purpose::new(key, field.map_or(Usage::Structure, |(kind, field)| Usage::Field(kind, field)))
+}
+
+impl Reader<'_> {
+    /// Compiles the keys that every declaration has. `body` compiles the others.
+    fn declaration(
+        &mut self,
+        what: What,
+        span: Span,
+        entries: &[Entry],
+        body: impl FnOnce(&mut Self) -> Form,
+    ) -> Declaration {
+        let selector = find(entries, "hosts").and_then(|hosts| self.selector(hosts));
+        let for_each = find(entries, "for_each").map(|value| match &value.data {
+            Data::Scalar { .. } if !has_templates(value) => {
+                self.expression(value, &structure("for_each"))
+            }
+            _ => self.form(value, &structure("for_each")),
+        });
+        self.frame.has_item = for_each.is_some();
+        let test = find(entries, "if").map(|value| self.expression(value, &structure("if")));
+        let relations = [
+            ("after", Relation::After),
+            ("before", Relation::Before),
+            ("notify", Relation::Notify),
+        ];
+        // The `notify` of an edge is a switch.
+        let relations = relations.into_iter().filter(|_| !matches!(what, What::Edge));
+        let links = relations.filter_map(|(key, relation)| {
+            Some((relation, self.form(find(entries, key)?, &structure(key))))
+        });
+        let links = links.collect();
+        let form = body(self);
+        self.frame.has_item = false;
+        Declaration { what, span, selector, body: open(for_each, test, links, form) }
+    }
+
+    /// Compiles the resources of one kind.
+    pub(super) fn resources(&mut self, Entry { key, value }: &Entry, all: &mut Vec<Declaration>) {
+        let kind = expect::kind(kind::all(), "", &key.text, key.span, &mut self.sink);
+        let items = expect::list(value, &format!("`{}`", key.text), "of resources", &mut self.sink);
+        all.reserve(items.len());
+        all.extend(
+            kind.into_iter()
+                .flat_map(|kind| items.iter().map(move |item| (kind, item)))
+                .filter_map(|(kind, item)| self.resource(kind, item)),
+        );
+    }
+
+    fn resource(&mut self, kind: &'static Kind, item: &Node) -> Option<Declaration> {
+        let subject = format_args!("a resource of kind `{}`", kind.name());
+        let entries = expect::map(item, &subject, "with a `name`", &mut self.sink)?;
+        let span = find(entries, "name").map_or(item.span, |name| name.span);
+        let what = What::Resource(kind);
+        let output = (kind.name() == OUTPUT).then(|| self.output_name(entries)).flatten();
+        let is_special = |entry: &Entry| {
+            let has_group =
+                || matches!(&entry.value.data, Data::Map(terms) if find(terms, "to").is_some());
+            is_common(entry) || &*entry.key.text == "template" || has_group()
+        };
+        let declaration = if entries.iter().any(is_special) || has_templates(item) {
+            self.check_resource(kind, item.span, entries);
+            self.declaration(what, span, entries, |it| it.resource_form(kind, item.span, entries))
+        } else {
+            let spec = fill::read_resource(kind, item, &mut self.sink);
+            let (files, folder, sink) = (self.files, &self.frame.folder, &mut self.sink);
+            let (mut spec, is_damaged) = spec?;
+            fill::build(kind, &mut spec, is_damaged, (files, folder)).for_each(|it| sink.add(it));
+            let expanded = Expanded::of(vec![Item::new(Made::Resource(spec))]);
+            Declaration { what, span, selector: None, body: Body::Fixed(Arc::new(expanded)) }
+        };
+        self.frame.outputs.iter_mut().for_each(|outputs| outputs.extend(output.clone()));
+        Some(declaration)
+    }
+
+    fn output_name(&mut self, entries: &[Entry]) -> Option<String> {
+        for (key, help) in [
+            ("for_each", "declare each output by itself, or use a role for each item"),
+            ("export", "export a `value` that reads `outputs.NAME`"),
+        ] {
+            if let Some(value) = find(entries, key) {
+                let found = Diagnostic::error(value.span, format!("an output cannot have `{key}`"));
+                self.sink.add(found.with_help(help));
+            }
+        }
+        let name = find(entries, "name")?;
+        let Data::Scalar { text, .. } = &name.data else { return None };
+        (self.is_literal("name", name) && self.is_name("an output", text, name.span))
+            .then(|| text.clone())
+    }
+
+    /// Finds the mistakes in the literal parts of a resource, also if no host ever gets it.
+    fn check_resource(&mut self, kind: &'static Kind, span: Span, entries: &[Entry]) {
+        let is_open = |key: &str, value: &Node| {
+            has_templates(value) || matches!(key, "template" | "export" | "hidden")
+        };
+        let literal = |Entry { key, value }: &Entry| {
+            let value = match &*key.text {
+                "name" if has_templates(value) => scalar(value.span, "name", false),
+                name if is_open(name, value) => scalar(value.span, "", true),
+                _ => (**value).clone(),
+            };
+            Entry { key: key.clone(), value: Rc::new(value) }
+        };
+        let item = node(span, Data::Map(own(entries).map(literal).collect()));
+        let Some((mut spec, is_damaged)) = fill::read_resource(kind, &item, &mut self.sink) else {
+            return;
+        };
+        let (files, folder) = (self.files, &self.frame.folder);
+        if !own(entries).any(|entry| is_open(&entry.key.text, &entry.value)) {
+            let found = fill::build(kind, &mut spec, is_damaged, (files, folder));
+            return found.for_each(|found| self.sink.add(found));
+        }
+        // Without the other fields, only a missing input file is sure to be a mistake.
+        let is_missing = AtomicBool::new(false);
+        let found = spec.locate(&|path| {
+            let place = fill::locate(path, (files, folder));
+            place.inspect_err(|_| is_missing.store(true, Ordering::Relaxed))
+        });
+        for mut found in found.into_iter().filter(|_| is_missing.load(Ordering::Relaxed)) {
+            let own_id = format!("{}: ", spec.id);
+            found.message = found.message.trim_start_matches(&own_id).to_owned();
+            self.sink.add(found);
+        }
+    }
+
+    fn resource_form(&mut self, kind: &'static Kind, span: Span, entries: &[Entry]) -> Form {
+        let form = self.map(span, own(entries), |it, Entry { key, value }| {
+            match (&*key.text, &value.data) {
+                ("export", Data::Map(terms)) => it.export(kind, value.span, terms),
+                ("template", _) => it.template_file(value, &purpose_in(Some(kind), "content")),
+                (key, _) => it.form(value, &purpose_in(Some(kind), key)),
+            }
+        });
+        self.template_as_content(form)
+    }
+
+    fn export(&mut self, kind: &'static Kind, span: Span, terms: &[Entry]) -> Form {
+        self.map(span, terms, |it, Entry { key, value }| match &*key.text {
+            "set" => it.settings(Some(kind), "`export.set`: ", value, Consumer::Export),
+            "as" => it.form(value, &structure("as").of(Consumer::Export)),
+            "to" => {
+                let to = it.recipients(value);
+                it.form(&to, &structure("to"))
+            }
+            name => {
+                if !export::KEYS.contains(&name) {
+                    it.sink.unknown_key("", key, " in `export`", export::KEYS);
+                }
+                it.form(value, &structure(name))
+            }
+        })
+    }
+
+    /// Compiles the fields in `set` or `gather`.
+    fn settings(
+        &mut self,
+        kind: Option<&'static Kind>,
+        lead: &str,
+        value: &Node,
+        consumer: Consumer,
+    ) -> Form {
+        let Data::Map(entries) = &value.data else { return self.form(value, &structure("set")) };
+        let gathers = consumer == Consumer::Rule(Scope::Gather);
+        let form = self.map(value.span, entries, |it, Entry { key, value }| {
+            let name = &*key.text;
+            if gathers && matches!(name, "kind" | "name") {
+                return it.form(value, &structure(name));
+            }
+            kind.and_then(|kind| expect::field(kind, lead, name, key.span, &mut it.sink));
+            match name {
+                "template" => it.template_file(value, &purpose_in(kind, "content").of(consumer)),
+                _ => it.form(value, &purpose_in(kind, name).of(consumer)),
+            }
+        });
+        self.template_as_content(form)
+    }
+
+    /// Compiles the file that `template` names.
+    fn template_file(&mut self, value: &Node, purpose: &Purpose) -> Form {
+        let path = (!value.is_null()).then(|| self.path("template", value)).flatten();
+        let Some(file) = path.and_then(|path| self.load(&path, value.span)) else {
+            return self.form(&scalar(value.span, "", true), purpose);
+        };
+        let source = self.sources.locate(file).1.to_owned();
+        let mut shape = self.text(&source, file, purpose, SiteTemplate::new(&source));
+        if let Shape::Text(text) = &mut shape {
+            text.is_file = true;
+        }
+        Form { span: value.span, shape }
+    }
+
+    /// Renames the key `template`, whose result is the content.
+    fn template_as_content(&mut self, mut form: Form) -> Form {
+        let content = field_of(&form, "content").map(|content| content.span);
+        let Shape::Map(fields) = &mut form.shape else { return form };
+        fields.retain(|it| it.key != "template" || matches!(it.form.shape, Shape::Text(_)));
+        for field in fields.iter_mut().filter(|field| field.key == "template") {
+            "content".clone_into(&mut field.key);
+            if let Some(content) = content {
+                let message = "`template` and `content` cannot be used together; keep one";
+                self.sink.add(Diagnostic::error(content, message));
+            }
+        }
+        form
+    }
+
+    pub(super) fn edge(&mut self, item: &Node) -> Option<Declaration> {
+        let entries = expect::map(item, "an edge", "with `from` and `to`", &mut self.sink)?;
+        let is_own = |entry: &&Entry| !matches!(&*entry.key.text, "hosts" | "for_each" | "if");
+        for Entry { key, .. } in entries.iter().filter(is_own) {
+            if !edges::KEYS.contains(&&*key.text) {
+                self.sink.unknown_key("", key, " in an edge", edges::KEYS);
+            }
+        }
+        Some(self.declaration(What::Edge, item.span, entries, |it| {
+            it.map(item.span, entries.iter().filter(is_own), |it, Entry { key, value }| {
+                it.form(value, &structure(&key.text))
+            })
+        }))
+    }
+
+    pub(super) fn rule(&mut self, at: usize, item: &Node) -> Option<Declaration> {
+        let entries = expect::map(item, "a rule", "with a `kind`", &mut self.sink)?;
+        let span = find(entries, "rule").or(find(entries, "kind")).map_or(item.span, |it| it.span);
+        let kind = self.kind_of(entries);
+        let before = self.sink.mark();
+        let declaration = self.declaration(What::Rule(at), span, entries, |it| {
+            it.map(item.span, own(entries), |it, entry| it.rule_key(kind, entry))
+        });
+        // A rule that reads nothing but exports has the same mistakes on every host.
+        if let (Body::Open(open), true) = (&declaration.body, self.sink.mark() == before)
+            && let Some(literal) = fill::literal_rule(&open.form)
+        {
+            rule::read(kind::all(), at, &literal, &mut self.sink);
+        }
+        Some(declaration)
+    }
+
+    /// Checks the key `kind` of a rule or of its `gather`, and returns the first kind.
+    fn kind_of(&mut self, entries: &[Entry]) -> Option<&'static Kind> {
+        let value = find(entries, "kind").filter(|value| self.is_literal("kind", value))?;
+        let first = if let Data::List(items) = &value.data { items.first()? } else { value };
+        let Data::Scalar { text, .. } = &first.data else { return None };
+        expect::kind(kind::all(), "", text, first.span, &mut self.sink)
+    }
+
+    fn rule_key(&mut self, kind: Option<&'static Kind>, Entry { key, value }: &Entry) -> Form {
+        let for_export = Consumer::Rule(Scope::Export);
+        match (&*key.text, &value.data) {
+            ("where", _) => self.condition(value),
+            ("as", _) => self.form(value, &structure("as").of(for_export)),
+            ("set", _) => self.settings(kind, "`set`: ", value, for_export),
+            ("gather", Data::Map(entries)) => {
+                let kind = self.kind_of(entries);
+                self.settings(kind, "`gather`: ", value, Consumer::Rule(Scope::Gather))
+            }
+            (name, _) => {
+                if name != "pattern" && !rule::KEYS.contains(&name) {
+                    let known = rule::KEYS.into_iter().chain(["for_each", "if"]);
+                    self.sink.unknown_key("", key, " in a rule", known);
+                }
+                self.form(value, &structure(name))
+            }
+        }
+    }
+
+    /// Compiles the value of `where`.
+    fn condition(&mut self, value: &Node) -> Form {
+        let entries = match &value.data {
+            Data::Map(entries) => entries,
+            Data::List(items) => {
+                let items = items.iter().map(|item| self.condition(item)).collect();
+                return Form { span: value.span, shape: Shape::List(items) };
+            }
+            Data::Scalar { .. } => return self.form(value, &structure("where")),
+        };
+        let by_name = |Entry { key, value }: &Entry| match &*key.text {
+            "host_groups" => entry("all", key.span, self.group_conditions(value)),
+            _ => Entry { key: key.clone(), value: value.clone() },
+        };
+        let entries: Vec<Entry> = entries.iter().map(by_name).collect();
+        self.map(value.span, &entries, |it, Entry { key, value }| match &*key.text {
+            "any" | "all" | "not" => it.condition(value),
+            "if" => {
+                let purpose = structure("where").of(Consumer::Rule(Scope::Export));
+                let mut form = it.expression(value, &purpose);
+                if let Shape::Text(text) = &mut form.shape {
+                    (text.is_late, text.directory) = (true, None);
+                }
+                form
+            }
+            name => {
+                if !select::WHERE_KEYS.contains(&name) {
+                    let known = select::WHERE_KEYS.into_iter().chain(["host_groups"]);
+                    it.sink.unknown_key("", key, " in `where`", known);
+                }
+                it.form(value, &structure("where"))
+            }
+        })
+    }
+
+    /// Compiles an item of `roles`: a map, or only the name of a role.
+    pub(super) fn use_of_role(&mut self, item: &Node) -> Option<Declaration> {
+        let short = [entry("role", item.span, item.clone())];
+        let entries = match &item.data {
+            Data::Scalar { .. } => &short,
+            _ => expect::map(item, "the use of a role", "with `role`", &mut self.sink)?,
+        };
+        let known = USE_KEYS.into_iter().chain(["hosts"]).chain(SITE_KEYS);
+        let unknown = own(entries).filter(|entry| !USE_KEYS.contains(&&*entry.key.text));
+        for Entry { key, .. } in unknown {
+            let message = format!("unknown key `{}` in the use of a role", key.text);
+            let found = Diagnostic::error(key.span, message);
+            let near = crate::diag::nearest(&key.text, known.clone());
+            let help = near.map(|near| format!("did you mean `{near}`?"));
+            self.sink.add(found.with_help(help.unwrap_or("put values under `params`".to_owned())));
+        }
+        let Some(name) = find(entries, "role") else {
+            self.sink.add(Diagnostic::error(item.span, "the use of a role needs `role: NAME`"));
+            return None;
+        };
+        self.is_literal("role", name).then_some(())?;
+        let text = yaml_scalar::text("role", name, &mut self.sink)?;
+        let role = self.role(&text, name.span)?;
+        let params: BTreeSet<String> = self.roles[role].params.keys().cloned().collect();
+        Some(self.declaration(What::Use(role), name.span, entries, |it| {
+            let given = own(entries).filter(|it| &*it.key.text != "role" && !it.value.is_null());
+            it.map(item.span, given, |it, Entry { key, value }| {
+                if &*key.text != "params" {
+                    return it.form(value, &structure("name"));
+                }
+                let given = expect::map(value, "`params`", "of names", &mut it.sink);
+                it.map(value.span, given.unwrap_or_default(), |it, Entry { key, value }| {
+                    it.is_known("parameter", &key.text, key.span, &params);
+                    it.form(value, &Purpose::new(&format!("params.{}", key.text), Usage::Value))
+                })
+            })
+        }))
+    }
+
+    pub(super) fn refresh(&mut self, value: &Node) -> Declaration {
+        let links = vec![(Relation::Notify, self.form(value, &structure("refresh")))];
+        let form = Form { span: value.span, shape: Shape::Map(Vec::<Field>::new()) };
+        let body = open(None, None, links, form);
+        Declaration { what: What::Refresh, span: value.span, selector: None, body }
+    }
+}
+
+fn open(
+    for_each: Option<Form>,
+    test: Option<Form>,
+    links: Vec<(Relation, Form)>,
+    form: Form,
+) -> Body {
+    let mut open = Open { for_each, test, links, form, inputs: Vec::new() };
+    let reads = open.forms().flat_map(Form::reads);
+    let inputs: BTreeSet<(&String, &[String])> = reads
+        .filter_map(|Read { root, keys, .. }| {
+            let depth = match root.as_str() {
+                "vars" | "params" | "outputs" => 1,
+                "me" => 2,
+                _ => return None,
+            };
+            Some((root, &keys[..keys.len().min(depth)]))
+        })
+        .collect();
+    let read = |(root, keys): (&String, &[String])| Read {
+        root: root.clone(),
+        keys: keys.to_vec(),
+        offset: 0,
+    };
+    open.inputs = inputs.into_iter().map(read).collect();
+    Body::Open(Box::new(open))
+}

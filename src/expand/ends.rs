@@ -1,0 +1,253 @@
+//! The ends of edges: resources, rules and roles. Tells a misspelt end from one that only other
+//! hosts have.
+
+use std::collections::{BTreeSet, HashSet};
+
+use super::Source;
+use super::declaration::{Body, Declaration, Open, Relation, What, field_of};
+use super::evaluate::Names;
+use super::fill::Made;
+use super::form::{Form, Shape};
+use super::read::Role;
+use super::values::{brief, one_line};
+use crate::diag::{Diagnostic, Span, nearest};
+use crate::ident::ResourceId;
+use crate::kind;
+use crate::matching::{Bound, Work};
+use crate::spec::Value;
+use crate::yaml::expect;
+use crate::yaml::findings::Findings;
+
+/// The kind under which the index lists the names of rules.
+const RULE: &str = "rule:";
+
+/// What an entry of `after`, `before` or `notify` names.
+#[derive(Clone, Debug)]
+pub(super) enum Target {
+    Resource(ResourceId),
+    /// An output that a template reads. The ID is that of the graph.
+    Output(ResourceId),
+    Rule(String),
+    /// All uses of a role, or those with this name.
+    Role(String, Option<String>),
+}
+
+impl Target {
+    pub(super) fn parse(value: &Value, span: Span) -> Result<Self, Diagnostic> {
+        let text = if let Value::Str(text) = value { text.trim() } else { "" };
+        if let Some(rule) = text.strip_prefix(RULE) {
+            return Ok(Target::Rule(rule.trim().to_owned()));
+        }
+        if let Some(role) = text.strip_prefix("role:").map(str::trim) {
+            let (role, name) = role.split_once('/').map_or((role, None), |(a, b)| (a, Some(b)));
+            return Ok(Target::Role(role.to_owned(), name.map(str::to_owned)));
+        }
+        match text.strip_suffix(']').and_then(|text| text.split_once('[')) {
+            Some((kind, name)) if !kind.is_empty() && !name.is_empty() => {
+                Ok(Target::Resource(ResourceId::new(kind, name)))
+            }
+            _ => {
+                let message =
+                    format!("`{}` does not name a resource, a rule or a role", brief(value));
+                let help = "write KIND[NAME], rule:ID, role:ROLE or role:ROLE/NAME";
+                Err(Diagnostic::error(span, message).with_help(help))
+            }
+        }
+    }
+}
+
+pub(super) fn rule_id(name: &str) -> ResourceId {
+    ResourceId::new(RULE, name)
+}
+
+/// The names that one declaration can have.
+pub(super) enum Pattern {
+    Exact(ResourceId),
+    /// A kind, and the fixed start and end of the name.
+    Open(String, [String; 2]),
+}
+
+impl Pattern {
+    pub(super) fn matches(&self, id: &ResourceId) -> bool {
+        match self {
+            Pattern::Exact(own) => own == id,
+            Pattern::Open(kind, [start, end]) => {
+                kind == id.kind() && id.name().starts_with(start) && id.name().ends_with(end)
+            }
+        }
+    }
+
+    /// Whether the pattern matches every name of its kind.
+    pub(super) fn is_vague(&self) -> bool {
+        matches!(self, Pattern::Open(_, ends) if ends.iter().all(String::is_empty))
+    }
+}
+
+fn name_of(value: &Value) -> String {
+    let name = if let Value::Str(text) = value { text.clone() } else { one_line(value) };
+    name.trim_start_matches("@@").to_owned()
+}
+
+/// The names that a template can give. They are exact if it reads only the item of a literal list.
+fn patterns_of(kind: &str, name: Option<&Form>, open: &Open) -> Vec<Pattern> {
+    let exact = |name: &str| Pattern::Exact(ResourceId::new(kind, name.trim_start_matches("@@")));
+    let template = match name.map(|name| &name.shape) {
+        Some(Shape::Scalar { text, .. }) => return vec![exact(text)],
+        Some(Shape::Text(text)) => &text.template,
+        _ => return Vec::new(),
+    };
+    let (none, mut work) = (&Names::default().values, Work::default());
+    let named = |item: &Value| {
+        let bound = Bound { vars: none, params: none, outputs: none, me: none, item: Some(item) };
+        Some(exact(&name_of(&template.evaluate(bound, true, &mut work).ok()?)))
+    };
+    let is_closed = template.reads.iter().all(|read| read.root == "item");
+    let names = match open.for_each.as_ref().filter(|_| is_closed).and_then(Form::constant) {
+        Some(Value::List(items)) => items.iter().map(named).collect(),
+        _ => None,
+    };
+    names
+        .unwrap_or_else(|| vec![Pattern::Open(kind.to_owned(), template.ends().map(str::to_owned))])
+}
+
+/// The resources and rules that a declaration can make.
+pub(super) fn patterns(declaration: &Declaration) -> Vec<Pattern> {
+    let open = match &declaration.body {
+        Body::Open(open) => open,
+        Body::Fixed(expanded) => {
+            let id = |made: &Made| match made {
+                Made::Resource(spec) => Some(Pattern::Exact(spec.id.clone())),
+                _ => None,
+            };
+            return expanded.items.iter().filter_map(|item| id(&item.made)).collect();
+        }
+    };
+    match declaration.what {
+        What::Resource(kind) => patterns_of(kind.name(), open.field("name"), open),
+        What::Rule(_) => {
+            let mut all = patterns_of(RULE, open.field("rule"), open);
+            let kinds = |map| match field_of(map, "kind").and_then(Form::constant) {
+                Some(Value::List(kinds)) => kinds.iter().map(name_of).collect(),
+                kind => kind.iter().map(name_of).collect::<Vec<String>>(),
+            };
+            if let Some(gather) = open.field("gather") {
+                let name = field_of(gather, "name");
+                all.extend(kinds(gather).iter().flat_map(|kind| patterns_of(kind, name, open)));
+            } else {
+                let any = |kind| Pattern::Open(kind, Default::default());
+                all.extend(kinds(&open.form).into_iter().map(any));
+            }
+            all
+        }
+        What::Edge | What::Use(_) | What::Refresh => Vec::new(),
+    }
+}
+
+/// The names that any host can have.
+pub(super) struct Index {
+    pub(super) exact: HashSet<ResourceId>,
+    /// Each pattern with the index of its role.
+    pub(super) open: Vec<(usize, Pattern)>,
+}
+
+impl Index {
+    pub(super) fn of(roles: &[Role]) -> Self {
+        let mut index = Index { exact: HashSet::new(), open: Vec::new() };
+        for (at, role) in roles.iter().enumerate() {
+            for pattern in role.declarations.iter().flat_map(patterns) {
+                match pattern {
+                    Pattern::Exact(id) => drop(index.exact.insert(id)),
+                    open => index.open.push((at, open)),
+                }
+            }
+        }
+        index
+    }
+
+    fn may_exist(&self, id: &ResourceId) -> bool {
+        self.exact.contains(id) || self.open.iter().any(|(_, pattern)| pattern.matches(id))
+    }
+
+    /// Reports an end that does not exist. `here` are the names that the host has.
+    pub(super) fn report<'i>(
+        &'i self,
+        id: &ResourceId,
+        span: Span,
+        here: impl Iterator<Item = &'i ResourceId>,
+        sink: &mut Findings,
+    ) {
+        if id.kind() != RULE && expect::kind(kind::all(), "", id.kind(), span, sink).is_none() {
+            return;
+        }
+        let shown = |id: &ResourceId| match id.kind() {
+            RULE => format!("{RULE}{}", id.name()),
+            _ => id.to_string(),
+        };
+        sink.add_with_hint(
+            Diagnostic::error(span, format!("{} is not declared", shown(id))),
+            || {
+                let known: BTreeSet<&ResourceId> = self.exact.iter().chain(here).collect();
+                let same_kind = known.iter().filter(|other| other.kind() == id.kind());
+                let near = nearest(id.name(), same_kind.map(|other| other.name()));
+                let other_kind =
+                    || known.iter().find(|it| it.name() == id.name()).copied().cloned();
+                let meant =
+                    near.map(|name| ResourceId::new(id.kind(), name)).or_else(other_kind)?;
+                Some(format!("did you mean {}?", shown(&meant)))
+            },
+        );
+    }
+}
+
+impl Source {
+    /// Finds a role by its name, and checks that it can be the end of this relation.
+    pub(super) fn role_at(
+        &self,
+        name: &str,
+        relation: Relation,
+        span: Span,
+    ) -> Result<usize, Diagnostic> {
+        let names = self.roles.iter().skip(1).map(|role| role.name.as_str());
+        let Some(at) = names.clone().position(|known| known == name) else {
+            let found = Diagnostic::error(span, format!("the site does not use a role `{name}`"));
+            let help = nearest(name, names).map(|near| format!("did you mean `{near}`?"));
+            return Err(Diagnostic { help, ..found });
+        };
+        if relation == Relation::Notify && !self.roles[at + 1].can_refresh {
+            let found = Diagnostic::error(span, format!("role {name} cannot be notified"));
+            return Err(found.with_help("list its resources under `refresh`"));
+        }
+        Ok(at + 1)
+    }
+
+    /// Reports the literal ends that no host can have.
+    pub(super) fn check_ends(&self, sink: &mut Findings) {
+        for declaration in self.roles.iter().flat_map(|role| &role.declarations) {
+            let Body::Open(open) = &declaration.body else { continue };
+            for (relation, form) in &open.links {
+                let forms = if let Shape::List(all) = &form.shape {
+                    all
+                } else {
+                    std::slice::from_ref(form)
+                };
+                forms.iter().for_each(|form| self.check_end(*relation, form, sink));
+            }
+        }
+    }
+
+    fn check_end(&self, relation: Relation, form: &Form, sink: &mut Findings) {
+        let Some(value) = form.constant() else { return };
+        let id = match Target::parse(&value, form.span) {
+            Err(found) => return sink.add(found),
+            Ok(Target::Role(name, _)) => {
+                let found = self.role_at(&name, relation, form.span).err();
+                return found.into_iter().for_each(|found| sink.add(found));
+            }
+            Ok(Target::Rule(name)) => rule_id(&name),
+            Ok(Target::Resource(id) | Target::Output(id)) => id,
+        };
+        if !self.ends.may_exist(&id) {
+            self.ends.report(&id, form.span, [].into_iter(), sink);
+        }
+    }
+}

@@ -1,0 +1,580 @@
+//! Expands one declaration: fills a copy of it for each item, and passes that copy to the readers
+//! in [`crate::yaml`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::declaration::{Declaration, Open, Relation, What};
+use super::ends::Target;
+use super::evaluate::{Failure, Names, Scope, Taint};
+use super::form::{Consumer, Field, Form, Shape, Text, Usage, entry, hash, node, scalar, typed};
+use super::read::Role;
+use super::values::brief;
+use super::{Files, Source};
+use crate::diag::{Diagnostic, Sources, Span};
+use crate::graph::{Built, EdgeSpec, ResourceSpec};
+use crate::ident::ResourceId;
+use crate::kind::{self, FieldType, Kind};
+use crate::matching::{Template, Work};
+use crate::spec::{Bindings, Fields, FullRule, Value};
+use crate::yaml::findings::Findings;
+use crate::yaml::program::edges;
+use crate::yaml::program::resource::{self, ReadSoFar};
+use crate::yaml::rules::rule;
+use crate::yaml::tree::node::{Data, Node};
+
+/// How many resources a host can have. A loop can have as many items.
+pub(super) const RESOURCES_MAX: usize = 100_000;
+
+/// About how much memory a resource needs besides its texts, in bytes.
+pub(super) const ITEM_BYTES: usize = 512;
+
+/// How many findings of one declaration are kept. The items of a loop mostly share a mistake.
+const FINDINGS_MAX: usize = 5;
+
+/// The result of a declaration on one host.
+#[derive(Default)]
+pub(super) struct Expanded {
+    pub(super) items: Vec<Item>,
+    pub(super) findings: Vec<Diagnostic>,
+    /// Whether `if` has left out an item.
+    pub(super) is_partial: bool,
+    /// The secrets that the fields contain.
+    pub(super) secrets: BTreeSet<String>,
+    /// Identifies the branches that the templates took.
+    pub(super) trail: u64,
+    /// Set if the items are those of an earlier expansion. Says why there is no new result.
+    pub(super) kept: Option<String>,
+}
+
+/// The result of a declaration for one item.
+#[derive(Clone)]
+pub(super) struct Item {
+    pub(super) made: Made,
+    pub(super) links: Vec<Link>,
+    /// The value of `item`.
+    pub(super) item: Option<Value>,
+}
+
+#[derive(Clone)]
+pub(super) enum Made {
+    Resource(ResourceSpec),
+    Edge(EdgeSpec),
+    Rule(Arc<FullRule>),
+    /// The use of a role, with its name and the parameters that it gives.
+    Use(String, Box<Names>),
+    /// The links are the resources that a `notify` to the role reaches.
+    Refresh,
+    /// A resource that fails, in place of a result that has not even a name.
+    Failure(ResourceSpec),
+}
+
+/// An entry of `after`, `before` or `notify`.
+#[derive(Clone)]
+pub(super) struct Link {
+    pub(super) relation: Relation,
+    pub(super) target: Target,
+    pub(super) span: Span,
+}
+
+impl Expanded {
+    pub(super) fn of(items: Vec<Item>) -> Self {
+        Expanded { items, ..Expanded::default() }
+    }
+
+    pub(super) fn error(&self) -> Option<&Diagnostic> {
+        self.findings.iter().find(|found| found.is_error())
+    }
+}
+
+impl Item {
+    pub(super) fn new(made: Made) -> Self {
+        Item { made, links: Vec::new(), item: None }
+    }
+}
+
+/// An error on one line, with its place and its help.
+pub(super) fn one_line(found: &Diagnostic, sources: &Sources) -> String {
+    let help = found.help.as_ref().map(|help| format!("; {help}")).unwrap_or_default();
+    format!("{}: {}{help}", sources.place(found.span), found.message)
+}
+
+/// The files of a site, and the directory at which relative paths start.
+pub(super) type Folder<'a> = (&'a dyn Files, &'a str);
+
+pub(super) fn locate(path: &str, (files, folder): Folder<'_>) -> Result<String, String> {
+    match path.strip_prefix("./").or(path.strip_prefix('.').filter(|rest| rest.is_empty())) {
+        Some(_) if !folder.is_empty() => files.locate(folder),
+        _ => files.locate(&format!("{folder}{path}")),
+    }
+}
+
+/// Reads a resource. Also says whether one of its fields has a mistake.
+pub(super) fn read_resource(
+    kind: &Kind,
+    item: &Node,
+    sink: &mut Findings,
+) -> Option<(ResourceSpec, bool)> {
+    let (mut specs, mut shelf) = (Vec::with_capacity(1), ReadSoFar::usual(kind));
+    resource::read(kind::all(), kind, item, &mut specs, &mut shelf, sink);
+    specs.pop().map(|spec| (spec, !shelf.damaged.is_empty()))
+}
+
+/// Builds a resource, and resolves the paths of its input files. Returns the errors and warnings.
+pub(super) fn build(
+    kind: &Kind,
+    spec: &mut ResourceSpec,
+    is_damaged: bool,
+    folder: Folder<'_>,
+) -> impl Iterator<Item = Diagnostic> + use<> {
+    let mut found = spec.expanded_warnings(kind);
+    if !is_hidden(spec) && !spec.id.name().is_empty() {
+        // A field with a mistake must not also be reported as missing.
+        let mistakes = spec.build(&[kind]).into_iter().filter(|mistake| {
+            !is_damaged || mistake.field.is_some_and(|field| spec.fields.contains_key(field))
+        });
+        found.extend(mistakes.map(|mistake| mistake.diagnostic));
+    }
+    if !is_damaged && !found.iter().any(Diagnostic::is_error) {
+        found.extend(spec.locate(&|path| locate(path, folder)));
+    }
+    spec.field_spans = Vec::new();
+    found.into_iter()
+}
+
+pub(super) fn is_hidden(spec: &ResourceSpec) -> bool {
+    spec.export.as_ref().is_some_and(|export| export.hidden)
+}
+
+/// The tree of a rule, if each of its templates is left to the rule.
+pub(super) fn literal_rule(form: &Form) -> Option<Node> {
+    let data = match &form.shape {
+        Shape::Scalar { text, plain } => return Some(scalar(form.span, text, *plain)),
+        Shape::Text(text) if text.is_late && text.directory.is_none() => {
+            return Some(scalar(form.span, &text.source, false));
+        }
+        Shape::Text(_) => return None,
+        Shape::List(items) => {
+            let items = items.iter().map(|item| literal_rule(item).map(Rc::new));
+            Data::List(items.collect::<Option<_>>()?)
+        }
+        Shape::Map(fields) => {
+            let field = |it: &Field| Some(entry(&it.key, it.span, literal_rule(&it.form)?));
+            Data::Map(fields.iter().map(field).collect::<Option<_>>()?)
+        }
+    };
+    Some(node(form.span, data))
+}
+
+/// Turns the result of a template into a tree. A short text can serve as a number or a switch, so
+/// that a label can fill such a field.
+fn node_of(value: Value, span: Span, consumer: Consumer) -> Node {
+    let inner = |value| node_of(value, span, consumer);
+    let data = match value {
+        Value::Bool(value) => Data::Scalar { text: value.to_string(), plain: true },
+        Value::Int(number) => Data::Scalar { text: number.to_string(), plain: true },
+        Value::Str(text) => {
+            let plain = text.len() <= 20 && text.is_ascii() && typed(&text, true).is_some();
+            let text = if consumer == Consumer::Resource { text } else { Template::quote(&text) };
+            Data::Scalar { text, plain }
+        }
+        Value::List(items) => Data::List(items.into_iter().map(inner).map(Rc::new).collect()),
+        Value::Map(map) => {
+            Data::Map(map.into_iter().map(|(key, value)| entry(&key, span, inner(value))).collect())
+        }
+    };
+    node(span, data)
+}
+
+/// Where a declaration is expanded.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) source: &'a Source,
+    pub(super) role: &'a Role,
+    pub(super) scope: Scope<'a>,
+    pub(super) is_preview: bool,
+}
+
+/// Expands a declaration whose `hosts` selects the host.
+pub(super) fn expand(
+    declaration: &Declaration,
+    open: &Open,
+    context: Context<'_>,
+    work: &mut Work,
+) -> Expanded {
+    let (mut all, sources) = (Expanded::default(), context.scope.sources);
+    work.trail.clear();
+    let items = open.for_each.as_ref().map(|list| items_of(list, context.scope, work));
+    let items: Box<dyn Iterator<Item = Option<Value>>> = match items {
+        None => Box::new([None].into_iter()),
+        Some(Ok(items)) => {
+            all.items.reserve_exact(items.len());
+            Box::new(items.into_iter().map(Some))
+        }
+        Some(Err(found)) => {
+            all.items.push(Item::new(failure(declaration, &found, sources)));
+            all.findings.push(found);
+            return all;
+        }
+    };
+    for item in items {
+        let scope = Scope { item: item.as_ref(), ..context.scope };
+        let mut filler = Filler::new(Context { scope, ..context }, work);
+        let made = filler.item(declaration, open);
+        let Filler { sink, links, taint, .. } = filler;
+        let error = sink.found.iter().find(|found| found.is_error());
+        let made = made.or_else(|| error.map(|found| failure(declaration, found, sources)));
+        for mut found in
+            sink.found.into_iter().take(FINDINGS_MAX - all.findings.len().min(FINDINGS_MAX - 1))
+        {
+            if let (Some(item), Some(list)) = (&item, &open.for_each) {
+                found.related.push((list.span, format!("for the item {}", brief(item))));
+            }
+            let is_new = !all.findings.iter().any(|other| other.span == found.span);
+            let is_first_error = found.is_error() && all.error().is_none();
+            if is_first_error || (is_new && all.findings.len() < FINDINGS_MAX) {
+                all.findings.push(found);
+            }
+        }
+        all.secrets.extend(taint.secrets);
+        all.is_partial |= made.is_none();
+        all.items.extend(made.map(|made| Item { made, links, item }));
+        work.keep(ITEM_BYTES);
+        if work.is_spent() {
+            break;
+        }
+    }
+    all.trail = hash(&work.trail);
+    all
+}
+
+fn items_of(list: &Form, scope: Scope<'_>, work: &mut Work) -> Result<Vec<Value>, Diagnostic> {
+    let pair = |(key, value)| {
+        Value::Map(BTreeMap::from([("key".into(), Value::Str(key)), ("value".into(), value)]))
+    };
+    let message = match scope.value(list, work)?.0 {
+        Some(Value::List(items)) if items.len() <= RESOURCES_MAX => return Ok(items),
+        Some(Value::Map(map)) if map.len() <= RESOURCES_MAX => {
+            return Ok(map.into_iter().map(pair).collect());
+        }
+        Some(Value::List(_) | Value::Map(_)) => {
+            format!("`for_each` can have at most {RESOURCES_MAX} items")
+        }
+        _ => "`for_each` gives a single value, not a list or a map".to_owned(),
+    };
+    Err(Diagnostic::error(list.span, message))
+}
+
+/// The resource that fails in place of a declaration.
+fn failure(declaration: &Declaration, found: &Diagnostic, sources: &Sources) -> Made {
+    let mut spec = ResourceSpec {
+        id: ResourceId::new("noop", sources.place(declaration.span)),
+        fields: Fields::new(),
+        meta: Arc::default(),
+        receives: BTreeMap::new(),
+        export: None,
+        hosts: None,
+        span: declaration.span,
+        field_spans: Vec::new(),
+        built: Built::default(),
+    };
+    stand_in(&mut spec, Some(&one_line(found, sources)), false);
+    Made::Failure(spec)
+}
+
+/// Keeps a resource from running with its present fields. A preview has no reason to show.
+fn stand_in(spec: &mut ResourceSpec, why: Option<&str>, waits: bool) {
+    let like = spec.built.of(&spec.fields).cloned();
+    if let Some(why) = why {
+        spec.fields.insert(kind::WAITS, Value::Str(why.to_owned()));
+        spec.receives.clear();
+    }
+    spec.built = Built::new(&spec.fields, kind::stand_in(why.unwrap_or_default(), waits, like));
+}
+
+/// A field that reads a secret or an output.
+struct Tainted {
+    field: &'static str,
+    consumer: Consumer,
+    span: Span,
+    taint: Taint,
+}
+
+/// Fills a declaration for one item.
+struct Filler<'a> {
+    context: Context<'a>,
+    work: &'a mut Work,
+    sink: Findings,
+    links: Vec<Link>,
+    /// The secrets and outputs of all fields.
+    taint: Taint,
+    tainted: Vec<Tainted>,
+    /// The values that the templates of a rule read later.
+    bindings: Bindings,
+}
+
+impl<'a> Filler<'a> {
+    fn new(context: Context<'a>, work: &'a mut Work) -> Self {
+        let (links, taint, tainted, bindings) = Default::default();
+        Filler { context, work, sink: Findings::expanded(), links, taint, tainted, bindings }
+    }
+
+    fn report<T>(&mut self, result: Result<T, Failure>) -> Option<T> {
+        result.map_err(|failure| self.sink.add(failure.into())).ok()
+    }
+
+    /// Returns `None` if `if` leaves the item out, or if an error leaves it without a name.
+    fn item(&mut self, declaration: &Declaration, open: &Open) -> Option<Made> {
+        if let Some(test) = &open.test {
+            let holds = self.context.scope.holds(test, self.work);
+            self.report(holds).filter(|holds| *holds)?;
+        }
+        for (relation, form) in &open.links {
+            self.link(*relation, form);
+        }
+        let made = match declaration.what {
+            What::Resource(kind) => self.resource(kind, open).map(Made::Resource),
+            What::Edge => self.edge(open).map(Made::Edge),
+            What::Rule(at) => self.rule(at, open).map(|rule| Made::Rule(Arc::new(rule))),
+            What::Use(role) => self.use_of(&self.context.source.roles[role], open),
+            What::Refresh => Some(Made::Refresh),
+        };
+        let (relation, span) = (Relation::After, declaration.span);
+        let outputs = self.taint.outputs.iter().cloned().map(Target::Output);
+        self.links.extend(outputs.map(|target| Link { relation, target, span }));
+        made.filter(|made| self.sink.errors == 0 || matches!(made, Made::Resource(_)))
+    }
+
+    fn link(&mut self, relation: Relation, form: &Form) {
+        if let Shape::List(items) = &form.shape {
+            return items.iter().for_each(|item| self.link(relation, item));
+        }
+        let value = self.context.scope.value(form, self.work);
+        let values = match self.report(value).and_then(|(value, _)| value) {
+            Some(Value::List(values)) => values,
+            value => value.into_iter().collect(),
+        };
+        for value in values {
+            match Target::parse(&value, form.span) {
+                Ok(target) => self.links.push(Link { relation, target, span: form.span }),
+                Err(found) => self.sink.add(found),
+            }
+        }
+    }
+
+    /// Fills a form. Returns `None` for `omit`, and after an error.
+    fn node(&mut self, form: &Form) -> Option<Node> {
+        let data = match &form.shape {
+            Shape::Scalar { text, plain } => {
+                self.work.keep(text.len());
+                Data::Scalar { text: text.clone(), plain: *plain }
+            }
+            Shape::Text(text) => {
+                let filled = self.text(text, form.span);
+                return self.report(filled).flatten();
+            }
+            Shape::List(items) => {
+                Data::List(items.iter().filter_map(|item| self.node(item).map(Rc::new)).collect())
+            }
+            Shape::Map(fields) => {
+                let mut entries = Vec::with_capacity(fields.len());
+                for Field { key, span, form } in fields {
+                    entries.extend(self.node(form).map(|value| entry(key, *span, value)));
+                }
+                Data::Map(entries)
+            }
+        };
+        Some(node(form.span, data))
+    }
+
+    fn text(&mut self, text: &Text, span: Span) -> Result<Option<Node>, Failure> {
+        let (scope, consumer) = (self.context.scope, text.purpose.consumer);
+        let (value, taint) = if text.is_late {
+            (Some(Value::Str(self.late_source(text)?)), scope.taint(text)?)
+        } else {
+            scope.text(text, self.work)?
+        };
+        for (line, warning) in std::mem::take(&mut self.work.surprises) {
+            let place = text.place_of_line(line, scope.sources);
+            self.sink.add(Diagnostic::warning(place, warning));
+        }
+        let mut value = value;
+        if let (Usage::Field(_, field), false) = (text.purpose.usage, taint.is_empty()) {
+            if let Some(Value::Str(filled)) = &mut value
+                && (self.context.is_preview && taint.is_unknown)
+                && (field.ty == FieldType::Str || !text.is_late)
+            {
+                *filled = taint.stamped(filled);
+            }
+            self.taint.add(&taint);
+            self.tainted.push(Tainted { field: field.name, consumer, span, taint });
+        }
+        let consumer = if text.is_late { Consumer::Resource } else { consumer };
+        Ok(value.map(|value| node_of(value, span, consumer)))
+    }
+
+    /// Binds the values that a rule's template reads, and returns its source. The start of a path
+    /// is filled now, because it is the directory that confines the rule.
+    fn late_source(&mut self, text: &Text) -> Result<String, Failure> {
+        let scope = self.context.scope;
+        for read in &text.template.reads {
+            let Bindings { vars, params, outputs, me, item, .. } = &mut self.bindings;
+            let kept = match read.root.as_str() {
+                "vars" => vars,
+                "params" => params,
+                "outputs" => outputs,
+                "me" => me,
+                "item" => {
+                    *item = scope.item.cloned();
+                    continue;
+                }
+                _ => continue,
+            };
+            let Some(all) = scope.bound().below(&read.root) else { continue };
+            match read.keys.first() {
+                Some(key) => kept.extend(all.get(key).map(|value| (key.clone(), value.clone()))),
+                None => kept.clone_from(all),
+            }
+        }
+        let Some((start, length)) = &text.directory else { return Ok(text.source.clone()) };
+        Ok(match scope.part(text, start, true, self.work)? {
+            Some(Value::Str(start)) => Template::quote(&start) + &text.source[*length..],
+            _ => text.source.clone(),
+        })
+    }
+
+    /// Adds the findings about filled fields. A finding about a secret or an output loses its
+    /// details. A finding about a placeholder is dropped.
+    fn add_about_fields(&mut self, findings: impl Iterator<Item = Diagnostic>, open: &Open) {
+        for found in findings {
+            let is_about = |it: &&Tainted| {
+                it.span == found.span
+                    || open.field(it.field).is_some_and(|it| it.span == found.span)
+            };
+            match self.tainted.iter().find(is_about) {
+                None => self.sink.add(found),
+                Some(Tainted { taint, .. }) if taint.is_unknown || !found.is_error() => {}
+                Some(Tainted { field, taint, .. }) => {
+                    let names = taint.names();
+                    let message =
+                        format!("`{field}` is not valid; the details could reveal {names}");
+                    self.sink.add(Diagnostic::error(found.span, message));
+                }
+            }
+        }
+    }
+
+    fn resource(&mut self, kind: &'static Kind, open: &Open) -> Option<ResourceSpec> {
+        let filled = self.node(&open.form)?;
+        let (has_failed, mut read) = (self.sink.errors > 0, Findings::expanded());
+        let spec = read_resource(kind, &filled, &mut read);
+        // A field whose template has failed is missing, which would cause further errors.
+        self.add_about_fields(read.found.into_iter().filter(|_| !has_failed), open);
+        let (mut spec, is_damaged) = spec?;
+        let Context { source, role, is_preview, .. } = self.context;
+        let is_damaged = is_damaged || has_failed || self.taint.is_unknown;
+        let found = build(kind, &mut spec, is_damaged, (&*source.files, &role.folder));
+        self.add_about_fields(found.filter(|_| !has_failed), open);
+        self.check_export(&spec);
+        self.check_mode(&spec.id, spec.span, open.field("mode").is_some(), Consumer::Resource);
+        let error = self.sink.found.iter().find(|found| found.is_error());
+        if let Some(error) = error {
+            stand_in(&mut spec, Some(&one_line(error, self.context.scope.sources)), false);
+        } else if self.taint.is_unknown {
+            let outputs = Taint { outputs: self.taint.outputs.clone(), ..Taint::default() };
+            let why = (!is_preview).then(|| format!("it waits for {}", outputs.names()));
+            stand_in(&mut spec, why.as_deref(), true);
+        }
+        Some(spec)
+    }
+
+    /// Checks that an export seals each field that has a secret.
+    fn check_export(&mut self, spec: &ResourceSpec) {
+        let Some(terms) = spec.export.as_ref().map(|export| &export.terms) else { return };
+        for Tainted { field, consumer, span, taint } in &self.tainted {
+            let is_listed =
+                terms.only.as_ref().is_none_or(|only| only.iter().any(|it| it == field));
+            let is_published =
+                *consumer == Consumer::Export || (is_listed && !terms.set.contains_key(*field));
+            if let Some(secret) = taint.secrets.first().filter(|_| is_published)
+                && !terms.seal.contains(*field)
+            {
+                let message = format!("{} exports the secret {secret} in `{field}`", spec.id);
+                let help = format!("add `seal: [{field}]` and `to: [HOST]` under `export`");
+                self.sink.add(Diagnostic::error(*span, message).with_help(help));
+            }
+        }
+    }
+
+    fn check_mode(&mut self, id: &ResourceId, span: Span, has_mode: bool, consumer: Consumer) {
+        let has_secret = |it: &Tainted| {
+            it.consumer == consumer && it.field == "content" && !it.taint.secrets.is_empty()
+        };
+        if id.kind() == "file" && !has_mode && self.tainted.iter().any(has_secret) {
+            let found = Diagnostic::error(span, format!("{id} contains a secret but has no mode"));
+            self.sink.add(found.with_help("add `mode: \"0600\"`"));
+        }
+    }
+
+    fn edge(&mut self, open: &Open) -> Option<EdgeSpec> {
+        let filled = self.node(&open.form).filter(|_| self.sink.errors == 0)?;
+        let (list, mut all) = (node(filled.span, Data::List(vec![Rc::new(filled)])), Vec::new());
+        edges::read(kind::all(), &ReadSoFar::default(), &list, &mut all, &mut self.sink);
+        all.pop()
+    }
+
+    fn rule(&mut self, at: usize, open: &Open) -> Option<FullRule> {
+        let filled = self.node(&open.form).filter(|_| self.sink.errors == 0)?;
+        let mut read = Findings::expanded();
+        let found = rule::read(kind::all(), at, &filled, &mut read);
+        self.add_about_fields(read.found.into_iter(), open);
+        let mut rule = found?;
+        let is_hidden = !self.taint.is_empty();
+        rule.bindings =
+            Some(Arc::new(Bindings { is_hidden, ..std::mem::take(&mut self.bindings) }));
+        let (id, fields, scope) = match &rule.gather {
+            Some(gather) => {
+                rule.last &= open.field("final").is_some();
+                (gather.id.clone(), &gather.fields, crate::matching::Scope::Gather)
+            }
+            None => {
+                let id = ResourceId::new(rule.kinds.first()?.as_str(), &*rule.id);
+                (id, &rule.set, crate::matching::Scope::Export)
+            }
+        };
+        self.check_mode(&id, rule.span, fields.contains_key("mode"), Consumer::Rule(scope));
+        Some(rule)
+    }
+
+    fn use_of(&mut self, role: &Role, open: &Open) -> Option<Made> {
+        let scope = self.context.scope;
+        let name = open.field("name").map(|form| (form.span, scope.value(form, self.work)));
+        let name = match name {
+            None | Some((_, Ok((None, _)))) => role.name.clone(),
+            Some((_, Ok((Some(Value::Int(number)), _)))) => number.to_string(),
+            Some((_, Ok((Some(Value::Str(name)), _)))) if !name.is_empty() => name,
+            Some((_, Err(failure))) => return self.report(Err(failure)),
+            Some((span, Ok(_))) => {
+                self.sink.add(Diagnostic::error(span, "`name` takes a text that is not empty"));
+                return None;
+            }
+        };
+        let mut params = Names::default();
+        params.set("name", Ok((Some(Arc::new(Value::Str(name.clone()))), Taint::default())));
+        let given = match open.field("params").map(|params| &params.shape) {
+            Some(Shape::Map(fields)) => fields.as_slice(),
+            _ => &[],
+        };
+        for Field { key, form, .. } in given {
+            let value = scope.value(form, self.work);
+            let Some((Some(value), taint)) = self.report(value) else { continue };
+            if let Some(declared) = role.params.get(key).filter(|_| taint.is_empty()) {
+                let checked = declared.check(&format!("params.{key}"), &value, form.span);
+                self.report(checked.map_err(Failure::Other));
+            }
+            params.set(key, Ok((Some(Arc::new(value)), taint)));
+        }
+        Some(Made::Use(name, Box::new(params)))
+    }
+}

@@ -1,0 +1,150 @@
+//! The groups of a site, and the selection of hosts by name, label and group.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::form::{Purpose, Usage, entry, has_templates, node, scalar};
+use super::read::Reader;
+use super::values::one_line;
+use crate::diag::{Diagnostic, Span};
+use crate::matching::{Globs, Hosts, ThisHost};
+use crate::spec::HostSelector;
+use crate::yaml::rules::select;
+use crate::yaml::tree::node::{Data, Entry, Node};
+use crate::yaml::{expect, scalar as yaml_scalar};
+
+pub(super) type Groups = BTreeMap<String, Group>;
+
+pub(super) struct Group {
+    pub(super) patterns: Vec<String>,
+    globs: Globs,
+}
+
+/// The compiled value of `hosts`.
+pub(super) struct Selector {
+    hosts: Hosts,
+    /// A host must be in all of these groups.
+    groups: Vec<String>,
+    /// The value on one line, for `quorate explain`.
+    pub(super) shown: String,
+}
+
+impl Selector {
+    /// Whether the host is selected. `groups` are the groups of the host.
+    pub(super) fn has(&self, me: &ThisHost, groups: &[&str]) -> bool {
+        let is_member = |group: &String| groups.contains(&group.as_str());
+        self.groups.iter().all(is_member) && self.hosts.has(&me.host, &me.labels)
+    }
+}
+
+/// The groups that a host is in, sorted.
+pub(super) fn groups_of<'g>(groups: &'g Groups, me: &ThisHost) -> Vec<&'g str> {
+    let own = groups.iter().filter(|(_, group)| group.globs.matches(me.host.as_str()));
+    own.map(|(name, _)| name.as_str()).collect()
+}
+
+impl Reader<'_> {
+    /// Reads the value of `groups`.
+    pub(super) fn read_groups(&mut self, value: &Rc<Node>) {
+        for Entry { key, value } in self.entries("groups", value) {
+            let lead = format!("the group `{}`", key.text);
+            let patterns = match &value.data {
+                _ if value.is_null() || !self.is_literal(&key.text, &value) => Vec::new(),
+                Data::Map(_) => expect::texts(&lead, &value, &mut self.sink).unwrap_or_default(),
+                _ => match select::hosts(&lead, &value, &mut self.sink) {
+                    Some(HostSelector::Names(patterns)) => patterns,
+                    _ => Vec::new(),
+                },
+            };
+            if let Ok(globs) = Globs::new(&patterns) {
+                self.groups.insert(key.text.to_string(), Group { patterns, globs });
+            }
+        }
+    }
+
+    /// Reports a template in a place that takes none.
+    pub(super) fn is_literal(&mut self, key: &str, value: &Node) -> bool {
+        let is_literal = !has_templates(value);
+        if !is_literal {
+            let found = Diagnostic::error(value.span, format!("`{key}` cannot be a template"));
+            self.sink.add(found.with_help("write it out, and choose with `if`"));
+        }
+        is_literal
+    }
+
+    /// Reads the value of `hosts`.
+    pub(super) fn selector(&mut self, value: &Node) -> Option<Selector> {
+        self.is_literal("hosts", value).then_some(())?;
+        let (mut groups, mut rest) = (Vec::new(), Some(value.clone()));
+        if let Data::Map(entries) = &value.data {
+            rest = None;
+            for entry in entries {
+                match &*entry.key.text {
+                    "groups" => groups = self.group_names(&entry.value),
+                    "labels" => rest = Some(node(value.span, Data::Map(vec![entry.clone()]))),
+                    _ => self.sink.unknown_key("", &entry.key, " in `hosts`", ["groups", "labels"]),
+                }
+            }
+        }
+        let hosts = match rest {
+            Some(rest) => Hosts::new(&select::hosts("`hosts`", &rest, &mut self.sink)?).ok()?,
+            None => Hosts::All,
+        };
+        let form = self.form(value, &Purpose::new("hosts", Usage::Structure));
+        let shown = form.constant().as_ref().map(one_line).unwrap_or_default();
+        Some(Selector { hosts, groups, shown })
+    }
+
+    /// Reads one name of a group, or a list of them.
+    fn group_names(&mut self, value: &Node) -> Vec<String> {
+        let items: Vec<&Node> = match &value.data {
+            Data::List(items) => items.iter().map(|item| &**item).collect(),
+            _ => vec![value],
+        };
+        if items.is_empty() {
+            self.sink.add(Diagnostic::error(value.span, "the list of groups is empty"));
+        }
+        let mut names = Vec::new();
+        for item in items {
+            let Some(name) = yaml_scalar::text("groups", item, &mut self.sink) else { continue };
+            let declared: Vec<String> = self.groups.keys().cloned().collect();
+            if self.is_literal("groups", item)
+                && self.is_known("group", &name, item.span, &declared)
+            {
+                names.push(name);
+            }
+        }
+        names
+    }
+
+    /// The patterns of a group, as a YAML list.
+    fn patterns(&self, group: &str, span: Span) -> Node {
+        let patterns = self.groups.get(group).into_iter().flat_map(|group| &group.patterns);
+        node(span, Data::List(patterns.map(|it| Rc::new(scalar(span, it, false))).collect()))
+    }
+
+    /// Replaces `{groups: NAME}` in the `to` of an export by the patterns of that group.
+    pub(super) fn recipients(&mut self, to: &Node) -> Node {
+        let Data::Map(entries) = &to.data else { return to.clone() };
+        let Some(groups) = entries.iter().find(|it| &*it.key.text == "groups") else {
+            return to.clone();
+        };
+        let names = self.group_names(&groups.value);
+        if entries.len() > 1 || names.len() > 1 {
+            let found =
+                Diagnostic::error(to.span, "`to` takes only one group, and no labels with it");
+            self.sink.add(found.with_help("declare a group for exactly these hosts"));
+        }
+        self.patterns(names.first().map_or("", String::as_str), to.span)
+    }
+
+    /// Turns the value of `host_groups` into the conditions that test the host's name.
+    pub(super) fn group_conditions(&mut self, value: &Node) -> Node {
+        let span = value.span;
+        let names = self.group_names(value);
+        let condition = |name: &String| {
+            Rc::new(node(span, Data::Map(vec![entry("host", span, self.patterns(name, span))])))
+        };
+        node(span, Data::List(names.iter().map(condition).collect()))
+    }
+}

@@ -1,0 +1,191 @@
+//! Expands a site (`language: 2`) for one host into a [`Program`].
+//!
+//! [`Source::read`] compiles the files of a site once, and reports the mistakes that need no host.
+//! [`Source::for_host`] then fills a copy of each declaration, and passes it to the readers in
+//! [`crate::yaml`]. The agent and `quorate deploy plan` both call these two functions.
+//!
+//! | file | for |
+//! |---|---|
+//! | `read`, `declaration`, `form` | compile the files, their declarations and their texts |
+//! | `hosts` | groups, and the key `hosts` |
+//! | `values`, `evaluate` | the variables of a host; one template with its secrets and outputs |
+//! | `fill` | turns one declaration into resources, rules or uses of a role |
+//! | `walk` | visits the roles of a host, and reuses earlier results |
+//! | `assemble`, `ends` | merge equal declarations, and resolve the ends of edges |
+//! | `explain` | says where a value or a resource comes from |
+
+mod assemble;
+mod declaration;
+mod ends;
+mod evaluate;
+mod explain;
+mod fill;
+mod form;
+mod hosts;
+mod read;
+mod values;
+mod walk;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Arc, LazyLock};
+
+pub use self::evaluate::without_stamps;
+pub use self::explain::{ResourceStory, Step, Story, VariableStory};
+pub use self::walk::Memo;
+use crate::diag::{Diagnostic, Sources, Span};
+use crate::facts::Facts;
+use crate::graph::Program;
+use crate::ident::ResourceId;
+use crate::matching::ThisHost;
+
+/// The kind whose resources provide `outputs.NAME`.
+pub(crate) const OUTPUT: &str = "output";
+
+/// The maximum size of a secret, in bytes.
+pub const SECRET_BYTES_MAX: usize = 64 << 10;
+
+/// Whether the first key of a graph file is `language`. Reads only the start of the text.
+pub fn is_site(text: &str) -> bool {
+    let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']);
+    let mut lines = lines.map(|line| line.trim_start_matches("---").trim_start_matches([' ', '{']));
+    let first = lines.find(|line| !line.trim().is_empty() && !line.starts_with(['#', '%']));
+    let key = first.and_then(|line| line.split_once(':'));
+    key.is_some_and(|(key, _)| key.trim().trim_matches(['"', '\'']) == "language")
+}
+
+/// The directory of a site. All paths are normalised, and relative to that directory.
+pub trait Files: Send + Sync {
+    /// The content of a file.
+    ///
+    /// # Errors
+    /// Says why the file cannot be read.
+    fn read(&self, path: &str) -> Result<Vec<u8>, String>;
+
+    /// The names of the directories in `roles/`.
+    fn roles(&self) -> Vec<String>;
+
+    /// The absolute path under which a resource finds an input file, such as its `source`.
+    ///
+    /// # Errors
+    /// Says why the file is not available.
+    fn locate(&self, path: &str) -> Result<String, String>;
+
+    /// The name of a file in messages.
+    fn shown(&self, path: &str) -> String {
+        path.to_owned()
+    }
+}
+
+/// A compiled site without mistakes in its syntax and its names.
+pub struct Source {
+    name: String,
+    sources: Arc<Sources>,
+    files: Arc<dyn Files>,
+    /// The files that were read, without the input files of resources.
+    paths: BTreeSet<String>,
+    variables: values::Variables,
+    overrides: Vec<values::Override>,
+    groups: hosts::Groups,
+    /// The first entry is the site itself.
+    roles: Arc<[read::Role]>,
+    /// Only edges need the index, so it is built on demand.
+    ends: LazyLock<ends::Index, Box<dyn FnOnce() -> ends::Index + Send>>,
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Source").field(&self.name).finish()
+    }
+}
+
+/// The result of [`Source::read`].
+#[derive(Debug)]
+pub struct Reading {
+    /// The site, if it has no errors.
+    pub source: Option<Source>,
+    /// The errors and warnings, in the order of their files and lines.
+    pub findings: Vec<Diagnostic>,
+    /// The files that the findings refer to.
+    pub sources: Arc<Sources>,
+}
+
+/// Which roles [`Source::read`] reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Roles {
+    /// Only the roles that the site uses.
+    Used,
+    /// Also the other roles. Each of them gets a warning.
+    All,
+}
+
+/// The host for which a site is expanded.
+#[derive(Clone, Copy)]
+pub struct Host<'a> {
+    /// The name and the labels.
+    pub me: &'a ThisHost,
+    /// The facts.
+    pub facts: &'a Facts,
+    /// The values that only the host itself has. Without them, the result is a preview: fields
+    /// show `<secret NAME>` and `<output NAME>`.
+    pub private: Option<&'a Private>,
+}
+
+/// The secrets and the outputs of a host.
+#[derive(Clone, Default)]
+pub struct Private {
+    /// For each age file, its text, or the reason why this host cannot read it.
+    pub secrets: BTreeMap<String, Result<String, String>>,
+    /// The last value of each `output` resource.
+    pub outputs: BTreeMap<ResourceId, String>,
+}
+
+/// A variable that an override sets from an age file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Secret {
+    /// The name of the variable.
+    pub variable: String,
+    /// The path of the age file in the site.
+    pub path: String,
+    /// The content of the age file, which is encrypted.
+    pub encrypted: Arc<[u8]>,
+    /// Where the site names the file.
+    pub span: Span,
+}
+
+/// A site, expanded for one host.
+#[derive(Clone, Debug, Default)]
+pub struct Expansion {
+    /// The resources, edges and rules of the host. `None` after an error that concerns the whole
+    /// host, such as a cycle.
+    ///
+    /// A declaration with an error does not cause `None`. It keeps its last result. Without one,
+    /// it becomes a resource that fails, so that its successors are blocked.
+    pub program: Option<Arc<Program>>,
+    /// The errors and warnings for this host.
+    pub findings: Vec<Diagnostic>,
+    /// The errors of the declarations that keep their last result, one line each.
+    pub kept: Vec<String>,
+    /// Whether the program has the real fields of all resources. Until then, `purge` must wait.
+    pub is_whole: bool,
+}
+
+impl Source {
+    /// The files that the findings refer to.
+    pub fn sources(&self) -> &Arc<Sources> {
+        &self.sources
+    }
+
+    /// The paths of the roles, templates, age files and other files that belong to the site.
+    pub fn paths(&self) -> &BTreeSet<String> {
+        &self.paths
+    }
+
+    /// The host names and patterns of each group.
+    pub fn groups(&self) -> impl Iterator<Item = (&str, &[String])> {
+        self.groups.iter().map(|(name, group)| (name.as_str(), group.patterns.as_slice()))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,473 @@
+//! Reads the files of a site: the graph file, its roles, and the files that these name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::{Arc, LazyLock};
+
+use super::declaration::Declaration;
+use super::ends::Index;
+use super::form::{Frame, Purpose, Usage, known, node};
+use super::hosts::Groups;
+use super::values::{self, Action, Change, Definition, Override, Variable, Variables};
+use super::{Files, OUTPUT, Reading, Roles, Secret, Source};
+use crate::diag::{self, Diagnostic, Sources, Span};
+use crate::facts::LANGUAGE;
+use crate::kind::file::clean;
+use crate::yaml::findings::Findings;
+use crate::yaml::program::graph_name;
+use crate::yaml::tree::node::{Data, Entry, Key, Node};
+use crate::yaml::{self, TEXT_BYTES_MAX, expect, scalar};
+
+pub(crate) const SITE_KEYS: [&str; 10] = [
+    "language",
+    "graph",
+    "comment",
+    "vars",
+    "overrides",
+    "groups",
+    "roles",
+    "resources",
+    "edges",
+    "collect",
+];
+pub(crate) const ROLE_KEYS: [&str; 7] =
+    ["comment", "params", "resources", "edges", "collect", "roles", "refresh"];
+pub(crate) const OVERRIDE_KEYS: [&str; 5] = ["hosts", "if", "set", "add", "secrets"];
+
+/// How deeply roles can use other roles.
+const DEPTH_MAX: usize = 8;
+
+/// A role, or the site itself.
+#[derive(Default)]
+pub(super) struct Role {
+    /// Empty for the site.
+    pub(super) name: String,
+    pub(super) folder: String,
+    pub(super) params: Variables,
+    pub(super) outputs: BTreeSet<String>,
+    /// The outputs come first, because the other declarations read them.
+    pub(super) declarations: Vec<Declaration>,
+    pub(super) can_refresh: bool,
+    /// The length of the longest chain of roles that starts here.
+    depth: usize,
+}
+
+/// Compiles the files of one site.
+pub(super) struct Reader<'a> {
+    pub(super) files: &'a dyn Files,
+    pub(super) sources: Sources,
+    pub(super) sink: Findings,
+    pub(super) frame: Frame,
+    pub(super) variables: BTreeSet<String>,
+    pub(super) read_variables: BTreeSet<String>,
+    pub(super) groups: Groups,
+    pub(super) roles: Vec<Role>,
+    /// The index of each role in `roles`. `None` if its file is unusable.
+    known_roles: BTreeMap<String, Option<usize>>,
+    /// The roles whose files are being read.
+    open_roles: Vec<String>,
+    /// The span of the whole text of each file that was read.
+    texts: BTreeMap<String, Span>,
+    paths: BTreeSet<String>,
+}
+
+impl Source {
+    /// Compiles a site. `text` is the content of its graph file, and `name` is the path of that
+    /// file among `files`.
+    pub fn read(name: &str, text: String, files: Arc<dyn Files>, roles: Roles) -> Reading {
+        let mut reader = Reader {
+            files: &*files,
+            sources: Sources::default(),
+            sink: Findings::expanded(),
+            frame: Frame::default(),
+            variables: BTreeSet::new(),
+            read_variables: BTreeSet::new(),
+            groups: Groups::new(),
+            roles: vec![Role::default()],
+            known_roles: BTreeMap::new(),
+            open_roles: Vec::new(),
+            texts: BTreeMap::new(),
+            paths: BTreeSet::new(),
+        };
+        let span = reader.add(name, text);
+        let site = reader.parse(span).and_then(|root| reader.site(&root, roles));
+        let Reader { sources, mut sink, groups, roles, paths, .. } = reader;
+        let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
+        let source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
+            let (sources, indexed) = (sources.clone(), roles.clone());
+            let ends = LazyLock::new(Box::new(move || Index::of(&indexed)) as Box<_>);
+            Source { name, sources, files, paths, variables, overrides, groups, roles, ends }
+        });
+        if let Some(source) = &source {
+            source.check_ends(&mut sink);
+        }
+        diag::sort(&mut sink.found);
+        Reading { source: source.filter(|_| sink.errors == 0), findings: sink.found, sources }
+    }
+}
+
+pub(super) fn find<'e>(entries: &'e [Entry], key: &str) -> Option<&'e Rc<Node>> {
+    let found = entries.iter().find(|entry| &*entry.key.text == key);
+    found.map(|entry| &entry.value).filter(|value| !value.is_null())
+}
+
+fn shifted(span: Span, by: usize) -> Span {
+    Span { start: span.start + by, end: span.end + by, ..span }
+}
+
+fn shifted_node(old: &Node, by: usize) -> Rc<Node> {
+    let entry = |Entry { key, value }: &Entry| Entry {
+        key: Key { text: key.text.clone(), span: shifted(key.span, by) },
+        value: shifted_node(value, by),
+    };
+    let data = match &old.data {
+        Data::List(items) => Data::List(items.iter().map(|it| shifted_node(it, by)).collect()),
+        Data::Map(entries) => Data::Map(entries.iter().map(entry).collect()),
+        scalar => scalar.clone(),
+    };
+    Rc::new(node(shifted(old.span, by), data))
+}
+
+impl Reader<'_> {
+    fn add(&mut self, path: &str, text: String) -> Span {
+        let length = text.len();
+        let start = self.sources.add(&self.files.shown(path), text);
+        let span = Span { start, end: start + length, line: 1, column: 1 };
+        self.texts.insert(path.to_owned(), span);
+        span
+    }
+
+    /// Parses a file that [`Reader::add`] has added.
+    fn parse(&mut self, file: Span) -> Option<Rc<Node>> {
+        let (root, findings) = yaml::parse_tree(self.sources.locate(file).1);
+        for mut found in findings {
+            found.span = shifted(found.span, file.start);
+            found.related.iter_mut().for_each(|(span, _)| *span = shifted(*span, file.start));
+            self.sink.add(found);
+        }
+        root.map(|root| if file.start == 0 { root } else { shifted_node(&root, file.start) })
+    }
+
+    /// Parses a file that may be empty.
+    fn parse_optional(&mut self, file: Span) -> Option<Rc<Node>> {
+        let text = self.sources.locate(file).1.trim_start_matches('\u{feff}');
+        let mut lines = text.lines().map(|line| line.trim_start_matches("---").trim());
+        match lines.all(|line| line.is_empty() || line.starts_with('#')) {
+            true => Some(Rc::new(node(file, Data::Map(Vec::new())))),
+            false => self.parse(file),
+        }
+    }
+
+    /// Reads a path that is relative to the current file's directory.
+    pub(super) fn path(&mut self, key: &str, value: &Node) -> Option<String> {
+        self.is_literal(key, value).then_some(())?;
+        let path = clean(&scalar::text(key, value, &mut self.sink)?);
+        if path.starts_with('/') || path.split('/').next() == Some("..") {
+            let whose = if self.frame.folder.is_empty() { "site" } else { "role" };
+            let message = format!("`{key}` needs a relative path inside the {whose}'s directory");
+            self.sink.add(Diagnostic::error(value.span, message));
+            return None;
+        }
+        Some(format!("{}{path}", self.frame.folder))
+    }
+
+    fn bytes(&mut self, path: &str, named: Span) -> Option<Vec<u8>> {
+        self.paths.insert(path.to_owned());
+        let read = self.files.read(path);
+        read.map_err(|why| self.sink.add(Diagnostic::error(named, why))).ok()
+    }
+
+    /// Reads a text file once, and returns the span of its text. `named` is the place of its name.
+    pub(super) fn load(&mut self, path: &str, named: Span) -> Option<Span> {
+        if let Some(span) = self.texts.get(path) {
+            return Some(*span);
+        }
+        let why = match String::from_utf8(self.bytes(path, named)?) {
+            Ok(text) if text.len() <= TEXT_BYTES_MAX => return Some(self.add(path, text)),
+            Ok(_) => format!("it is larger than {} MiB", TEXT_BYTES_MAX >> 20),
+            Err(error) => {
+                let good = &error.as_bytes()[..error.utf8_error().valid_up_to()];
+                let line = good.split(|byte| *byte == b'\n').count();
+                format!("line {line} is not UTF-8 text; save the file as UTF-8")
+            }
+        };
+        self.sink.add(Diagnostic::error(named, format!("cannot read {path}: {why}")));
+        None
+    }
+
+    /// The entries of a map, or of the YAML file that `value` names.
+    pub(super) fn entries(&mut self, key: &str, value: &Rc<Node>) -> Vec<Entry> {
+        let value = match &value.data {
+            Data::Scalar { .. } => {
+                let file = self.path(key, value).and_then(|path| self.load(&path, value.span));
+                file.and_then(|file| self.parse_optional(file))
+            }
+            _ => Some(value.clone()),
+        };
+        let (subject, shape) = (format!("`{key}`"), "of names, or the path of a YAML file");
+        value
+            .and_then(|it| expect::owned_map(it, &subject, shape, &mut self.sink))
+            .unwrap_or_default()
+    }
+
+    /// Reports a name that is not declared.
+    pub(super) fn is_known<'n>(
+        &mut self,
+        what: &str,
+        name: &str,
+        span: Span,
+        declared: impl IntoIterator<Item = &'n String> + Clone,
+    ) -> bool {
+        let declared: Vec<&str> = declared.into_iter().map(String::as_str).collect();
+        let found = known(what, name, declared);
+        found.map_err(|found| self.sink.add(Diagnostic { span, ..found })).is_ok()
+    }
+
+    /// Reports a name that a template could not read after a dot.
+    pub(super) fn is_name(&mut self, what: &str, name: &str, span: Span) -> bool {
+        let is_name = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+            && name.starts_with(|c: char| !c.is_ascii_digit());
+        if !is_name {
+            let found = Diagnostic::error(span, format!("`{name}` cannot be the name of {what}"));
+            self.sink.add(found.with_help("use letters, digits and `_`, and start with a letter"));
+        }
+        is_name
+    }
+
+    fn check_keys(&mut self, entries: &[Entry], place: &str, keys: &[&str]) {
+        for Entry { key, .. } in entries.iter().filter(|it| !keys.contains(&&*it.key.text)) {
+            let help = match &*key.text {
+                "tasks" => "did you mean `resources`?",
+                "vars" | "defaults" if keys.contains(&"params") => "a role declares `params`",
+                "language" | "graph" if keys.contains(&"params") => {
+                    "remove it; only the site has it"
+                }
+                _ => {
+                    self.sink.unknown_key("", key, place, keys.iter().copied());
+                    continue;
+                }
+            };
+            let message = format!("unknown key `{}`{place}", key.text);
+            self.sink.add(Diagnostic::error(key.span, message).with_help(help));
+        }
+    }
+
+    fn site(&mut self, root: &Node, roles: Roles) -> Option<(String, Variables, Vec<Override>)> {
+        let entries = expect::map(root, "a site", "with `language: 2`", &mut self.sink)?;
+        let language = find(entries, "language").map_or(root, |value| value);
+        if !matches!(&language.data, Data::Scalar { text, .. } if *text == LANGUAGE.to_string()) {
+            let message = format!("this version of quorate knows only `language: {LANGUAGE}`");
+            let help = "upgrade quorate, or remove the key for a file without templates";
+            self.sink.add(Diagnostic::error(language.span, message).with_help(help));
+            return None;
+        }
+        self.check_keys(entries, "", &SITE_KEYS);
+        let name = find(entries, "graph").map(|name| graph_name(name, &mut self.sink));
+        if name.is_none() {
+            let found = Diagnostic::error(root.span, "the file has no `graph`");
+            self.sink.add(found.with_help("name the graph in the second line: `graph: NAME`"));
+        }
+        if let Some(groups) = find(entries, "groups") {
+            self.read_groups(groups);
+        }
+        let declared = find(entries, "vars").map(|it| self.entries("vars", it)).unwrap_or_default();
+        self.variables = declared.iter().map(|entry| entry.key.text.to_string()).collect();
+        self.frame.has_vars = true;
+        let variables = self.variables_of("vars", &declared);
+        let overrides = find(entries, "overrides").map_or(&[][..], |value| {
+            expect::list(value, "`overrides`", "of overrides", &mut self.sink)
+        });
+        let overrides: Vec<Override> =
+            overrides.iter().filter_map(|item| self.one_override(item, &variables)).collect();
+        values::cycles("vars", &variables, &overrides).into_iter().for_each(|it| self.sink.add(it));
+        self.roles[0] = self.body(Role::default(), entries);
+        if roles == Roles::All {
+            self.unused_roles();
+        }
+        for (name, variable) in
+            variables.iter().filter(|_| self.sink.errors == 0).collect::<Vec<_>>()
+        {
+            if !self.read_variables.contains(name) {
+                let found =
+                    Diagnostic::warning(variable.span, format!("nothing reads vars.{name}"));
+                self.sink.add(found);
+            }
+        }
+        Some((name?, variables, overrides))
+    }
+
+    fn unused_roles(&mut self) {
+        let mut names = self.files.roles();
+        names.retain(|name| !self.known_roles.contains_key(name));
+        names.retain(|name| self.files.read(&role_file(name)).is_ok());
+        for name in names {
+            self.role(&name, Span::default());
+            if let Some(file) = self.texts.get(&role_file(&name)) {
+                let found = Diagnostic::warning(*file, format!("nothing uses the role {name}"));
+                self.sink.add(found.with_help(format!("add `- role: {name}` under `roles`")));
+            }
+        }
+    }
+
+    /// Reads the entries of `vars` or `params`.
+    fn variables_of(&mut self, root: &str, entries: &[Entry]) -> Variables {
+        let what = if root == "vars" { "a variable" } else { "a parameter" };
+        let variable = |Entry { key, value }: &Entry| {
+            self.is_name(what, &key.text, key.span);
+            let default = self.definition(root, key, value);
+            (key.text.to_string(), Variable { span: key.span, default })
+        };
+        entries.iter().map(variable).collect()
+    }
+
+    fn definition(&mut self, root: &str, key: &Key, value: &Node) -> Definition {
+        let purpose = Purpose::new(&format!("{root}.{}", key.text), Usage::Value);
+        Definition::new(self.form(value, &purpose))
+    }
+
+    fn one_override(&mut self, item: &Node, variables: &Variables) -> Option<Override> {
+        let entries = expect::map(item, "an override", "with `hosts` and `set`", &mut self.sink)?;
+        self.check_keys(entries, " in an override", &OVERRIDE_KEYS);
+        let selector = find(entries, "hosts").and_then(|hosts| self.selector(hosts));
+        self.frame.has_vars = false;
+        let purpose = Purpose::new("if", Usage::Structure);
+        let test = find(entries, "if").map(|test| self.expression(test, &purpose));
+        self.frame.has_vars = true;
+        let mut changes = Vec::new();
+        for verb in ["set", "add", "secrets"] {
+            let Some(value) = find(entries, verb) else { continue };
+            if verb == "secrets" && (test.is_some() || find(entries, "hosts").is_none()) {
+                let found = Diagnostic::error(value.span, "`secrets` needs `hosts`, and no `if`");
+                self.sink.add(found.with_help("a host could change its facts to get the secret"));
+            }
+            for Entry { key, value } in self.entries(verb, value) {
+                if !self.is_known("variable", &key.text, key.span, variables.keys()) {
+                    continue;
+                }
+                let action = match verb {
+                    "set" => Some(Action::Set(self.definition("vars", &key, &value))),
+                    "add" => Some(Action::Add(self.definition("vars", &key, &value))),
+                    _ => self.secret(&key, &value).map(Action::Secret),
+                };
+                let name = key.text.to_string();
+                changes.extend(action.map(|action| Change { name, span: key.span, action }));
+            }
+        }
+        for change in &changes {
+            let found = variables.get(&change.name).and_then(|it| change.wrong_shape(it));
+            found.into_iter().for_each(|found| self.sink.add(found));
+        }
+        Some(Override { selector, test, changes })
+    }
+
+    fn secret(&mut self, key: &Key, value: &Node) -> Option<Secret> {
+        let path = self.path("secrets", value)?;
+        let encrypted = self.bytes(&path, value.span)?;
+        let starts = [&b"age-encryption.org/"[..], b"-----BEGIN AGE ENCRYPTED FILE-----"];
+        if !starts.iter().any(|start| encrypted.trim_ascii_start().starts_with(start)) {
+            let found = Diagnostic::error(value.span, format!("{path} is not encrypted with age"));
+            let help = format!("every host could read it; run `age -R admins.txt -o {path}`");
+            self.sink.add(found.with_help(help));
+        }
+        let variable = key.text.to_string();
+        Some(Secret { variable, path, encrypted: encrypted.into(), span: value.span })
+    }
+
+    /// Reads a role once, and returns its index. `named` is the place of its use.
+    pub(super) fn role(&mut self, name: &str, named: Span) -> Option<usize> {
+        if let Some(first) = self.open_roles.iter().position(|open| open == name) {
+            let chain = self.open_roles[first..].join(" uses ");
+            let message = format!("the role {name} uses itself: {chain} uses {name}");
+            self.sink.add(Diagnostic::error(named, message));
+            return None;
+        }
+        if !self.known_roles.contains_key(name) && self.open_roles.len() < DEPTH_MAX {
+            let index = self.role_of_file(name, named).map(|role| {
+                self.roles.push(role);
+                self.roles.len() - 1
+            });
+            self.known_roles.insert(name.to_owned(), index);
+        }
+        let index = self.known_roles.get(name).copied();
+        let depth = index.flatten().map_or(1, |index| self.roles[index].depth);
+        if self.open_roles.len() + depth > DEPTH_MAX {
+            let message = format!("roles can be nested only {DEPTH_MAX} deep");
+            self.sink.add(Diagnostic::error(named, message));
+            return None;
+        }
+        index.flatten()
+    }
+
+    fn role_of_file(&mut self, name: &str, named: Span) -> Option<Role> {
+        let (path, names) = (role_file(name), self.files.roles());
+        if !names.iter().any(|known| known == name) {
+            // A watching agent then notices when the role is created.
+            if !name.contains('/') && !name.starts_with('.') {
+                drop(self.files.read(&path));
+            }
+            let found = known("role", name, names.iter().map(String::as_str)).err()?;
+            let help = found.help.or(Some(format!("create {path}")));
+            self.sink.add(Diagnostic { span: named, help, ..found });
+            return None;
+        }
+        let file = self.load(&path, named)?;
+        let root = self.parse_optional(file)?;
+        let entries = expect::map(&root, "a role", "with `resources`", &mut self.sink)?;
+        self.check_keys(entries, " in a role", &ROLE_KEYS);
+        let folder = format!("roles/{name}/");
+        let inner = Frame { folder: folder.clone(), has_vars: true, ..Frame::default() };
+        let outer = std::mem::replace(&mut self.frame, inner);
+        self.open_roles.push(name.to_owned());
+        let declared = find(entries, "params").map(|it| self.entries("params", it));
+        let declared = declared.unwrap_or_default();
+        let names = declared.iter().map(|entry| entry.key.text.to_string());
+        self.frame.params = Some(names.chain(["name".to_owned()]).collect());
+        let mut params = self.variables_of("params", &declared);
+        if let Some(Variable { span, .. }) = params.remove("name") {
+            let found = Diagnostic::error(span, "`params.name` is the `name` of the role's use");
+            self.sink.add(found.with_help("remove this parameter"));
+        }
+        values::cycles("params", &params, &[]).into_iter().for_each(|found| self.sink.add(found));
+        let role = Role { name: name.to_owned(), folder, params, ..Role::default() };
+        let role = self.body(role, entries);
+        self.open_roles.pop();
+        self.frame = outer;
+        Some(role)
+    }
+
+    /// Reads the declarations of the site or of a role.
+    fn body(&mut self, mut role: Role, entries: &[Entry]) -> Role {
+        let shape = "of kinds, each with a list of resources";
+        let kinds = find(entries, "resources");
+        let kinds = kinds.and_then(|it| expect::map(it, "`resources`", shape, &mut self.sink));
+        let (outputs, others): (Vec<&Entry>, Vec<&Entry>) =
+            kinds.into_iter().flatten().partition(|entry| &*entry.key.text == OUTPUT);
+        self.frame.outputs = Some(BTreeSet::new());
+        for kind in outputs.into_iter().chain(others) {
+            self.resources(kind, &mut role.declarations);
+        }
+        role.outputs = self.frame.outputs.clone().unwrap_or_default();
+        for key in ["edges", "collect", "roles"] {
+            let Some(list) = find(entries, key) else { continue };
+            let items = expect::list(list, &format!("`{key}`"), "of maps", &mut self.sink);
+            for (at, item) in items.iter().enumerate() {
+                role.declarations.extend(match key {
+                    "edges" => self.edge(item),
+                    "collect" => self.rule(at, item),
+                    _ => self.use_of_role(item),
+                });
+            }
+        }
+        if let Some(refresh) = find(entries, "refresh") {
+            role.can_refresh = true;
+            role.declarations.push(self.refresh(refresh));
+        }
+        let used = role.declarations.iter().filter_map(Declaration::role);
+        role.depth = 1 + used.map(|index| self.roles[index].depth).max().unwrap_or(0);
+        role
+    }
+}
+
+fn role_file(name: &str) -> String {
+    format!("roles/{name}/role.yaml")
+}

@@ -1,0 +1,1 @@
+//! Tests the expansion of sites whose files are in memory.

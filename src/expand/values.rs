@@ -1,0 +1,430 @@
+//! Computes the variables of a host, and the parameters of a role. The order of the overrides is
+//! the only precedence.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::evaluate::{Failure, Names, Outcome, Scope, Taint};
+use super::form::{Form, hash};
+use super::hosts::{Selector, groups_of};
+use super::{Host, Private, Secret, Source};
+use crate::diag::{Diagnostic, Span};
+use crate::ident::shown;
+use crate::matching::Work;
+use crate::spec::{Named, Value};
+
+/// How long a chain of variables can be in which each reads the next.
+const CHAIN_MAX: usize = 100;
+
+pub(super) type Variables = BTreeMap<String, Variable>;
+
+/// An entry of `vars` or `params`.
+pub(super) struct Variable {
+    pub(super) span: Span,
+    pub(super) default: Definition,
+}
+
+/// A value as a file gives it.
+pub(super) struct Definition {
+    pub(super) form: Form,
+    /// The value, if it is the same on all hosts.
+    constant: Option<Arc<Value>>,
+}
+
+pub(super) struct Override {
+    pub(super) selector: Option<Selector>,
+    pub(super) test: Option<Form>,
+    pub(super) changes: Vec<Change>,
+}
+
+/// What an override does to one variable.
+pub(super) struct Change {
+    pub(super) name: String,
+    pub(super) span: Span,
+    pub(super) action: Action,
+}
+
+pub(super) enum Action {
+    Set(Definition),
+    Add(Definition),
+    Secret(Secret),
+}
+
+/// A change that applies to a host, or whose `if` has failed there.
+pub(super) struct Applied<'s> {
+    pub(super) from: &'s Override,
+    pub(super) change: &'s Change,
+    pub(super) failure: Option<Failure>,
+}
+
+/// For each variable, the changes for one host in their order.
+pub(super) type Changes<'s> = BTreeMap<&'s str, Vec<Applied<'s>>>;
+
+impl Definition {
+    pub(super) fn new(form: Form) -> Self {
+        Definition { constant: form.constant().map(Arc::new), form }
+    }
+
+    pub(super) fn evaluate(&self, scope: Scope<'_>, work: &mut Work) -> Outcome {
+        if self.constant.is_some() {
+            return Ok((self.constant.clone(), Taint::default()));
+        }
+        scope.value(&self.form, work).map(|(value, taint)| (value.map(Arc::new), taint))
+    }
+}
+
+fn shape(value: &Value) -> &'static str {
+    match value {
+        Value::List(_) => "a list",
+        Value::Map(_) => "a map",
+        Value::Bool(_) => "true or false",
+        Value::Int(_) | Value::Str(_) => "a single value",
+    }
+}
+
+/// Checks that `new` has the shape of `old`. `name` is the variable with its root.
+pub(super) fn same_shape(
+    name: &str,
+    old: &Value,
+    new: &Value,
+    span: Span,
+) -> Result<(), Diagnostic> {
+    if shape(old) == shape(new) {
+        return Ok(());
+    }
+    let word = if let Value::Str(text) = new { text.to_lowercase() } else { String::new() };
+    let (found, help) = match (old, new, word.as_str()) {
+        (Value::Bool(_), Value::Str(text), "no" | "off" | "false" | "n") => {
+            (format!("`{text}`"), "write `false`, without quotes")
+        }
+        (Value::Bool(_), Value::Str(text), "yes" | "on" | "true" | "y") => {
+            (format!("`{text}`"), "write `true`, without quotes")
+        }
+        (Value::List(_), ..) => (shape(new).to_owned(), "write a list, as in `[VALUE]`"),
+        (_, Value::Bool(_), _) => (shape(new).to_owned(), "put it in quotes to get a text"),
+        _ => (shape(new).to_owned(), "give it the same shape as the default"),
+    };
+    let message = format!("{name} is {}, but this value is {found}", shape(old));
+    Err(Diagnostic::error(span, message).with_help(help))
+}
+
+impl Variable {
+    /// Checks that a value keeps the shape of a literal default.
+    pub(super) fn check(&self, name: &str, value: &Value, span: Span) -> Result<(), Diagnostic> {
+        let Some(default) = &self.default.constant else { return Ok(()) };
+        let checked = same_shape(name, default, value, span);
+        checked.map_err(|found| found.with_related(self.span, "declared here"))
+    }
+}
+
+impl Change {
+    fn definition(&self) -> Option<&Definition> {
+        match &self.action {
+            Action::Set(definition) | Action::Add(definition) => Some(definition),
+            Action::Secret(_) => None,
+        }
+    }
+
+    /// Checks the shape of a value that is the same on all hosts.
+    pub(super) fn wrong_shape(&self, variable: &Variable) -> Option<Diagnostic> {
+        let text = Value::Str(String::new());
+        let value = self.definition().map_or(Some(&text), |it| it.constant.as_deref())?;
+        self.check(variable, value).err()
+    }
+
+    fn check(&self, variable: &Variable, value: &Value) -> Result<(), Diagnostic> {
+        let span = self.definition().map_or(self.span, |definition| definition.form.span);
+        variable.check(&format!("vars.{}", self.name), value, span)?;
+        if matches!(self.action, Action::Add(_)) && !matches!(value, Value::List(_) | Value::Map(_))
+        {
+            let found = Diagnostic::error(span, "`add` takes a list or a map");
+            return Err(found.with_help("write `[VALUE]`, or replace the value with `set`"));
+        }
+        Ok(())
+    }
+
+    /// Computes the value after this change.
+    pub(super) fn apply(
+        &self,
+        variable: &Variable,
+        before: Outcome,
+        (scope, private): (Scope<'_>, Option<&Private>),
+        work: &mut Work,
+    ) -> Outcome {
+        let definition = match &self.action {
+            Action::Secret(secret) => return secret_value(secret, private),
+            Action::Set(definition) | Action::Add(definition) => definition,
+        };
+        let (new, mut taint) = definition.evaluate(scope, work)?;
+        if let Some(value) =
+            new.as_ref().filter(|_| definition.constant.is_none() && taint.is_empty())
+        {
+            self.check(variable, value).map_err(Failure::Other)?;
+        }
+        if matches!(self.action, Action::Set(_)) {
+            return Ok((new, taint));
+        }
+        let (old, earlier) = before?;
+        if !earlier.is_empty() {
+            taint.add(&earlier);
+        }
+        let (Some(old), Some(new)) = (&old, &new) else { return Ok((old.or(new), taint)) };
+        let sum = match (&**old, &**new) {
+            (Value::List(old), Value::List(new)) => Value::List([&old[..], new].concat()),
+            (Value::Map(old), Value::Map(new)) => {
+                Value::Map(old.iter().chain(new).map(|(k, v)| (k.clone(), v.clone())).collect())
+            }
+            (old, new) => {
+                let (name, old, new) = (&self.name, shape(old), shape(new));
+                let message = format!("cannot add {new} to vars.{name}, which is {old}");
+                return Err(Failure::Other(Diagnostic::error(self.span, message)));
+            }
+        };
+        Ok((Some(Arc::new(sum)), taint))
+    }
+}
+
+fn secret_value(secret: &Secret, private: Option<&Private>) -> Outcome {
+    let secrets = BTreeSet::from([secret.variable.clone()]);
+    let mut taint = Taint { secrets, ..Taint::default() };
+    let text = match private.map(|private| private.secrets.get(&secret.path)) {
+        None => {
+            (taint.is_unknown, taint.stamp) = (true, hash(&secret.encrypted));
+            taint.placeholder()
+        }
+        Some(Some(Ok(text))) => text.clone(),
+        Some(Some(Err(why))) => {
+            let message = format!("cannot read the secret {}: {why}", secret.variable);
+            return Err(Failure::Other(Diagnostic::error(secret.span, message)));
+        }
+        Some(None) => {
+            let message = format!("secret {} is not sealed for this host", secret.variable);
+            let found = Diagnostic::error(secret.span, message);
+            return Err(Failure::Other(found.with_help("run `quorate deploy` again")));
+        }
+    };
+    Ok((Some(Arc::new(Value::Str(text))), taint))
+}
+
+/// The changes that decide the final value: the last one that replaces it, and all after that.
+/// Also says whether the default still counts.
+fn deciding<'a, 's>(changes: &'a [Applied<'s>]) -> (bool, &'a [Applied<'s>]) {
+    let replaces = |applied: &Applied<'_>| !matches!(applied.change.action, Action::Add(_));
+    changes.iter().rposition(replaces).map_or((true, changes), |last| (false, &changes[last..]))
+}
+
+/// Sorts variables so that each comes after those that it reads.
+struct Order<'v> {
+    root: &'v str,
+    variables: &'v Variables,
+    changes: &'v Changes<'v>,
+    open: Vec<&'v str>,
+    seen: BTreeSet<&'v str>,
+    sorted: Vec<&'v str>,
+}
+
+impl<'v> Order<'v> {
+    fn of(
+        root: &'v str,
+        variables: &'v Variables,
+        changes: &'v Changes<'v>,
+        names: impl IntoIterator<Item = &'v str>,
+    ) -> Result<Vec<&'v str>, Diagnostic> {
+        let (open, seen, sorted) = Default::default();
+        let mut order = Order { root, variables, changes, open, seen, sorted };
+        names.into_iter().try_for_each(|name| order.visit(name))?;
+        Ok(order.sorted)
+    }
+
+    fn visit(&mut self, name: &'v str) -> Result<(), Diagnostic> {
+        let (Some(variable), root) = (self.variables.get(name), self.root) else { return Ok(()) };
+        if !self.seen.insert(name) {
+            return Ok(());
+        }
+        let (has_default, changes) = deciding(self.changes.get(name).map_or(&[], Vec::as_slice));
+        let definitions = changes.iter().filter_map(|applied| applied.change.definition());
+        self.open.push(name);
+        for definition in definitions.chain(has_default.then_some(&variable.default)) {
+            let reads =
+                if definition.constant.is_some() { Vec::new() } else { definition.form.reads() };
+            let reads = reads.into_iter().filter(|read| read.root == root);
+            for next in reads.filter_map(|read| read.keys.first()) {
+                let span = definition.form.span;
+                if let Some(first) = self.open.iter().position(|open| open == next) {
+                    let others = self.open[first + 1..].iter().copied().chain([next.as_str()]);
+                    let others: Vec<String> = others.map(|it| format!("{root}.{it}")).collect();
+                    let message = format!("{root}.{next} reads {}", others.join(", which reads "));
+                    let help = "to extend a value, use `add` in an override";
+                    return Err(Diagnostic::error(span, message).with_help(help));
+                }
+                if self.open.len() > CHAIN_MAX {
+                    let message = format!("more than {CHAIN_MAX} variables read one another");
+                    return Err(Diagnostic::error(span, message));
+                }
+                self.visit(next)?;
+            }
+        }
+        self.sorted.extend(self.open.pop());
+        Ok(())
+    }
+}
+
+/// Finds the cycles among the defaults, and those that a single override closes.
+pub(super) fn cycles(root: &str, variables: &Variables, overrides: &[Override]) -> Vec<Diagnostic> {
+    if let Err(found) =
+        Order::of(root, variables, &Changes::new(), variables.keys().map(|it| &**it))
+    {
+        return vec![found];
+    }
+    let closed = |from: &Override| {
+        let mut changes = Changes::new();
+        for change in &from.changes {
+            changes.entry(&change.name).or_default().push(Applied { from, change, failure: None });
+        }
+        Order::of(root, variables, &changes, changes.keys().copied()).err()
+    };
+    overrides.iter().filter_map(closed).collect()
+}
+
+/// The host and its variables.
+pub(super) struct HostValues<'s> {
+    pub(super) groups: Vec<&'s str>,
+    pub(super) me: Named,
+    pub(super) vars: Names,
+    pub(super) changes: Changes<'s>,
+    /// No names. It stands for `params` and `outputs` where there are none.
+    pub(super) none: Names,
+}
+
+impl<'s> HostValues<'s> {
+    pub(super) fn scope<'a>(&'a self, source: &'a Source) -> Scope<'a> {
+        let (vars, none, sources) = (&self.vars, &self.none, &*source.sources);
+        Scope { vars, params: none, outputs: none, me: &self.me, item: None, sources }
+    }
+
+    /// The secrets that are part of the final value of a variable.
+    pub(super) fn secrets(&self) -> Vec<&'s Secret> {
+        let first = self.changes.values().filter_map(|changes| deciding(changes).1.first());
+        let secret = |applied: &Applied<'s>| match &applied.change.action {
+            Action::Secret(secret) => Some(secret),
+            Action::Set(_) | Action::Add(_) => None,
+        };
+        first.filter_map(secret).collect()
+    }
+}
+
+impl Source {
+    /// All secrets that the site names.
+    pub fn secrets(&self) -> impl Iterator<Item = &Secret> {
+        let changes = self.overrides.iter().flat_map(|it| &it.changes);
+        changes.filter_map(|it| if let Action::Secret(it) = &it.action { Some(it) } else { None })
+    }
+
+    /// The secrets that a host may read.
+    pub fn secrets_of(&self, host: Host<'_>) -> Vec<&Secret> {
+        self.changes_of(host, &mut Work::default()).secrets()
+    }
+
+    /// Selects the overrides of a host. The variables are not computed yet.
+    fn changes_of(&self, host: Host<'_>, work: &mut Work) -> HostValues<'_> {
+        let text = |text: &str| Value::Str(text.to_owned());
+        let groups = groups_of(&self.groups, host.me);
+        let labels = host.me.labels.iter().map(|(key, value)| (key.clone(), text(value)));
+        let me = [
+            ("host", text(host.me.host.as_str())),
+            ("labels", Value::Map(labels.collect())),
+            ("facts", Value::Map(host.facts.values().clone())),
+            ("groups", Value::List(groups.iter().copied().map(text).collect())),
+        ];
+        let me = me.into_iter().map(|(key, value)| (key.to_owned(), Arc::new(value))).collect();
+        let (vars, none, mut changes) = (Names::default(), Names::default(), Changes::new());
+        let values = HostValues { groups, me, vars, changes: Changes::new(), none };
+        for from in &self.overrides {
+            if from.selector.as_ref().is_some_and(|it| !it.has(host.me, &values.groups)) {
+                continue;
+            }
+            let failure = match from.test.as_ref().map(|it| values.scope(self).holds(it, work)) {
+                Some(Ok(false)) => continue,
+                Some(Ok(true)) | None => None,
+                Some(Err(failure)) => Some(Failure::Other(failure.into())),
+            };
+            for change in &from.changes {
+                let applied = Applied { from, change, failure: failure.clone() };
+                changes.entry(&change.name).or_default().push(applied);
+            }
+        }
+        HostValues { changes, ..values }
+    }
+
+    /// Computes the variables of a host. Fails if the host's overrides close a cycle.
+    pub(super) fn values_of(
+        &self,
+        host: Host<'_>,
+        work: &mut Work,
+    ) -> Result<HostValues<'_>, Diagnostic> {
+        let mut values = self.changes_of(host, work);
+        let changes = std::mem::take(&mut values.changes);
+        let names = self.variables.keys().map(String::as_str);
+        for name in Order::of("vars", &self.variables, &changes, names)? {
+            let (variable, scope) = (&self.variables[name], values.scope(self));
+            let (has_default, applied) = deciding(changes.get(name).map_or(&[], Vec::as_slice));
+            let mut outcome = Ok((None, Taint::default()));
+            if has_default {
+                outcome = variable.default.evaluate(scope, work);
+            }
+            for Applied { change, failure, .. } in applied {
+                outcome = match failure {
+                    Some(failure) => Err(failure.clone()),
+                    None => change.apply(variable, outcome, (scope, host.private), work),
+                };
+            }
+            values.vars.set(name, outcome);
+        }
+        Ok(HostValues { changes, ..values })
+    }
+}
+
+/// Adds the defaults of a role to the parameters that its use has given.
+pub(super) fn with_defaults(
+    declared: &Variables,
+    mut params: Names,
+    scope: Scope<'_>,
+    work: &mut Work,
+) -> Names {
+    let (none, names) = (Changes::new(), declared.keys().map(String::as_str));
+    // `cycles` has checked the defaults.
+    for name in Order::of("params", declared, &none, names).unwrap_or_default() {
+        if !params.has(name) {
+            let outcome = declared[name].default.evaluate(Scope { params: &params, ..scope }, work);
+            params.set(name, outcome);
+        }
+    }
+    params
+}
+
+/// A value on one line, for messages.
+pub(super) fn brief(value: &Value) -> String {
+    shown(&one_line(value))
+}
+
+/// A value in YAML's flow style. A text has quotes only if it would otherwise be misread.
+pub(super) fn one_line(value: &Value) -> String {
+    let joined = |parts: Vec<String>| parts.join(", ");
+    match value {
+        Value::Bool(value) => value.to_string(),
+        Value::Int(number) => number.to_string(),
+        Value::Str(text) => {
+            let text = super::without_stamps(text);
+            let is_plain = !text.contains(|c: char| c.is_control() || ",[]{}\"#".contains(c))
+                && text.trim() == text
+                && matches!(super::form::typed(&text, true), Some(Value::Str(_)));
+            if is_plain { text.into_owned() } else { format!("{text:?}") }
+        }
+        Value::List(items) => format!("[{}]", joined(items.iter().map(one_line).collect())),
+        Value::Map(entries) => {
+            let entry =
+                |(key, value): (&String, &Value)| format!("{}: {}", shown(key), one_line(value));
+            format!("{{{}}}", joined(entries.iter().map(entry).collect()))
+        }
+    }
+}

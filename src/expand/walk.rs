@@ -1,0 +1,279 @@
+//! Visits the declarations of a host, role by role. A declaration is expanded again only if one of
+//! its inputs has changed.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use super::declaration::{Body, Declaration, Open, What};
+use super::evaluate::{Input, Names, Scope, Taint};
+use super::fill::{self, Context, Expanded, ITEM_BYTES, Made, RESOURCES_MAX};
+use super::form::hash;
+use super::values::{HostValues, with_defaults};
+use super::{Expansion, Host, OUTPUT, Source, assemble};
+use crate::diag::{self, Diagnostic, Span};
+use crate::graph::ResourceSpec;
+use crate::ident::ResourceId;
+use crate::matching::Work;
+use crate::spec::Value;
+
+/// The results of the last expansion. Use a memo with one [`Source`] only. Hosts can share it, and
+/// then share the resources that they have in common.
+#[derive(Default)]
+pub struct Memo {
+    /// For each use of a role, an entry for each of its declarations.
+    entries: HashMap<String, Vec<Option<Entry>>>,
+    last: Option<(Vec<Arc<Expanded>>, Expansion)>,
+}
+
+struct Entry {
+    inputs: Vec<Input>,
+    result: Arc<Expanded>,
+    /// The last result without an error. Only the host itself keeps it.
+    good: Option<Arc<Expanded>>,
+}
+
+/// The site, or one use of a role.
+pub(super) struct Frame {
+    pub(super) role: usize,
+    /// The name of the use.
+    pub(super) name: String,
+    /// The frame that contains the use, and the index of its declaration in [`Walk::placed`].
+    pub(super) parent: Option<(usize, usize)>,
+    pub(super) params: Names,
+    pub(super) outputs: Names,
+}
+
+/// A declaration that applies to the host, with its result.
+pub(super) struct Placed<'s> {
+    pub(super) declaration: &'s Declaration,
+    pub(super) frame: usize,
+    pub(super) expanded: Arc<Expanded>,
+    /// For the use of a role, the frame of each item.
+    pub(super) frames: Vec<Option<usize>>,
+}
+
+/// All declarations of a host.
+pub(super) struct Walk<'s> {
+    pub(super) source: &'s Source,
+    pub(super) values: HostValues<'s>,
+    pub(super) frames: Vec<Frame>,
+    pub(super) placed: Vec<Placed<'s>>,
+    /// The declarations that `hosts` has left out.
+    pub(super) skipped: Vec<&'s Declaration>,
+    work: Work,
+    items: usize,
+}
+
+impl Source {
+    /// Expands the site for one host.
+    pub fn for_host(&self, host: Host<'_>, memo: &mut Memo) -> Expansion {
+        let walk = match self.walk(host, memo) {
+            Ok(walk) => walk,
+            Err(found) => return Expansion { findings: vec![found], ..Expansion::default() },
+        };
+        let results: Vec<Arc<Expanded>> =
+            walk.placed.iter().map(|it| it.expanded.clone()).collect();
+        let is_same = |(before, _): &(Vec<Arc<Expanded>>, Expansion)| {
+            before.iter().map(Arc::as_ptr).eq(results.iter().map(Arc::as_ptr))
+        };
+        let last = memo.last.take().filter(is_same);
+        let (_, expansion) =
+            memo.last.insert(last.unwrap_or_else(|| (results, assemble::of(&walk))));
+        let mut expansion = expansion.clone();
+        expansion.findings.extend(walk.warnings());
+        diag::sort(&mut expansion.findings);
+        expansion
+    }
+
+    /// Identifies the code that makes each resource of a host: its declaration, the branches of
+    /// its templates, and the overrides of its variables. Hosts with the same signature try the
+    /// same change, even if their names and addresses make the fields differ.
+    pub fn signatures(&self, host: Host<'_>, memo: &mut Memo) -> BTreeMap<ResourceId, u64> {
+        let Ok(walk) = self.walk(host, memo) else { return BTreeMap::new() };
+        let mut all = BTreeMap::new();
+        for Placed { declaration, frame, expanded, .. } in &walk.placed {
+            let inputs =
+                if let Body::Open(open) = &declaration.body { &open.inputs[..] } else { &[] };
+            let variables =
+                inputs.iter().filter(|read| read.root == "vars").flat_map(|it| &it.keys);
+            let changes = variables.filter_map(|name| walk.values.changes.get(name.as_str()));
+            let changes: Vec<usize> = changes.flatten().map(|it| it.change.span.start).collect();
+            let signature = hash(&(declaration.span.start, expanded.trail, changes));
+            all.extend(expanded.items.iter().filter_map(|item| match &item.made {
+                Made::Resource(spec) => Some((walk.qualified(*frame, &spec.id), signature)),
+                Made::Rule(rule) => Some((rule.gather.as_ref()?.id.clone(), signature)),
+                _ => None,
+            }));
+        }
+        all
+    }
+
+    pub(super) fn walk(&self, host: Host<'_>, memo: &mut Memo) -> Result<Walk<'_>, Diagnostic> {
+        let mut work = Work::default();
+        let values = self.values_of(host, &mut work)?;
+        let (name, params, outputs) = Default::default();
+        let frames = vec![Frame { role: 0, name, parent: None, params, outputs }];
+        let (placed, skipped) = Default::default();
+        let mut walk = Walk { source: self, values, frames, placed, skipped, work, items: 0 };
+        walk.visit(0, String::new(), host, memo)?;
+        Ok(walk)
+    }
+}
+
+impl Walk<'_> {
+    pub(super) fn scope(&self, frame: usize) -> Scope<'_> {
+        let Frame { params, outputs, .. } = &self.frames[frame];
+        Scope { params, outputs, ..self.values.scope(self.source) }
+    }
+
+    /// The name of a use, as `role:` writes it. Empty for the site.
+    pub(super) fn path(&self, frame: usize) -> String {
+        let Frame { role, name, .. } = &self.frames[frame];
+        let role = &self.source.roles[*role].name;
+        if role == name { role.clone() } else { format!("{role}/{name}") }
+    }
+
+    /// The ID of a resource in the graph. The name of an output starts with its role.
+    pub(super) fn qualified(&self, frame: usize, id: &ResourceId) -> ResourceId {
+        let own = &self.source.roles[self.frames[frame].role].outputs;
+        if frame > 0 && id.kind() == OUTPUT && own.contains(id.name()) {
+            return ResourceId::new(OUTPUT, format!("{}/{}", self.path(frame), id.name()));
+        }
+        id.clone()
+    }
+
+    /// Expands the declarations of a frame. `key` identifies the frame in the memo.
+    fn visit(
+        &mut self,
+        frame: usize,
+        key: String,
+        host: Host<'_>,
+        memo: &mut Memo,
+    ) -> Result<(), Diagnostic> {
+        let declarations = &self.source.roles[self.frames[frame].role].declarations;
+        let mut entries = memo.entries.remove(&key).unwrap_or_default();
+        let mut uses = Vec::new();
+        for (at, declaration) in declarations.iter().enumerate() {
+            if declaration.selector.as_ref().is_some_and(|it| !it.has(host.me, &self.values.groups))
+            {
+                self.skipped.push(declaration);
+                continue;
+            }
+            let expanded = match &declaration.body {
+                Body::Fixed(expanded) => expanded.clone(),
+                Body::Open(open) => {
+                    entries.resize_with(declarations.len(), || None);
+                    self.expand(declaration, open, frame, host, &mut entries[at])
+                }
+            };
+            self.count(&expanded, declaration.span)?;
+            match (declaration.what, expanded.items.first().map(|item| &item.made)) {
+                (What::Use(role), _) => uses.push((at, role, self.placed.len())),
+                (What::Resource(kind), Some(Made::Resource(spec))) if kind.name() == OUTPUT => {
+                    self.add_output(frame, spec, host);
+                }
+                _ => {}
+            }
+            self.placed.push(Placed { declaration, frame, expanded, frames: Vec::new() });
+        }
+        for (at, role, placed) in uses {
+            let (expanded, mut seen) = (self.placed[placed].expanded.clone(), BTreeSet::new());
+            for (number, item) in expanded.items.iter().enumerate() {
+                let Made::Use(name, given) = &item.made else {
+                    self.placed[placed].frames.push(None);
+                    continue;
+                };
+                let declared = &self.source.roles[role].params;
+                let scope = self.values.scope(self.source);
+                let params = with_defaults(declared, (**given).clone(), scope, &mut self.work);
+                let (parent, outputs, inner) =
+                    (Some((frame, placed)), Names::default(), self.frames.len());
+                self.frames.push(Frame { role, name: name.clone(), parent, params, outputs });
+                self.placed[placed].frames.push(Some(inner));
+                let number = if seen.insert(name) { 0 } else { number };
+                self.visit(inner, format!("{key}\0{at}.{number}:{name}"), host, memo)?;
+            }
+        }
+        memo.entries.insert(key, entries);
+        Ok(())
+    }
+
+    fn count(&mut self, expanded: &Expanded, span: Span) -> Result<(), Diagnostic> {
+        self.items += expanded.items.len();
+        // Even a declaration without a result takes time.
+        self.work.keep(ITEM_BYTES / 8);
+        let message = match () {
+            // Edges, uses of roles and equal declarations count too, so leave room for them.
+            () if self.items > 3 * RESOURCES_MAX => assemble::too_many("resources"),
+            () if self.work.is_spent() => "the site needs too much time or memory".to_owned(),
+            () => return Ok(()),
+        };
+        Err(Diagnostic::error(span, message).with_help("use shorter loops and smaller texts"))
+    }
+
+    fn expand(
+        &mut self,
+        declaration: &Declaration,
+        open: &Open,
+        frame: usize,
+        host: Host<'_>,
+        entry: &mut Option<Entry>,
+    ) -> Arc<Expanded> {
+        let Frame { role, params, outputs, .. } = &self.frames[frame];
+        let (source, role) = (self.source, &self.source.roles[*role]);
+        let scope = Scope { params, outputs, ..self.values.scope(source) };
+        let inputs: Vec<Input> = open.inputs.iter().map(|read| scope.input(read)).collect();
+        if let Some(same) = entry.as_ref().filter(|entry| entry.inputs == inputs) {
+            return same.result.clone();
+        }
+        let context = Context { source, role, scope, is_preview: host.private.is_none() };
+        let new = fill::expand(declaration, open, context, &mut self.work);
+        let good = entry.take().and_then(|entry| entry.good);
+        let (result, good) = match (new.error(), good) {
+            (Some(error), Some(good)) => {
+                let kept = Some(fill::one_line(error, scope.sources));
+                let (items, is_partial) = (good.items.clone(), good.is_partial);
+                (Arc::new(Expanded { items, is_partial, kept, ..new }), Some(good))
+            }
+            (error, _) => {
+                let waits =
+                    |made: &Made| matches!(made, Made::Resource(spec) if spec.is_stand_in());
+                let is_good = error.is_none() && !new.items.iter().any(|item| waits(&item.made));
+                let new = Arc::new(new);
+                (new.clone(), Some(new).filter(|_| is_good && host.private.is_some()))
+            }
+        };
+        *entry = Some(Entry { inputs, result: result.clone(), good });
+        result
+    }
+
+    fn add_output(&mut self, frame: usize, spec: &ResourceSpec, host: Host<'_>) {
+        let id = self.qualified(frame, &spec.id);
+        let known = host.private.and_then(|private| private.outputs.get(&id)).cloned();
+        let stamp = hash(&spec.fields.iter().collect::<Vec<_>>());
+        let (outputs, is_unknown) = (BTreeSet::from([id]), known.is_none());
+        let taint = Taint { outputs, is_unknown, stamp, ..Taint::default() };
+        let value = Value::Str(known.unwrap_or_else(|| taint.placeholder()));
+        self.frames[frame].outputs.set(spec.id.name(), Ok((Some(Arc::new(value)), taint)));
+    }
+
+    /// The warnings about the host as a whole.
+    fn warnings(&self) -> Vec<Diagnostic> {
+        let mut found = Vec::new();
+        for secret in self.values.secrets() {
+            let name = &secret.variable;
+            if !self.placed.iter().any(|placed| placed.expanded.secrets.contains(name)) {
+                let message = format!("this host receives the secret {name} but does not use it");
+                let help = "select fewer hosts in this override";
+                found.push(Diagnostic::warning(secret.span, message).with_help(help));
+            }
+        }
+        let first_use = self.source.roles[0].declarations.iter().find(|it| it.role().is_some());
+        let has_role = self.placed.iter().any(|placed| !placed.frames.is_empty());
+        if let Some(first) = first_use.filter(|_| !has_role) {
+            let warning = Diagnostic::warning(first.span, "this host gets no role");
+            found.push(warning.with_help("add the host to a group, or give it a label"));
+        }
+        found
+    }
+}
