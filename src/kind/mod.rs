@@ -44,6 +44,7 @@ mod mount;
 mod msg;
 mod noop;
 mod obstacle;
+mod output;
 mod own_moves;
 mod password;
 mod pkg;
@@ -679,6 +680,7 @@ pub fn all() -> &'static [&'static Kind] {
         &mount::KIND,
         &msg::KIND,
         &noop::KIND,
+        &output::KIND,
         &password::KIND,
         &pkg::KIND,
         &print::KIND,

@@ -138,9 +138,7 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
         .collect();
     reader.no_nul(&texts);
     let main = main_line(id, &mut reader);
-    let seconds = reader.number("timeout", 0..=TIMEOUT_MAX, " seconds").unwrap_or(0);
-    let time = (seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs()));
-    let limits = Limits { time, signal: signal(&mut reader) };
+    let limits = limits(&mut reader);
     let (user, group) = (reader.owned("user"), reader.owned("group"));
     let settings = Line { env: env(&mut reader), user, group, ..Line::default() };
     let guard = line(&IF, &settings, &mut reader);
@@ -174,8 +172,15 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
     })
 }
 
+/// Reads `timeout` and `sig`.
+pub(in crate::kind) fn limits(reader: &mut Reader) -> Limits {
+    let seconds = reader.number("timeout", 0..=TIMEOUT_MAX, " seconds").unwrap_or(0);
+    let time = (seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs()));
+    Limits { time, signal: signal(reader) }
+}
+
 /// Reads the main command (`cmd`) of an `exec`: its program, arguments and working directory.
-fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
+pub(in crate::kind) fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
     let cmd = reader.text("cmd").unwrap_or(id.name());
     let cwd = reader.absolute("cwd");
     if let Some(script) = reader.text("script") {

@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use async_trait::async_trait;
 use guard::{Equals, Times, allows, allows_not, is_newer};
 
+pub(super) use self::fields::{limits, main_line};
 use super::atomic_write::{blocking, state_file};
 use super::process::{self, Ended, Limits, Line};
 use super::{Context, FieldError, Kind, Outcome, Power, Relations, Resource, Watch};

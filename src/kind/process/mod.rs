@@ -223,11 +223,29 @@ pub(super) async fn run(
     limits: Limits,
     cancel: &CancellationToken,
 ) -> Result<Ended, String> {
+    run_with(line, limits, cancel, CapturedOutput::stdout).await
+}
+
+/// Like [`run`], but keeps the standard output out of all messages.
+pub(super) async fn run_private(
+    line: &Line,
+    limits: Limits,
+    cancel: &CancellationToken,
+) -> Result<Ended, String> {
+    run_with(line, limits, cancel, CapturedOutput::private_stdout).await
+}
+
+async fn run_with(
+    line: &Line,
+    limits: Limits,
+    cancel: &CancellationToken,
+    keep_stdout: fn(&mut CapturedOutput, &[u8]),
+) -> Result<Ended, String> {
     let mut running = Running::start(line).await?;
     let said_so_far = Arc::new(Mutex::new(CapturedOutput::default()));
     let mut pumps = JoinSet::new();
     if let Some(stdout) = running.stdout.take() {
-        pumps.spawn(pump(stdout, CapturedOutput::stdout, Arc::clone(&said_so_far)));
+        pumps.spawn(pump(stdout, keep_stdout, Arc::clone(&said_so_far)));
     }
     if let Some(stderr) = running.stderr.take() {
         pumps.spawn(pump(stderr, CapturedOutput::stderr, Arc::clone(&said_so_far)));
@@ -529,6 +547,13 @@ impl CapturedOutput {
         self.tail.push(bytes);
     }
 
+    fn private_stdout(&mut self, bytes: &[u8]) {
+        if self.stdout.bytes.is_empty() {
+            self.tail.push(b"(standard output is hidden) ");
+        }
+        self.stdout.push(bytes);
+    }
+
     fn stderr(&mut self, bytes: &[u8]) {
         self.stderr.push(bytes);
         self.output.push(bytes);
@@ -555,9 +580,14 @@ impl Head {
         self.bytes.extend(&bytes[..bytes.len().min(room)]);
     }
 
+    /// The whole output. `None` if it was longer than the limit.
+    pub(super) fn whole(&self) -> Option<&[u8]> {
+        (!self.cut).then_some(&self.bytes)
+    }
+
     /// The whole output as text. `None` if it was longer than the limit, or is not text.
     pub(super) fn text(&self) -> Option<&str> {
-        if self.cut { None } else { std::str::from_utf8(&self.bytes).ok() }
+        std::str::from_utf8(self.whole()?).ok()
     }
 
     /// Why [`Head::text`] returns `None`, with advice for the user.

@@ -1,0 +1,304 @@
+//! The kind `output`: reads one text from a file, a command or another resource, and sends it.
+//!
+//! A run changes nothing, so it also happens in a dry run. No message contains the text.
+
+use std::fs::{File, Metadata};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use nix::fcntl::OFlag;
+
+use super::atomic_write::blocking;
+use super::fields::Reader;
+use super::process::{self, Limits, Line, OUTPUT_MAX};
+use super::{
+    Context, FieldDef, FieldError, Kind, Outcome, Power, Relations, Resource, Watch, exec, led_to,
+};
+use crate::ident::ResourceId;
+use crate::spec::{Fields, Value};
+
+const FIELDS: &[FieldDef] = &[
+    FieldDef::text("file", "the absolute path of a regular file to read and watch"),
+    FieldDef::text(
+        "cmd",
+        "a command whose standard output is the value; it also runs in a dry run, so it must \
+         change nothing",
+    ),
+    FieldDef::text("shell", "a shell such as `/bin/sh`; without it, `cmd` is split at white space"),
+    FieldDef::text("user", "run `cmd` as this user (name or ID); needs root"),
+    FieldDef::int("timeout", "seconds after which `cmd` is killed; 0 means no limit"),
+    FieldDef::list(
+        "watchfiles",
+        "absolute paths; `cmd` runs again when a path or one of its direct entries changes",
+    ),
+    FieldDef::text("value", "the value itself, usually received with `recv`"),
+];
+
+/// The kind `output`.
+pub(super) static KIND: Kind = Kind {
+    sends: &[FieldDef::text("value", "the text, without its last line break")],
+    sealable: &["value"],
+    power: Power::Powerful,
+    warnings: |id, fields| match super::fields::text(fields, "cmd") {
+        Some(_) => (exec::KIND.warnings)(id, fields),
+        None => Vec::new(),
+    },
+    ..Kind::new("output", FIELDS, build)
+};
+
+fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+    let mut reader = Reader::new(fields);
+    reader.no_nul(&["cmd", "shell", "user"]);
+    reader.need(&["shell", "user", "timeout", "watchfiles"], "cmd");
+    let file = reader.absolute("file").map(|path| Output::File { path, links: Mutex::default() });
+    let command = reader.text("cmd").map(|_| Output::Command {
+        line: Box::new(Line { user: reader.owned("user"), ..exec::main_line(id, &mut reader) }),
+        limits: exec::limits(&mut reader),
+        watch_files: reader.absolutes("watchfiles"),
+    });
+    let sources =
+        [("file", file), ("cmd", command), ("value", reader.raw("value").map(Output::Text))];
+    let mut sources = sources.into_iter().filter_map(|(field, source)| Some((field, source?)));
+    let help = "set exactly one of `file`, `cmd` and `value`";
+    let (first, output) = sources.next().unwrap_or_else(|| {
+        reader.refuse("value", "the output has no source".to_owned(), help);
+        ("value", Output::Text(String::new()))
+    });
+    for (field, _) in sources {
+        reader.refuse(field, format!("`{first}` and `{field}` cannot be used together"), help);
+    }
+    reader.done(Arc::new(output) as Arc<dyn Resource>)
+}
+
+#[derive(Debug)]
+enum Output {
+    File {
+        path: PathBuf,
+        /// The watched targets of the symbolic link at `path`.
+        links: Mutex<Vec<PathBuf>>,
+    },
+    Command {
+        line: Box<Line>,
+        limits: Limits,
+        watch_files: Vec<PathBuf>,
+    },
+    Text(String),
+}
+
+#[async_trait]
+impl Resource for Output {
+    fn watches(&self) -> Vec<Watch> {
+        let watch =
+            |path: &PathBuf, children| Watch::Path { path: path.as_path().into(), children };
+        match self {
+            Output::File { path, links } => {
+                let mut links = lock(links);
+                *links = targets(path);
+                [path].into_iter().chain(&*links).map(|one| watch(one, false)).collect()
+            }
+            Output::Command { watch_files, .. } => {
+                watch_files.iter().map(|one| watch(one, true)).collect()
+            }
+            Output::Text(_) => Vec::new(),
+        }
+    }
+
+    fn watches_are_stale(&self) -> bool {
+        matches!(self, Output::File { path, links } if *lock(links) != targets(path))
+    }
+
+    fn relations(&self) -> Option<Relations> {
+        match self {
+            Output::File { path, .. } => {
+                Some(Relations { after: vec![path.clone()], ..Relations::default() })
+            }
+            Output::Command { line, .. } => Relations::of_accounts(line.user.as_deref(), None),
+            Output::Text(_) => None,
+        }
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        // In a real run, another resource may create the file or install the program.
+        let not_yet = |why| if cx.apply { Err(why) } else { Ok(Outcome::NotYet(why)) };
+        let text = match self {
+            Output::File { path, .. } => {
+                let (shown, path) = (path.display(), path.clone());
+                match blocking(move || Ok(read_start(&path))).await? {
+                    Ok(bytes) => text_of(&bytes).map_err(|why| format!("{shown} {why}"))?,
+                    Err(error) if error.kind() == ErrorKind::NotFound => {
+                        return not_yet(format!("{shown} does not exist; create it first"));
+                    }
+                    Err(error) => return Err(format!("cannot read {shown}: {error}")),
+                }
+            }
+            Output::Command { line, limits, .. } => {
+                let ended = match process::run_private(line, *limits, &cx.cancel).await {
+                    Ok(ended) if ended.code == Some(0) => ended,
+                    Ok(ended) => return not_yet(ended.describe(line)),
+                    Err(why) => return not_yet(why),
+                };
+                let text = ended.stdout.whole().ok_or(TOO_LONG).and_then(text_of);
+                text.map_err(|why| format!("the output of `{line}` {why}"))?
+            }
+            Output::Text(text) => {
+                text_of(text.as_bytes()).map_err(|why| format!("`value` {why}"))?
+            }
+        };
+        cx.outbox.put("value", Value::Str(text));
+        Ok(Outcome::Unchanged)
+    }
+}
+
+fn lock(links: &Mutex<Vec<PathBuf>>) -> MutexGuard<'_, Vec<PathBuf>> {
+    links.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn targets(path: &Path) -> Vec<PathBuf> {
+    if path.is_symlink() { led_to(path) } else { Vec::new() }
+}
+
+/// Reads a regular file, up to one byte more than the limit.
+fn read_start(path: &Path) -> io::Result<Vec<u8>> {
+    let regular = |about: Metadata| match about.is_file() {
+        true => Ok(()),
+        false => Err(io::Error::other("it is not a regular file; name one, or use `cmd`")),
+    };
+    // Check before opening, which can affect a device. Check again in case the file was replaced.
+    regular(path.metadata()?)?;
+    let flags = OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
+    let file = File::options().read(true).custom_flags(flags.bits()).open(path)?;
+    regular(file.metadata()?)?;
+    let mut bytes = Vec::new();
+    file.take(OUTPUT_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+const TOO_LONG: &str = "is longer than 64 KiB; select a part of it with a command";
+
+/// The value in these bytes. The error continues a sentence about their source.
+fn text_of(bytes: &[u8]) -> Result<String, &'static str> {
+    if bytes.len() > OUTPUT_MAX {
+        return Err(TOO_LONG);
+    }
+    let text = str::from_utf8(bytes)
+        .map_err(|_| "is not UTF-8 text; convert it with a command such as `base64`")?;
+    Ok(text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(text).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kind::test_run::{Given, build_values, context, mistakes};
+
+    fn text(text: impl AsRef<Path>) -> Value {
+        Value::Str(text.as_ref().to_str().unwrap().to_owned())
+    }
+
+    fn shell(cmd: &str) -> Vec<(&'static str, Value)> {
+        vec![("cmd", text(cmd)), ("shell", text("/bin/sh")), ("timeout", Value::Int(1))]
+    }
+
+    /// The sent value, or what went wrong.
+    async fn run(fields: Given<'_>, apply: bool) -> Result<String, String> {
+        let cx = Context { apply, refresh: true, ..context() };
+        let outcome = build_values("output", "o", fields).unwrap().run(&cx).await;
+        match (outcome, cx.outbox.take().remove("value")) {
+            (Ok(Outcome::Unchanged), Some(Value::Str(text))) => Ok(text),
+            (Ok(Outcome::NotYet(why)), None) => Err(format!("not yet: {why}")),
+            (Err(why), None) => Err(why),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn output_has_exactly_one_source() {
+        let (file, cmd) = (("file", text("/f")), ("cmd", text("id")));
+        for (fields, wanted) in [
+            (vec![], &["value"][..]),
+            (vec![("value", text(""))], &[]),
+            (vec![file.clone(), cmd, ("value", text("v"))], &["cmd", "value"]),
+            (vec![("file", text("f"))], &["file"]),
+            (vec![("cmd", text(" "))], &["cmd"]),
+            (vec![file, ("user", text("u")), ("timeout", Value::Int(1))], &["user", "timeout"]),
+        ] {
+            assert_eq!(mistakes("output", "o", &fields), wanted, "{fields:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn each_source_is_read_also_in_a_dry_run() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "a\n\n").unwrap();
+        let command = shell("echo a; echo; echo noise >&2");
+        for fields in [vec![("file", text(&file))], command, vec![("value", text("a\n\r\n"))]] {
+            for apply in [true, false] {
+                assert_eq!(run(&fields, apply).await.as_deref(), Ok("a\n"), "{fields:?}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn dry_run_waits_for_a_missing_file_or_program() {
+        for fields in [[("file", text("/nonexistent/f"))], [("cmd", text("/nonexistent/f"))]] {
+            let why = run(&fields, true).await.unwrap_err();
+            assert_eq!(run(&fields, false).await, Err(format!("not yet: {why}")));
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_regular_file_with_short_text_is_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        nix::unistd::mkfifo(&at("fifo"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+        std::fs::write(at("binary"), b"\xff").unwrap();
+        std::fs::write(at("full"), "x".repeat(OUTPUT_MAX)).unwrap();
+        std::fs::write(at("long"), "x".repeat(OUTPUT_MAX + 1)).unwrap();
+        assert_eq!(run(&[("file", text(at("full")))], true).await.unwrap().len(), OUTPUT_MAX);
+        for (name, wanted) in [("fifo", "regular"), ("binary", "UTF-8"), ("long", "64 KiB")] {
+            let why = run(&[("file", text(at(name)))], true).await.unwrap_err();
+            assert!(why.contains(wanted), "{why}");
+        }
+    }
+
+    #[tokio::test]
+    async fn failure_never_shows_the_standard_output() {
+        for (rest, wanted) in [
+            ("echo broken >&2; exit 3", "broken"),
+            ("sleep 60", "timeout"),
+            ("head -c 70000 /dev/zero", "64 KiB"),
+            ("printf '\\377'", "UTF-8"),
+        ] {
+            let why = run(&shell(&format!("echo hunter2; {rest}")), true).await.unwrap_err();
+            assert!(why.contains(wanted) && !why.contains("hunter2"), "{why}");
+        }
+    }
+
+    #[test]
+    fn watch_follows_a_link_to_its_new_target() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().canonicalize().unwrap().join(name);
+        let watch = |name| Watch::Path { path: at(name).into(), children: false };
+        let output = build_values("output", "o", &[("file", text(at("link")))]).unwrap();
+        assert_eq!(output.watches(), [watch("link")]);
+        std::os::unix::fs::symlink(at("target"), at("link")).unwrap();
+        assert!(output.watches_are_stale());
+        assert_eq!(output.watches(), [watch("link"), watch("target")]);
+        assert!(!output.watches_are_stale());
+    }
+
+    #[test]
+    fn output_runs_after_its_file_or_its_sender() {
+        let text = "graph: g\nresources:\n  file: [{name: /f, content: x}]\n  \
+            exec: [{name: id}]\n  output:\n  - {name: a, file: /f}\n  \
+            - {name: b, recv: {value: {kind: exec, name: id, key: stdout}}}\n";
+        let (program, findings) = crate::yaml::parse(text);
+        let program = program.unwrap_or_else(|| panic!("{findings:?}"));
+        let graph = crate::graph::compile(&program, &[]).unwrap().graph;
+        let edges: Vec<_> =
+            graph.edges.iter().map(|((from, to), _)| format!("{from} {to}")).collect();
+        assert_eq!(edges, ["exec[id] output[b]", "file[/f] output[a]"]);
+    }
+}
