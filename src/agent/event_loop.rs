@@ -23,6 +23,7 @@ use super::{EXIT_FAILED, systemd};
 use crate::cluster::ClusterStatus;
 use crate::cluster::shell::AgentOrder;
 use crate::engine::Event;
+use crate::facts::Facts;
 use crate::store::Store;
 
 /// How many events the loop handles before it yields. The loop must yield because its thread may
@@ -42,6 +43,9 @@ pub(super) struct Agent {
     pub(super) instance: String,
     pub(super) store: Arc<dyn Store>,
     pub(super) cluster: Option<watch::Receiver<ClusterStatus>>,
+    /// The current facts of this host.
+    #[expect(dead_code, reason = "the facts are published as long as this receiver exists")]
+    pub(super) facts: watch::Receiver<Arc<Facts>>,
 
     pub(super) graph_file: GraphFile,
     pub(super) exchange: Exchange,

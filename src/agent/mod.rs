@@ -11,6 +11,7 @@ mod desired;
 mod event_loop;
 pub mod exchange;
 pub(crate) mod executor;
+pub(crate) mod facts;
 pub mod graph_file;
 mod log_buffer;
 pub mod requests;

@@ -227,6 +227,8 @@ impl RunningAgent {
         let (socket, heard) = listen(&membership, &store, &state_dir, changed, &granted)?;
         let (signals, keys) = (signals()?, follow_keys(store.clone()));
         let noop = settings.noop;
+        let files = watching.watches.file_watcher();
+        let facts = super::facts::start(store.clone(), host.clone(), noop, granted.clone(), files);
         let tasks = exchange::start(
             store.clone(),
             host.clone(),
@@ -259,6 +261,7 @@ impl RunningAgent {
             state_dir,
             instance: folder.identity().instance,
             cluster: membership.status(),
+            facts,
             graph_file: GraphFile::new(&settings, source),
             exchange: Exchange::new(tasks, host, noop, granted, heard),
             deploys,

@@ -50,7 +50,8 @@ that was taken out of service is shown as `decommissioned`. After an agent has s
 stays `present` for up to a minute. A stopped host disappears from the list if it has no labels \
 and no exports. Decommissioned hosts are always listed. In the JSON output, each host has the keys \
 `host`, `present`, `decommissioned`, `labels`, `exports` and `sealable`. The key `sealable` is \
-true if the host can receive encrypted exports.";
+true if the host can receive encrypted exports. If the host's agent has stored its facts, the host \
+also has the keys `facts` and `language`, the newest language of graph files that the agent knows.";
 
 #[derive(Subcommand)]
 enum Verb {
@@ -89,8 +90,8 @@ enum Verb {
          agent publishes no exports and does not write `kv` resources to the store. If \
          authentication is enabled (`quorate cluster auth enable`), etcd rejects all writes from \
          the host. Other hosts delete the resources that they collected from it, if their rule \
-         has `gone: remove`. To lock out a stolen host, run `quorate cluster \
-         expel`.\n\n{EXIT_CODES}"
+         has `gone: remove`. The host's facts are deleted. To lock out a stolen host, run \
+         `quorate cluster expel`.\n\n{EXIT_CODES}"
     ))]
     Decommission {
         /// The host

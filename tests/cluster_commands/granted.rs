@@ -101,6 +101,7 @@ async fn impersonate(store: &EtcdStore) {
         "xb/h2/00/0000",
         "conv/h2",
         "sk/h2",
+        "f/h2",
         "host/h2",
         "h/h1",
         "p/exports",
@@ -117,6 +118,9 @@ async fn impersonate(store: &EtcdStore) {
     let presence = store.range("/quorate/1/s/h2").await.expect("it may be read");
     let lease: LeaseId = presence.entries[0].lease.expect("a lease");
     refused("a foreign lease revoked", store.revoke(lease).await);
+    for prefix in ["/quorate/1/f/", "/quorate/1/sk/"] {
+        store.range(prefix).await.expect("it may be read");
+    }
     let own = vec![put("x/default/file/h1/own", b"{}"), put("kv/own", b"x")];
     assert!(write(own).await.expect("its own keys").applied);
     assert!(write(vec![delete("x/default/file/h1/own")]).await.expect("its own key").applied);
@@ -208,6 +212,7 @@ fn host_cannot_write_records_of_another_with_auth() {
     let four = ["f-h1", "f-h2", "f-h3", "f-h4"];
     until_collected(&late, &four);
     hosts.iter().for_each(|host| until_collected(host, &four));
+    crate::facts::row(&late, "h4", |row| row["language"] == 2);
     let not_here = late.cluster(&["auth", "disable"]);
     assert_eq!(not_here.code, 3, "{}", not_here.all());
     assert!(not_here.err.contains("because it needs the CA key"), "{}", not_here.all());

@@ -4,6 +4,7 @@
 //! directory, and fail if it is missing.
 
 mod changed;
+mod facts;
 mod granted;
 mod hosts;
 mod kept;

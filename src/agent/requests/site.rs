@@ -27,6 +27,7 @@ use crate::exchange::site::hosts::{HostRecord, host_key};
 use crate::exchange::site::policy::Policy;
 use crate::exchange::site::{policy, rights};
 use crate::exchange::{Address, Site};
+use crate::facts;
 use crate::ident::{HostName, counted, encode_segment};
 use crate::store::{Compare, Op, PREFIX, Rejection, Snapshot, Store, StoreError, Txn};
 
@@ -100,7 +101,11 @@ impl SiteRequests {
 
     async fn serve(&self, request: Request) -> Result<Answer, Refusal> {
         match request {
-            Request::Hosts => Ok(Answer::Hosts(listing::hosts(&self.read(None, None).await?))),
+            Request::Hosts => {
+                let mut rows = listing::hosts(&self.read(None, None).await?);
+                listing::add_facts(&mut rows, &self.store.range(&facts::prefix()).await?);
+                Ok(Answer::Hosts(rows))
+            }
             Request::Label { host, set, unset } => self.label(&host, &set, &unset).await,
             Request::Decommission { host, undo } => self.decommission(&host, undo).await,
             Request::Policy => self.policy().await.map(Answer::Policy),
@@ -235,14 +240,14 @@ impl SiteRequests {
         }))
     }
 
-    /// Removes the convergence record of a decommissioned host.
+    /// Removes the convergence record and the facts of a decommissioned host.
     async fn forget(&self, host: &HostName) {
-        let then = vec![Op::Delete { key: keys::convergence(host) }];
+        let then = [keys::convergence(host), facts::key(host)].map(|key| Op::Delete { key }).into();
         if let Err(error) = self.store.txn(Txn { when: Vec::new(), then }).await {
             tracing::debug!(
                 %host,
                 %error,
-                "cannot remove the host's convergence status from the store"
+                "cannot remove the host's convergence status and facts from the store"
             );
         }
     }
@@ -258,7 +263,8 @@ impl SiteRequests {
     async fn is_known(&self, host: &HostName) -> Result<bool, Refusal> {
         let segment = encode_segment(host.as_str());
         let claim = format!("{PREFIX}host/{segment}");
-        for of in [keys::presence(host), keys::publisher(host), keys::convergence(host), claim] {
+        let exchange = [keys::presence(host), keys::publisher(host), keys::convergence(host)];
+        for of in exchange.into_iter().chain([claim, facts::key(host)]) {
             let found = self.store.range(&of).await?;
             if found.entries.iter().any(|entry| entry.key == of) {
                 return Ok(true);

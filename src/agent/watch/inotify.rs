@@ -17,7 +17,7 @@ use nix::dir::{Dir, Type};
 use nix::fcntl::{AtFlags, OFlag};
 use nix::sys::stat::{Mode, SFlag, fstatat};
 use thiserror::Error;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use super::error::{Refusal, WatchError};
@@ -37,6 +37,9 @@ const COMMAND_QUEUE: usize = 64;
 
 /// How long the kernel needs to free removed watches.
 const MOMENT: Duration = Duration::from_millis(1);
+
+/// The first watch ID of [`FileWatcherHandle::add_aside`].
+const ASIDE_IDS: u64 = 1 << 63;
 
 /// Reports that a watched path has changed, or that its watch has failed or recovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +93,7 @@ enum Command {
 pub struct FileWatcherHandle {
     commands: mpsc::Sender<Command>,
     moves: OwnMoves,
+    aside: Arc<Notify>,
 }
 
 impl FileWatcherHandle {
@@ -117,6 +121,17 @@ impl FileWatcherHandle {
         vec![Some(ended); count]
     }
 
+    /// Watches paths for a task outside the agent's loop, without a second inotify instance. Their
+    /// changes go to the result, not to the channel of events. Only one task can use this.
+    pub(crate) async fn add_aside(&self, paths: &[&Path]) -> Arc<Notify> {
+        for (id, path) in (ASIDE_IDS..).zip(paths) {
+            if let Err(error) = self.add(id, (*path).into(), Scope::Entry).await {
+                tracing::debug!(error = error.message, "cannot watch {}", path.display());
+            }
+        }
+        self.aside.clone()
+    }
+
     /// A handle for tests. It watches nothing, and calls `answer` to get the result for each path.
     #[cfg(test)]
     pub fn answering(answer: impl Fn(&str) -> Option<WatchError> + Send + 'static) -> Self {
@@ -129,7 +144,7 @@ impl FileWatcherHandle {
                 }
             }
         });
-        FileWatcherHandle { commands, moves: OwnMoves::default() }
+        FileWatcherHandle { commands, moves: OwnMoves::default(), aside: Arc::default() }
     }
 
     /// Returns a handle that a resource uses to announce a rename in advance. The parameter `id` is
@@ -164,6 +179,7 @@ pub struct FileWatcher {
     descriptors: HashMap<Wd, WatchDescriptor>,
     registry: PathRegistry,
     pending: Pending,
+    aside: Arc<Notify>,
     moves: OwnMoves,
     /// The renames that the agent has begun. For each rename, inotify sends `MOVED_FROM` and then
     /// `MOVED_TO`, both with the same cookie. Between these two events, this map holds the cookie
@@ -193,13 +209,14 @@ impl FileWatcher {
         let queue = InotifyQueue::open(inotify).map_err(FileWatcherError::Runtime)?;
         let (commands, requests) = mpsc::channel(COMMAND_QUEUE);
         let (events, receiver) = mpsc::channel(EVENT_QUEUE);
-        let moves = OwnMoves::default();
+        let (moves, aside) = (OwnMoves::default(), Arc::new(Notify::new()));
         let watcher = FileWatcher {
             queue,
             kernel,
             descriptors: HashMap::new(),
             registry: PathRegistry::default(),
             pending: Pending::default(),
+            aside: aside.clone(),
             moves: moves.clone(),
             moves_begun: HashMap::new(),
             mounted: Mounted::follow(),
@@ -209,7 +226,7 @@ impl FileWatcher {
             watches_max,
         };
         tokio::spawn(watcher.run(requests, events));
-        Ok((FileWatcherHandle { commands, moves }, receiver))
+        Ok((FileWatcherHandle { commands, moves, aside }, receiver))
     }
 
     async fn run(
@@ -221,9 +238,13 @@ impl FileWatcher {
             tokio::select! {
                 permit = events.reserve(), if !self.pending.is_empty() => {
                     let Ok(permit) = permit else { return };
-                    if let Some((id, unclosed)) = self.pending.pop() {
-                        let error = self.error(id);
-                        permit.send(WatchEvent { id, happened: true, error, unclosed });
+                    match self.pending.pop() {
+                        Some((ASIDE_IDS.., false)) => self.aside.notify_one(),
+                        Some((ASIDE_IDS.., true)) | None => {}
+                        Some((id, unclosed)) => {
+                            let error = self.error(id);
+                            permit.send(WatchEvent { id, happened: true, error, unclosed });
+                        }
                     }
                 }
                 () = until(self.unclosed.next()) => {

@@ -129,6 +129,11 @@ impl Watches {
         }
     }
 
+    /// A handle for watches that belong to no vertex.
+    pub(crate) fn file_watcher(&self) -> FileWatcherHandle {
+        self.file_watcher.clone()
+    }
+
     /// Makes room for the watches of `count` more vertices. A map that grows step by step hashes
     /// its keys again at each step.
     pub(crate) fn reserve(&mut self, count: usize) {

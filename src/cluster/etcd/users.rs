@@ -112,7 +112,7 @@ pub fn rights(host: &str, slots: &BTreeSet<Slot>) -> BTreeSet<Right> {
     ];
     let own = of_cluster.map(|one| Right::one(one.of(host)));
     let exchange =
-        ["s", "xo", "conv", "sk"].map(|at| Right::one(format!("{PREFIX}{at}/{segment}")));
+        ["s", "xo", "conv", "sk", "f"].map(|at| Right::one(format!("{PREFIX}{at}/{segment}")));
     let below = ["s", "xb"].map(|at| Right::below(true, format!("{PREFIX}{at}/{segment}/")));
     let exports = slots.iter().map(|(channel, kind)| {
         let [channel, kind] = [channel, kind].map(|part| encode_segment(part));
@@ -161,6 +161,9 @@ mod tests {
             ("s/h2", false),
             ("conv/h1", true),
             ("sk/h1", true),
+            ("f/h1", true),
+            ("f/h10", false),
+            ("f/h2", false),
             ("host/h1", true),
             ("host/h10", false),
             ("volunteer/h1", true),
@@ -184,7 +187,11 @@ mod tests {
         let rights = deployer();
         let permits = |key: &str| permits(&rights, &format!("{PREFIX}{key}"));
         assert!(["deploy/01", "deploy-data/01/0001", "deployer"].into_iter().all(permits));
-        assert!(!["conv/h1", "kv/a", "h/h1", "auth", "deployers", "x/a"].into_iter().any(permits));
+        assert!(
+            !["conv/h1", "f/h1", "kv/a", "h/h1", "auth", "deployers", "x/a"]
+                .into_iter()
+                .any(permits)
+        );
     }
 
     #[test]

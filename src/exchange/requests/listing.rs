@@ -16,6 +16,7 @@ use crate::exchange::site::hosts::{HostRecord, host_of, hosts_prefix};
 use crate::exchange::site::policy;
 use crate::exchange::site::policy::{Policy, Ruling};
 use crate::exchange::{Address, Content};
+use crate::facts::{self, FactsRecord};
 use crate::ident::{HostName, encode_segment};
 use crate::spec::HostSelector;
 use crate::spec::rule::{LabelTest, Matcher};
@@ -194,9 +195,24 @@ pub fn hosts(parts: &StoredSite) -> Vec<HostRow> {
             sealable: keys.get(host, parts.proved).is_some(),
             labels: said.labels,
             exports: counts.get(host).copied().unwrap_or_default(),
+            ..HostRow::default()
         }
     };
     names.into_iter().map(row).collect()
+}
+
+/// Adds the stored facts to the rows of their hosts. A restore can bring back the facts of a
+/// decommissioned host, so such a host gets none.
+pub fn add_facts(rows: &mut [HostRow], stored: &Snapshot) {
+    let records = stored.entries.iter().filter_map(|entry| {
+        Some((facts::host_of(&entry.key)?.to_string(), FactsRecord::decode(&entry.value)?))
+    });
+    let records: BTreeMap<String, FactsRecord> = records.collect();
+    for row in rows.iter_mut().filter(|row| !row.decommissioned) {
+        if let Some(FactsRecord { language, facts }) = records.get(&row.host) {
+            (row.language, row.facts) = (Some(*language), Some(facts.to_json()));
+        }
+    }
 }
 
 /// Which records are listed.

@@ -113,6 +113,12 @@ pub struct HostRow {
     pub labels: BTreeMap<String, String>,
     /// The number of the host's export records in the store.
     pub exports: usize,
+    /// The facts that the host's agent has stored last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub facts: Option<serde_json::Value>,
+    /// The newest language of graph files that the host's agent knows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub language: Option<u32>,
 }
 
 /// The policy as the store holds it.
