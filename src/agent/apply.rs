@@ -42,11 +42,12 @@ impl Agent {
         }
     }
 
-    /// Whether this host still has to learn which deploy it runs. While the deploy is unknown, the
-    /// list of exports is still empty and must not be published. Publishing an empty list would
+    /// Whether this host still has to learn which deploy it runs, or to expand its site. Until
+    /// then, the list of exports is still empty and must not be published. Publishing an empty list would
     /// withdraw all exports that the agent published before its restart.
     pub(super) fn is_undecided(&self) -> bool {
         let is_undecided = self.deploys.as_ref().is_some_and(|deploys| deploys.is_undecided);
+        let is_undecided = is_undecided || self.graph_file.source.is_unexpanded();
         is_undecided && self.executor.running.generation == 0
     }
 
@@ -162,6 +163,7 @@ impl Agent {
     /// Handles the result of reading the graph file.
     pub(super) async fn take_file(&mut self, loaded: Loaded) {
         let failing = self.graph_file.error.is_some();
+        self.graph_file.waiting = None;
         match loaded {
             Ok(FileChange::Same) if !failing => {}
             Ok(FileChange::Same) => self.take_change(Change::None).await,
@@ -179,27 +181,38 @@ impl Agent {
             AfterRead::Revive => self.feed(Event::Revive).await,
             AfterRead::Nothing => {}
         }
+        self.watch_site_files().await;
     }
 
     /// Applies a changed graph file. If the agent cannot build a graph from the file, the previous
     /// version stays active. That version still collects the latest exports of other hosts.
     async fn take_change(&mut self, change: Change) {
+        let change = match change {
+            Change::Whole(new) if new.site.is_some() && !self.exchange.site.complete => {
+                return self.graph_file.waiting = Some(new);
+            }
+            Change::None if self.graph_file.source.is_unexpanded() => {
+                return self.graph_file.error = None;
+            }
+            change => change,
+        };
         let rules = self.graph_file.program().collect.clone();
         let was_planned = self.desired.planner.is_of(self.graph_file.program(), &self.exchange.me);
         let before = self.graph_file.apply(change);
-        let remembered = self.desired.planner.clone();
+        let (outputs, remembered) = (self.graph_file.outputs.clone(), self.desired.planner.clone());
+        let expanded = self.expand().map(drop);
         // The agent tries a rejected file again whenever the exports or labels change. Such a retry
         // is logged as a change only if the file now compiles.
         let retry = self.graph_file.take_retry();
         let taken = self.desired.completeness.taken.replace(Instant::now());
-        if !retry {
+        if !retry && expanded.is_ok() {
             self.graph_file.log_change();
         }
         let failing = self.graph_file.error.take();
         // `compile` subscribes to the exports that match the new collect rules. It would do so even
         // for an invalid file. So if the rules have changed, validate the file first.
         let same_rules = self.graph_file.program().collect == rules;
-        let tried = if same_rules { Ok(()) } else { self.try_out() };
+        let tried = expanded.and_then(|()| if same_rules { Ok(()) } else { self.try_out() });
         let compiled = match tried {
             Ok(()) => self.compile().await,
             refused => refused,
@@ -220,7 +233,7 @@ impl Agent {
         self.graph_file.error = failing;
         self.refuse(&findings);
         if self.graph_file.revert(before) {
-            self.desired.planner = remembered;
+            (self.desired.planner, self.graph_file.outputs) = (remembered, outputs);
             if was_planned {
                 // The planner recognizes a program by its memory address. `revert` may have parsed
                 // the old file again, into a `Program` at a new address. Give the planner that
@@ -290,8 +303,15 @@ impl Agent {
             self.publish_turns();
         }
         self.graph_file.retry();
+        if let Some(waiting) = self.graph_file.waiting.take() {
+            self.take_change(Change::Whole(waiting)).await;
+            self.settle_deploy();
+        }
+        let is_due = relabelled || self.graph_file.source.is_unexpanded();
+        let is_expanded = is_due && self.expand_again().await;
         let program = self.graph_file.program();
-        if !program.collect.is_empty() || (relabelled && depends_on_labels(program)) {
+        if is_expanded || !program.collect.is_empty() || (relabelled && depends_on_labels(program))
+        {
             return self.apply_desired().await;
         }
         // Publish this host's list of exports even if it is empty. The store may still hold exports
@@ -379,6 +399,7 @@ impl Agent {
                 !withheld && completeness.is_whole(view, interest.as_ref(), hears_itself)
             }
         };
+        let whole = whole && self.graph_file.source.is_whole();
         let lacked = std::mem::replace(&mut completeness.is_lacking, !whole);
         if !whole && !lacked {
             completeness.has_waiting_purge = self.executor.depends_on_managed_paths();

@@ -44,7 +44,6 @@ pub(super) struct Agent {
     pub(super) store: Arc<dyn Store>,
     pub(super) cluster: Option<watch::Receiver<ClusterStatus>>,
     /// The current facts of this host.
-    #[expect(dead_code, reason = "the facts are published as long as this receiver exists")]
     pub(super) facts: watch::Receiver<Arc<Facts>>,
 
     pub(super) graph_file: GraphFile,
@@ -68,6 +67,7 @@ enum LoopEvent {
     FileRead(Loaded),
     Deploy(DeployEvent),
     Exchange(ExchangeEvent),
+    Facts,
     Cluster,
     Request(Request),
     Order(AgentOrder),
@@ -94,6 +94,7 @@ impl Agent {
                 loaded = self.graph_file.next() => LoopEvent::FileRead(loaded),
                 event = next_deploy(&mut self.deploys) => LoopEvent::Deploy(event),
                 event = self.exchange.next() => LoopEvent::Exchange(event),
+                Ok(()) = self.facts.changed() => LoopEvent::Facts,
                 () = changed(&mut self.cluster) => LoopEvent::Cluster,
                 Some(request) = self.requests.next() => LoopEvent::Request(request),
                 Some(order) = self.orders.recv() => LoopEvent::Order(order),
@@ -120,11 +121,15 @@ impl Agent {
 
     async fn handle(&mut self, event: LoopEvent) {
         match event {
-            LoopEvent::Executor(event) => {
+            LoopEvent::Executor(mut event) => {
+                if let ExecutorEvent::RunsEnded(ended) = &mut event {
+                    self.take_outputs(ended).await;
+                }
                 self.executor.take(event).await;
                 self.follow_up().await;
             }
             LoopEvent::FileRead(loaded) => self.take_file(loaded).await,
+            LoopEvent::Facts => self.facts_changed().await,
             LoopEvent::Deploy(DeployEvent::Prepared(prepared)) => self.take_deploy(*prepared).await,
             LoopEvent::Exchange(ExchangeEvent::Exports) => self.exports_changed().await,
             LoopEvent::Exchange(ExchangeEvent::Site) => self.site_changed().await,
@@ -233,7 +238,7 @@ impl Agent {
         self.publish_turns();
     }
 
-    async fn feed_all(&mut self, event: Option<Event>) {
+    pub(super) async fn feed_all(&mut self, event: Option<Event>) {
         if let Some(event) = event {
             self.feed(event).await;
         }

@@ -11,6 +11,7 @@ mod desired;
 mod event_loop;
 pub mod exchange;
 pub(crate) mod executor;
+mod expansion;
 pub(crate) mod facts;
 pub mod graph_file;
 mod log_buffer;

@@ -27,6 +27,8 @@ pub struct Settings {
     pub input: Input,
     /// A separate file with collect rules.
     pub rules: Option<PathBuf>,
+    /// The private key that decrypts the secrets of a site.
+    pub age_identity: Option<PathBuf>,
     /// Watch the graph file, and reload it when it changes.
     pub follow: bool,
     /// Only report what would change.

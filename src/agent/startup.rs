@@ -16,7 +16,7 @@ use super::event_loop::Agent;
 use super::exchange::{self, Exchange, ExchangeTasks, site};
 use super::executor::threads::relay::Relay;
 use super::executor::{EventSources, Executor, RunSurroundings};
-use super::graph_file::read::ParsedFile;
+use super::graph_file::read::{Extras, ParsedFile};
 use super::graph_file::{GraphFile, read};
 use super::requests::site::SiteRequests;
 use super::requests::socket::Socket;
@@ -63,7 +63,9 @@ pub(super) async fn run(settings: Settings) -> End {
     systemd::forbid_core_dumps();
     // Watch the file before reading it, so that no change during the start is missed.
     let watching = watch_sources(&settings).await;
-    let source = match first_source(&settings) {
+    let (rules, identity) = (settings.rules.clone(), settings.age_identity.clone());
+    let extras = Extras { rules, identity, ..Extras::default() };
+    let source = match first_source(&settings, &extras) {
         Ok(mut source) => {
             if !settings.follow {
                 source.forget_text();
@@ -78,7 +80,7 @@ pub(super) async fn run(settings: Settings) -> End {
     let variables = settings.variables.clone();
     let started = match watching {
         Ok(watching) => {
-            systemd::report_start(RunningAgent::start(settings, source, watching)).await
+            systemd::report_start(RunningAgent::start(settings, (source, extras), watching)).await
         }
         Err(refusal) => Err(refusal),
     };
@@ -96,10 +98,10 @@ pub(super) async fn run(settings: Settings) -> End {
 /// Call this on the thread that starts the agent. The agent can then reuse the memory that the
 /// parser has freed. Parsing on another thread would need 34 MiB more memory for a graph of ten
 /// thousand files.
-fn first_source(settings: &Settings) -> Result<ParsedFile, String> {
+fn first_source(settings: &Settings, extras: &Extras) -> Result<ParsedFile, String> {
     let rules = settings.rules.as_deref();
     let loaded = match &settings.input {
-        Input::Yaml(path) => read::load(path, rules),
+        Input::Yaml(path) => read::load(path, extras),
         Input::Empty => read::with_rules(ParsedFile::empty(), String::new(), rules),
     };
     match loaded {
@@ -216,7 +218,7 @@ struct RunningAgent {
 impl RunningAgent {
     async fn start(
         settings: Settings,
-        source: ParsedFile,
+        (source, extras): (ParsedFile, Extras),
         watching: Watching,
     ) -> Result<RunningAgent, Refusal> {
         let (host, (folder, temporary)) = (settings.host.clone(), state_dir(&settings)?);
@@ -262,7 +264,7 @@ impl RunningAgent {
             instance: folder.identity().instance,
             cluster: membership.status(),
             facts,
-            graph_file: GraphFile::new(&settings, source),
+            graph_file: GraphFile::new(&settings, source, extras),
             exchange: Exchange::new(tasks, host, noop, granted, heard),
             deploys,
             desired,

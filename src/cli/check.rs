@@ -1,30 +1,50 @@
-//! `quorate check FILE` lists all mistakes in a graph file.
+//! `quorate check FILE` lists all mistakes in a graph file, or in the directory of a site.
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, IsTerminal, Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use serde_json::json;
 
+use super::findings::{Finding, Findings, has_colour};
+use super::inventory::{self, Listed};
+use crate::agent::graph_file::directory::{AskedPaths, read_site};
 use crate::agent::graph_file::read;
 use crate::agent::tell;
-use crate::diag::{self, Diagnostic, Severity};
+use crate::deploy::SITE_FILE;
+use crate::diag::{self, Diagnostic, Severity, Sources};
+use crate::expand::{self, Memo, Roles};
 use crate::graph::{Program, ResourceSpec};
-use crate::ident::counted;
+use crate::ident::{HostName, counted};
 use crate::kind::file::template::{self, Review};
 use crate::spec::Value;
 use crate::yaml;
 
+const HELP: &str = "\
+Examples:
+  quorate check site.yaml                  check one graph file
+  quorate check site/                      check a site with its roles and templates
+  quorate host list --json > hosts.json
+  quorate check --hosts hosts.json site/   also expand the site for each host
+
+Some mistakes in a site show only on a host, such as a variable that has no value there. --hosts \
+finds them without a cluster. `quorate deploy` and `quorate deploy plan` always find them.";
+
 /// Arguments of `check`.
 #[derive(clap::Args)]
+#[command(after_help = HELP)]
 pub(super) struct Args {
-    /// Graph file
+    /// Graph file, or the directory of a site
     file: PathBuf,
     /// File with additional collect rules, in the same format as for `quorate run --collect`
     #[arg(long, value_name = "FILE")]
     collect: Option<PathBuf>,
+    /// Also expand the site for each host in this output of `quorate host list --json`
+    #[arg(long, value_name = "FILE")]
+    hosts: Option<PathBuf>,
     /// Print the findings as one JSON document
     #[arg(long)]
     json: bool,
@@ -32,54 +52,101 @@ pub(super) struct Args {
 
 /// Prints the findings. The exit code is 1 if there are errors.
 pub(super) fn run(args: &Args) -> ExitCode {
-    let name = args.file.display().to_string();
-    let (text, findings) = match read::read(&args.file) {
-        Ok(text) => {
-            let parsed = yaml::parse_strictly(&text);
-            let (program, mut findings) = read::locate_beside(&args.file, parsed);
-            findings.extend(program.iter().flat_map(|program| templates(program, &args.file)));
-            diag::sort(&mut findings);
-            (text, findings)
-        }
+    let checked = match check_all(args) {
+        Ok(checked) => checked,
         Err(failure) => {
             super::print_error(failure);
             return ExitCode::from(super::EXIT_FAILED);
         }
     };
-    let side = args.collect.as_deref().map(|rules| load_rules(rules, &text)).transpose();
-    let side = match side {
-        Ok(side) => side,
-        Err(failure) => {
-            super::print_error(failure);
-            return ExitCode::from(super::EXIT_FAILED);
+    let (mut out, mut errors) = (String::new(), 0);
+    for (name, findings) in &checked {
+        let wrong = findings.iter().filter(|finding| finding.diagnostic.is_error()).count();
+        errors += wrong;
+        if args.json {
+            continue;
         }
-    };
-    let mut out = String::new();
-    let errors = if args.json {
-        let more = side
-            .iter()
-            .flat_map(|(name, _, found)| found.iter().map(|one| finding_json(name, one)));
-        let errors = count(&findings) + side.as_ref().map_or(0, |(.., found)| count(found));
-        let all: Vec<_> = findings.iter().map(|one| finding_json(&name, one)).chain(more).collect();
-        let document = json!({"v": 1, "file": name, "errors": errors, "findings": all});
-        out = format!("{document}\n");
-        errors
-    } else {
-        let mut errors = print(&name, &text, &findings);
-        if errors == 0 {
-            out.push_str(&format!("{name}: ok\n"));
+        tell(findings.report(|_| true).1);
+        match wrong {
+            0 => out.push_str(&format!("{name}: ok\n")),
+            _ => tell(format_args!("{name}: {}\n", counted(wrong, "error"))),
         }
-        if let Some((name, text, findings)) = &side {
-            let wrong = print(name, text, findings);
-            if wrong == 0 {
-                out.push_str(&format!("{name}: ok\n"));
-            }
-            errors += wrong;
-        }
-        errors
-    };
+    }
+    if args.json {
+        let all: Vec<_> = checked.iter().flat_map(|(_, it)| it.iter()).map(finding_json).collect();
+        let name = args.file.display().to_string();
+        out = format!("{}\n", json!({"v": 1, "file": name, "errors": errors, "findings": all}));
+    }
     let written = super::exit_after(std::io::stdout().write_all(out.as_bytes()));
     if errors == 0 { written } else { ExitCode::from(super::EXIT_FAILED) }
+}
+
+/// Returns the name and the findings of the file or directory, and those of the rules.
+fn check_all(args: &Args) -> Result<Vec<(String, Findings)>, String> {
+    let hosts = args.hosts.as_deref().map(inventory::of_file).transpose()?.unwrap_or_default();
+    let (mut findings, mut graph) = (Findings::default(), String::new());
+    for path in graph_files(&args.file) {
+        graph = read::read(&path)?;
+        if expand::is_site(&graph) {
+            let own = |host: &&Listed| graph_file(&args.file, Some(&host.me.host)) == path;
+            check_site(&path, graph.clone(), hosts.iter().filter(own), &mut findings);
+            continue;
+        }
+        let (program, mut found) = read::locate_beside(&path, yaml::parse_strictly(&graph));
+        found.extend(program.iter().flat_map(|program| templates(program, &path)));
+        diag::sort(&mut found);
+        findings.add(
+            None,
+            &Arc::new(Sources::of(&path.display().to_string(), graph.clone())),
+            &found,
+        );
+    }
+    let mut all = vec![(args.file.display().to_string(), findings)];
+    if let Some(path) = &args.collect {
+        let (name, text, mut findings) =
+            (path.display().to_string(), read::read(path)?, Findings::default());
+        let mut found = yaml::rules_strictly(&text).1;
+        found.extend(read::clash(&graph, &text));
+        findings.add(None, &Arc::new(Sources::of(&name, text)), &found);
+        all.push((name, findings));
+    }
+    Ok(all)
+}
+
+fn check_site<'h>(
+    path: &Path,
+    text: String,
+    hosts: impl Iterator<Item = &'h Listed>,
+    findings: &mut Findings,
+) {
+    // A role that this file does not use may belong to the graph file of another host.
+    let is_alone = path.parent().is_some_and(|folder| graph_files(&folder.join(".")).len() == 1);
+    let roles = if is_alone { Roles::All } else { Roles::Used };
+    let reading = read_site(path, text, roles, AskedPaths::default());
+    findings.add(None, &reading.sources, &reading.findings);
+    let (Some(source), memo) = (reading.source, &mut Memo::default()) else { return };
+    for host in hosts {
+        let expansion = source.for_host(host.host(), memo);
+        findings.add(Some(&host.me.host), &reading.sources, &expansion.findings);
+    }
+}
+
+/// The graph file that a host takes from a directory. Any other path is itself the graph file.
+pub(super) fn graph_file(path: &Path, host: Option<&HostName>) -> PathBuf {
+    let own = host.map(|host| path.join(format!("{host}.yaml"))).filter(|own| own.is_file());
+    if path.is_dir() { own.unwrap_or_else(|| path.join(SITE_FILE)) } else { path.to_owned() }
+}
+
+/// All graph files of a directory. Any other path is itself the graph file.
+fn graph_files(path: &Path) -> BTreeSet<PathBuf> {
+    let is_graph = |path: &PathBuf| {
+        let has_name = |text: String| text.lines().any(|line| line.starts_with("graph:"));
+        let is_yaml = path.extension().is_some_and(|extension| extension == "yaml");
+        path.ends_with(SITE_FILE) || (is_yaml && read::read(path).is_ok_and(has_name))
+    };
+    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    let found: BTreeSet<PathBuf> = entries.map(|entry| entry.path()).filter(is_graph).collect();
+    if found.is_empty() { BTreeSet::from([graph_file(path, None)]) } else { found }
 }
 
 /// Reads and checks the template files of a graph file. Each template is reported once.
@@ -132,51 +199,58 @@ pub(super) fn diagnostics(resource: &ResourceSpec, name: &str, review: Review) -
     review.errors.into_iter().map(error).chain(review.warnings.into_iter().map(warning)).collect()
 }
 
-/// The result of checking a graph file. `program` is the parsed file, or `None` if the file has
-/// mistakes.
-pub(super) struct Checked {
-    pub(super) text: String,
-    pub(super) program: Option<Program>,
-    pub(super) findings: Vec<Diagnostic>,
-}
-
-/// Reads a graph file and checks it.
-pub(super) fn load(file: &Path) -> Result<Checked, String> {
-    let text = read::read(file)?;
-    let (program, findings) = read::check(file, &text);
-    Ok(Checked { text, program, findings })
-}
-
-/// Reads and checks a file with collect rules. Returns its name, its text and the findings.
-fn load_rules(file: &Path, graph: &str) -> Result<(String, String, Vec<Diagnostic>), String> {
-    let text = read::read(file)?;
-    let mut findings = yaml::rules_strictly(&text).1;
-    findings.extend(read::clash(graph, &text));
-    Ok((file.display().to_string(), text, findings))
+/// Reads a graph file, and prints its findings. A site is expanded for `host`. The error is `None`
+/// if the findings say what is wrong.
+pub(super) fn program(
+    path: &Path,
+    host: impl FnOnce() -> Result<Listed, String>,
+) -> Result<(Program, Arc<Sources>), Option<String>> {
+    let path = &graph_file(path, None);
+    let (name, text) = (path.display().to_string(), read::read(path)?);
+    let (program, findings, sources) = if expand::is_site(&text) {
+        let mut reading = read_site(path, text, Roles::Used, AskedPaths::default());
+        let mut program = None;
+        if let Some(source) = &reading.source {
+            let expansion = source.for_host(host()?.host(), &mut Memo::default());
+            reading.findings.extend(expansion.findings);
+            program = expansion.program.map(Arc::unwrap_or_clone);
+        }
+        (program, reading.findings, reading.sources)
+    } else {
+        let (program, findings) = read::check(path, &text);
+        (program, findings, Arc::new(Sources::of(&name, text)))
+    };
+    let errors = print_in(&name, &sources, &findings);
+    program.filter(|_| errors == 0).map(|program| (program, sources)).ok_or(None)
 }
 
 /// Prints the findings and returns the number of errors.
 pub(super) fn print(name: &str, text: &str, findings: &[Diagnostic]) -> usize {
-    let errors = count(findings);
-    let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    tell(diag::render(name, text, findings, colour));
+    print_in(name, &Sources::of(name, text.to_owned()), findings)
+}
+
+/// Like [`print`], for findings about several files.
+pub(super) fn print_in(name: &str, sources: &Sources, findings: &[Diagnostic]) -> usize {
+    let errors = findings.iter().filter(|one| one.is_error()).count();
+    tell(sources.render(findings, has_colour()));
     if errors > 0 {
         tell(format_args!("{name}: {}\n", counted(errors, "error")));
     }
     errors
 }
 
-fn count(findings: &[Diagnostic]) -> usize {
-    findings.iter().filter(|one| one.severity == Severity::Error).count()
-}
-
-fn finding_json(file: &str, one: &Diagnostic) -> serde_json::Value {
+fn finding_json(finding: &Finding) -> serde_json::Value {
+    let one = finding.shown();
     let severity = match one.severity {
         Severity::Error => "error",
         Severity::Warning => "warning",
     };
-    json!({
-        "file": file, "severity": severity,
+    let mut json = json!({
+        "file": finding.file(), "severity": severity,
         "message": one.message, "line": one.span.line, "column": one.span.column, "help": one.help,
-    })
+    });
+    if !finding.hosts.is_empty() {
+        json["hosts"] = json!(finding.hosts);
+    }
+    json
 }

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use clap::Subcommand;
 
 use super::agents::Which;
-use super::check::{self, Checked};
+use super::check;
+use super::inventory::Listed;
 use super::site;
 use crate::agent::requests::socket;
 use crate::agent::requests::socket::{Accept, Accepted, Topic};
@@ -283,13 +284,10 @@ fn apply_rules(
     (policy, proved): (&Policy, Option<i64>),
 ) -> Result<Vec<Explained>, Failure> {
     let me = HostName::parse(host).map_err(|why| Some(format!("--on {host}: {why}")))?;
-    let Checked { text, program, findings } = check::load(graph).map_err(Some)?;
-    if check::print(&graph.display().to_string(), &text, &findings) > 0 {
-        return Err(None);
-    }
-    let program = program.ok_or(None)?;
     let labels = site.hosts.get(&me).map(|one| one.labels.clone()).unwrap_or_default();
     let me = ThisHost { labels, facts: BTreeMap::new(), ..ThisHost::new(me) };
+    let known = || Listed::named(&Which::default(), Some(me.host.clone()));
+    let (program, _) = check::program(graph, || Ok(Listed { me: me.clone(), ..known()? }))?;
     let (hosts, policy) = (site.hosts.clone(), policy.clone());
     let place = Arc::new(Site { complete: true, hosts, policy, proved });
     Ok(trace::explain(Input::new(&Arc::new(program), &me, &place, &site.exports)))

@@ -8,7 +8,8 @@ use std::process::ExitCode;
 use clap::ValueEnum;
 
 use super::agents::Which;
-use super::check::{self, Checked};
+use super::check;
+use super::inventory::Listed;
 use crate::agent::requests::socket::Topic;
 use crate::graph;
 use crate::picture::{self, Picture};
@@ -88,7 +89,7 @@ enum Format {
 /// Runs the command.
 pub(super) fn run(args: &Args) -> ExitCode {
     let picture = match &args.file {
-        Some(file) => of_file(file),
+        Some(file) => of_file(file, &args.which),
         None => running(&args.which).map_err(super::print_error),
     };
     let Ok(picture) = picture else { return ExitCode::from(super::EXIT_FAILED) };
@@ -109,16 +110,11 @@ pub(super) fn run(args: &Args) -> ExitCode {
 }
 
 /// Loads a graph file, prints any mistakes and warnings, and then draws the graph.
-fn of_file(file: &Path) -> Result<Picture, ()> {
-    let Checked { text, program, findings } = check::load(file).map_err(super::print_error)?;
-    let name = file.display().to_string();
-    if check::print(&name, &text, &findings) > 0 {
-        return Err(());
-    }
-    // The check found no errors, so `program` is set.
-    let program = program.ok_or(())?;
+fn of_file(file: &Path, which: &Which) -> Result<Picture, ()> {
+    let loaded = check::program(file, || Listed::named(which, None));
+    let (program, sources) = loaded.map_err(|why| why.into_iter().for_each(super::print_error))?;
     let compiled = graph::compile(&program, &[]).map_err(|findings| {
-        check::print(&name, &text, &findings);
+        check::print_in(&file.display().to_string(), &sources, &findings);
     })?;
     Ok(picture::of(&program, &compiled.graph, |_| None))
 }

@@ -17,9 +17,12 @@ mod cluster;
 mod collect;
 mod complete;
 mod deploy;
+mod explain;
 mod exports;
+mod findings;
 mod graph;
 mod host;
+mod inventory;
 mod legacy;
 mod listen;
 mod listing;
@@ -92,8 +95,10 @@ struct Cli {
 enum Command {
     /// Apply a graph and keep it applied
     Run(Box<run::Args>),
-    /// List all mistakes in a graph file, without running it
+    /// List all mistakes in a graph file or a site, without running it
     Check(check::Args),
+    /// Show where a variable or a resource of a site comes from
+    Explain(explain::Args),
     /// Show what the agent of this host is doing
     Status(Box<status::Args>),
     /// Show and change the cluster of this host
@@ -141,6 +146,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     match cli.command {
         Command::Run(one) => run::run(*one, arguments::variables(&args)),
         Command::Check(args) => check::run(&args),
+        Command::Explain(args) => explain::run(&args),
         Command::Status(args) => status::run(&args),
         Command::Cluster(args) => cluster::run(&args),
         Command::State(args) => state::run(&args),

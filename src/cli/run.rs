@@ -47,6 +47,15 @@ pub(super) struct Args {
         help_heading = "Host"
     )]
     collect: Option<PathBuf>,
+    /// Decrypt the secrets of the site with the private key in this file; needs the program `age`
+    #[arg(
+        long,
+        global = true,
+        env = "QUORATE_AGE_IDENTITY",
+        value_name = "FILE",
+        help_heading = "Host"
+    )]
+    age_identity: Option<PathBuf>,
     /// Name of this host in the cluster [default: the name of the machine]
     #[arg(
         long,
@@ -422,6 +431,7 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
             FrontEnd::Empty => Input::Empty,
         },
         rules: args.collect,
+        age_identity: args.age_identity,
         follow,
         noop: args.noop,
         durable: args.durable,

@@ -10,6 +10,8 @@ mod inputs;
 pub mod preview;
 pub mod progress;
 mod record;
+pub mod sealed;
+mod site_files;
 mod steps;
 
 pub use self::choice::{Deploys, Next, Refused, RollbackRefused, Submission};
@@ -22,4 +24,5 @@ pub use self::record::{
     Before, Checkout, DeployRecord, PIECE_BYTES, RolledBack, RunningDeploy, data_key, data_of,
     data_prefix, deployer_key, id_of, key, prefix,
 };
+pub use self::site_files::DeployedFiles;
 pub use self::steps::{Changes, Step, StepError, stages};

@@ -46,6 +46,9 @@ pub struct Scene {
     pub hosts: BTreeMap<HostName, Programs>,
     /// The deployed files that the graph files refer to, by the paths in their fields.
     pub inputs: Inputs,
+    /// For each host that gets a site (`language: 2`), what identifies the change of each resource.
+    /// Only [`own_changes`] needs this.
+    pub signatures: BTreeMap<HostName, BTreeMap<ResourceId, u64>>,
 }
 
 /// The contents of deployed files, by their absolute paths on a host.
@@ -107,6 +110,8 @@ pub struct HostPreview {
     pub changes: Vec<ResourceChange>,
     /// What the host will fail to publish or to apply, each with the reason.
     pub problems: Vec<String>,
+    /// The fields of each resource that the host begins to manage.
+    pub added: Vec<(ResourceId, Fields)>,
 }
 
 /// The effects on one host, or the errors that would make the host reject its graph file.
@@ -128,7 +133,7 @@ pub fn problems(scene: &Scene) -> BTreeMap<HostName, HostChanges> {
     let one = |(host, programs): (&HostName, &Programs)| {
         let planner = &mut Planner::default();
         let new = settled(planner, scene, host, &programs.after, &after, Duration::ZERO);
-        (host.clone(), new.map(|(_, problems)| HostPreview { changes: Vec::new(), problems }))
+        (host.clone(), new.map(|(_, problems)| HostPreview { problems, ..HostPreview::default() }))
     };
     scene.hosts.iter().map(one).collect()
 }
@@ -146,7 +151,15 @@ pub fn own_changes(scene: &Scene) -> BTreeMap<HostName, Changes> {
         });
         // A rendered template differs between hosts. So a change is identified by its declaration,
         // and each branch of the template counts as a change of its own.
+        let signatures = scene.signatures.get(host);
         let resources = preview.changes.iter().flat_map(|ResourceChange { id, what }| {
+            if let Some(signatures) = signatures {
+                return vec![format!(
+                    "{:?} {}",
+                    std::mem::discriminant(what),
+                    signed(signatures, id)
+                )];
+            }
             let Some(ResourceSpec { fields, meta, receives, .. }) = new.get(id) else {
                 return vec![format!("{id} {what:?}")];
             };
@@ -160,17 +173,25 @@ pub fn own_changes(scene: &Scene) -> BTreeMap<HostName, Changes> {
             let branches = text.into_iter().flat_map(|text| template::branches(text, &me));
             branches.chain([String::new()]).map(|branch| format!("{change} {branch}")).collect()
         });
-        let exported = |specs: &BTreeMap<&ResourceId, &ResourceSpec>| -> Changes {
+        let exported = |specs: &BTreeMap<&ResourceId, &ResourceSpec>| -> BTreeSet<_> {
             let text = |spec: &&ResourceSpec| {
                 let terms = &spec.export.as_ref()?.terms;
-                Some(format!("{} {:?} {terms:?}", spec.id, values(&spec.fields)))
+                Some((spec.id.clone(), format!("{} {:?} {terms:?}", spec.id, values(&spec.fields))))
             };
             specs.values().filter_map(text).collect()
         };
-        let exports = &exported(&old) ^ &exported(&new);
+        let exports = (&exported(&old) ^ &exported(&new)).into_iter().map(|(id, text)| {
+            signatures.map_or(text, |signatures| format!("export {}", signed(signatures, &id)))
+        });
         (host.clone(), resources.chain(exports).map(|text| digest(text.as_bytes())).collect())
     };
     scene.hosts.iter().map(own).collect()
+}
+
+/// Identifies the change of a resource in a site. The name can differ between hosts, so a resource
+/// without a declaration counts only by its kind.
+fn signed(signatures: &BTreeMap<ResourceId, u64>, id: &ResourceId) -> String {
+    format!("{} {:?}", id.kind(), signatures.get(id))
 }
 
 fn values(fields: &Fields) -> Vec<(&str, &Value)> {
@@ -222,7 +243,10 @@ fn host_changes(
     let removed: BTreeSet<&ResourceId> =
         planner.collected().iter().filter(|one| one.gone).map(|one| &one.id).collect();
     let me = this_host(&scene.site, host);
-    Ok(HostPreview { changes: differences([&old, &new], &removed, &me, &scene.inputs), problems })
+    let added = new.vertices.values().filter(|vertex| !old.vertices.contains_key(&vertex.id));
+    let added = added.map(|vertex| (vertex.id.clone(), vertex.fields.clone())).collect();
+    let changes = differences([&old, &new], &removed, &me, &scene.inputs);
+    Ok(HostPreview { changes, problems, added })
 }
 
 /// Computes the host's graph from its graph file and from `exports`, and the problems with exports.

@@ -6,12 +6,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Prepared;
 use super::storage::Storage;
-use crate::agent::graph_file::read;
+use crate::agent::graph_file::read::{self, FileRefused, ParsedFile};
+use crate::agent::graph_file::site::{self, LoadedSite, Secrets};
 use crate::cluster::shell::fault;
-use crate::deploy::{DeployRecord, Directory, RunningDeploy};
+use crate::deploy::sealed::Sealed;
+use crate::deploy::{DeployRecord, DeployedFiles, Directory, Input, RunningDeploy};
+use crate::expand::{Roles, Source};
 use crate::ident::HostName;
 use crate::spec::CollectRule;
 use crate::store::Store;
+
+/// A parsed graph file with its warnings, or the reason why it is rejected.
+type Loaded = Result<(ParsedFile, String), FileRefused>;
 
 /// Fetches and reads deploys.
 #[derive(Clone)]
@@ -84,30 +90,8 @@ impl Reader {
         deploy: Option<RunningDeploy>,
         data: Option<Directory>,
     ) -> Result<Prepared, String> {
-        let Reader { storage, host, rules, .. } = self.clone();
-        let read = move || {
-            let (inputs, trouble) = (Mutex::new(BTreeSet::new()), Mutex::new(None));
-            let path_of = |relative: &str| {
-                let input = data.as_ref().and_then(|one| one.input(relative));
-                let input = input.ok_or_else(|| format!("{relative} is not in the deploy"))?;
-                let mut inputs = inputs.lock().unwrap_or_else(PoisonError::into_inner);
-                let place = storage.place(&input).map_err(|why| {
-                    let why = format!("cannot write {relative} to the state directory: {why}");
-                    *trouble.lock().unwrap_or_else(PoisonError::into_inner) = Some(why.clone());
-                    why
-                })?;
-                inputs.insert(input.address);
-                let end = if relative.ends_with('/') { "/" } else { "" };
-                let place = place
-                    .to_str()
-                    .ok_or("cannot use deployed files, because `--prefix` is not valid UTF-8")?;
-                Ok(format!("{place}{end}"))
-            };
-            let loaded = read::of_directory(data.as_ref(), &host, &path_of, &rules);
-            let trouble = trouble.into_inner().unwrap_or_else(PoisonError::into_inner);
-            let inputs = inputs.into_inner().unwrap_or_else(PoisonError::into_inner);
-            trouble.map_or(Ok((loaded, inputs)), Err)
-        };
+        let reader = self.clone();
+        let read = move || reader.parse(data.as_ref());
         let read = tokio::task::spawn_blocking(read).await;
         let (loaded, inputs) = read.map_err(|failure| failure.to_string())??;
         fault::point("deploy-loaded");
@@ -117,6 +101,49 @@ impl Reader {
             (source, warnings)
         });
         Ok(Prepared { deploy, inputs, loaded, is_substitute: false })
+    }
+
+    /// Parses this host's graph file. Also returns the addresses of the inputs that must stay in
+    /// the state directory.
+    fn parse(&self, data: Option<&Directory>) -> Result<(Loaded, BTreeSet<String>), String> {
+        let (inputs, trouble) = (Mutex::new(BTreeSet::new()), Arc::new(Mutex::new(None)));
+        let (storage, troubles) = (self.storage.clone(), trouble.clone());
+        let place = move |input: &Input<'_>, relative: &str| {
+            let place = storage.place(input).map_err(|why| {
+                let why = format!("cannot write {relative} to the state directory: {why}");
+                *troubles.lock().unwrap_or_else(PoisonError::into_inner) = Some(why.clone());
+                why
+            })?;
+            let why = "cannot use deployed files, because `--prefix` is not valid UTF-8";
+            place.into_os_string().into_string().map_err(|_| why.to_owned())
+        };
+        let site = data.and_then(|data| Some((data, data.site(data.graph_file(&self.host)?)?)));
+        let (loaded, inputs) = match site {
+            Some((data, (name, text))) => {
+                let files = Arc::new(DeployedFiles::new(data.clone(), Box::new(place)));
+                let accepted = site::accept(Source::read(name, text, files, Roles::Used));
+                let loaded = accepted.map(|(source, warnings)| {
+                    let secrets = Secrets::Sealed(Arc::new(Sealed::of(data)));
+                    let site = LoadedSite::new(source, secrets, self.rules.to_vec());
+                    (ParsedFile::of_site(site), warnings)
+                });
+                (loaded, data.addresses())
+            }
+            None => {
+                let path_of = |relative: &str| {
+                    let input = data.and_then(|one| one.input(relative));
+                    let input = input.ok_or_else(|| format!("{relative} is not in the deploy"))?;
+                    let mut inputs = inputs.lock().unwrap_or_else(PoisonError::into_inner);
+                    let place = place(&input, relative)?;
+                    inputs.insert(input.address);
+                    Ok(place + if relative.ends_with('/') { "/" } else { "" })
+                };
+                let loaded = read::of_directory(data, &self.host, &path_of, &self.rules);
+                (loaded, inputs.into_inner().unwrap_or_else(PoisonError::into_inner))
+            }
+        };
+        let trouble = trouble.lock().unwrap_or_else(PoisonError::into_inner).take();
+        trouble.map_or(Ok((loaded, inputs)), Err)
     }
 
     /// Writes to the state directory by running the given closure on a blocking thread. A failure

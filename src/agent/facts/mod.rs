@@ -22,7 +22,6 @@ const OS_RELEASE: [&str; 2] = ["/etc/os-release", "/usr/lib/os-release"];
 const COLLECT: Duration = Duration::from_secs(1);
 
 /// Reads the facts once. Starts no program, and asks only the kernel and `os-release`.
-#[cfg_attr(not(test), expect(dead_code, reason = "for commands that run without an agent"))]
 pub(crate) fn read() -> Facts {
     Known::read().facts()
 }

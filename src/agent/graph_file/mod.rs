@@ -2,18 +2,22 @@
 //!
 //! A separate thread reads the file, so that a large file does not block the event loop.
 
+pub(crate) mod age;
+pub(crate) mod directory;
 mod parallel;
 pub mod read;
+pub(crate) mod site;
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::task::JoinHandle;
 
-use self::read::{FileChange, FileRefused, ParsedFile};
+use self::read::{Extras, FileChange, FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
 use crate::diag::{self, Diagnostic};
 use crate::graph::Program;
+use crate::ident::ResourceId;
 use crate::yaml::Edit;
 
 /// The result of reading the graph file again.
@@ -22,8 +26,7 @@ pub(super) type Loaded = Result<FileChange, FileRefused>;
 /// The state of the graph file in a running agent.
 pub(super) struct GraphFile {
     input: Input,
-    /// The file with additional collect rules.
-    rules: Option<PathBuf>,
+    pub(super) extras: Extras,
     pub(super) source: Arc<ParsedFile>,
     read: PendingRead,
     /// Why the newest version of the file is rejected. The previous graph keeps running.
@@ -38,6 +41,10 @@ pub(super) struct GraphFile {
     /// The most recently rejected deploy. An export from another host may have caused the
     /// rejection. So the agent tries this deploy again when the exports change.
     pub(super) candidate: Option<ParsedFile>,
+    /// A new site that waits until the agent knows its labels.
+    pub(super) waiting: Option<ParsedFile>,
+    /// The last value of each `output` resource of a site.
+    pub(super) outputs: BTreeMap<ResourceId, String>,
 }
 
 /// Tracks a read of the graph file while the read is in progress.
@@ -114,10 +121,10 @@ impl PendingRead {
 }
 
 impl GraphFile {
-    pub(super) fn new(settings: &Settings, source: ParsedFile) -> Self {
+    pub(super) fn new(settings: &Settings, source: ParsedFile, extras: Extras) -> Self {
         GraphFile {
             input: settings.input.clone(),
-            rules: settings.rules.clone(),
+            extras,
             source: Arc::new(source),
             read: PendingRead::default(),
             error: None,
@@ -125,12 +132,19 @@ impl GraphFile {
             is_reverted: false,
             retries: false,
             candidate: None,
+            waiting: None,
+            outputs: BTreeMap::new(),
         }
     }
 
     /// The parsed contents of the graph file that the agent runs.
     pub(super) fn program(&self) -> &Arc<Program> {
         &self.source.program
+    }
+
+    /// Why the agent does not run the newest version of the file, or of a part of it.
+    pub(super) fn problem(&self) -> Option<&String> {
+        self.error.as_ref().or(self.source.stale_part())
     }
 
     /// Waits until the file has been read, and returns the result. If no read is running, waits for
@@ -151,8 +165,8 @@ impl GraphFile {
             return;
         }
         let (path, before) = (path.clone(), Arc::clone(&self.source));
-        let rules = self.rules.clone();
-        self.read.begin(move || read::load_again(&path, rules.as_deref(), &before));
+        let extras = self.extras.clone();
+        self.read.begin(move || read::load_again(&path, &extras, &before));
     }
 
     /// Schedules a retry of the failed resources. The retry starts after the agent has finished
@@ -209,9 +223,15 @@ impl GraphFile {
     /// Records that the graph does not compile. Logs the reason if it differs from the previous
     /// reason. `exports` is the digest of the current exports.
     pub(super) fn refuse(&mut self, findings: &[Diagnostic], exports: String) {
-        let why = findings.first().map(|one| one.message.clone());
+        let (why, report) = match self.source.site.as_ref().map(|site| site.describe(findings)) {
+            Some((summary, report)) => (Some(summary), report),
+            None => (
+                findings.first().map(|one| one.message.clone()),
+                diag::render_for_log("graph", &self.source.text, findings),
+            ),
+        };
         if self.error != why {
-            warn_each(&diag::render_for_log("graph", &self.source.text, findings));
+            warn_each(&report);
         }
         self.error = why;
         self.refused_with = Some(exports);
@@ -252,7 +272,7 @@ impl GraphFile {
     /// Forgets a rejected deploy. If a retry of that deploy is in progress, the retry's result is
     /// discarded.
     pub(super) fn forget_rejected(&mut self) {
-        (self.candidate, self.refused_with) = (None, None);
+        (self.candidate, self.waiting, self.refused_with) = (None, None, None);
         (self.is_reverted, self.retries) = (false, false);
         self.read = PendingRead::default();
     }

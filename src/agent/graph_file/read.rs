@@ -7,14 +7,17 @@
 use std::fs::{File, Metadata};
 use std::io::{ErrorKind, IsTerminal, Read};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nix::fcntl::OFlag;
 
+use super::directory::{AskedPaths, read_site};
 use super::parallel;
+use super::site::{self, LoadedSite, Secrets};
 use crate::deploy::{Directory, RunningDeploy};
 use crate::diag::{self, Diagnostic, Severity};
+use crate::expand::{self, Roles};
 use crate::graph::{PathOf, Program, ResourceSpec};
 use crate::ident::HostName;
 use crate::spec::CollectRule;
@@ -31,6 +34,19 @@ pub(crate) struct ParsedFile {
     seams: Seams,
     /// The deploy that the file comes from.
     pub(crate) deploy: Option<RunningDeploy>,
+    /// Set if the file is a site (`language: 2`). The program is then the site's last expansion.
+    pub(crate) site: Option<LoadedSite>,
+}
+
+/// The other files that the agent reads together with its graph file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Extras {
+    /// The file with additional collect rules.
+    pub(crate) rules: Option<PathBuf>,
+    /// The private key for the age files of a site.
+    pub(crate) identity: Option<PathBuf>,
+    /// Gets the paths that a site reads.
+    pub(crate) asked: AskedPaths,
 }
 
 impl ParsedFile {
@@ -41,7 +57,12 @@ impl ParsedFile {
     }
 
     fn new(text: String, program: Program, seams: Seams) -> Self {
-        ParsedFile { text, program: Arc::new(program), seams, deploy: None }
+        ParsedFile { text, program: Arc::new(program), seams, deploy: None, site: None }
+    }
+
+    /// Returns a site that is not expanded yet.
+    pub(crate) fn of_site(site: LoadedSite) -> Self {
+        ParsedFile { site: Some(site), ..ParsedFile::empty() }
     }
 
     /// Frees the data that is only needed to reload the file quickly. The next reload then has to
@@ -126,9 +147,28 @@ fn append_rules(
 
 /// Reads the graph file and the file of collect rules. Returns the parsed graph and the formatted
 /// warnings.
-pub(crate) fn load(path: &Path, rules: Option<&Path>) -> Result<(ParsedFile, String), FileRefused> {
-    let (source, warnings) = parse(path, read_or_refuse(path)?)?;
-    with_rules(source, warnings, rules)
+pub(crate) fn load(path: &Path, extras: &Extras) -> Result<(ParsedFile, String), FileRefused> {
+    let text = read_or_refuse(path)?;
+    if expand::is_site(&text) {
+        let (source, rules, warnings) = load_site(path, text, extras)?;
+        let secrets = Secrets::decrypt(&source, extras.identity.as_deref());
+        return Ok((ParsedFile::of_site(LoadedSite::new(source, secrets, rules)), warnings));
+    }
+    let (source, warnings) = parse(path, text)?;
+    with_rules(source, warnings, extras.rules.as_deref())
+}
+
+/// Compiles a site. Also returns the additional collect rules, and the formatted warnings.
+fn load_site(
+    path: &Path,
+    text: String,
+    extras: &Extras,
+) -> Result<(expand::Source, Vec<CollectRule>, String), FileRefused> {
+    let (source, warnings) =
+        site::accept(read_site(path, text, Roles::Used, extras.asked.clone()))?;
+    let (only_rules, warnings) =
+        with_rules(ParsedFile::empty(), warnings, extras.rules.as_deref())?;
+    Ok((source, only_rules.program.collect.clone(), warnings))
 }
 
 /// Reads the collect rules from the file `rules`, and appends them to the graph file's own rules.
@@ -164,7 +204,7 @@ pub(crate) fn clash(graph: &str, rules: &str) -> Option<Diagnostic> {
 
 /// Checks whether the parsed graph file `program` already has a rule with the same name as `rule`.
 /// If so, returns that name.
-fn duplicate_name(rule: &CollectRule, program: &Program) -> Option<String> {
+pub(super) fn duplicate_name(rule: &CollectRule, program: &Program) -> Option<String> {
     let name = |rule: &CollectRule| match rule {
         // An unnamed rule has an ID like `collect[0]`. The graph file and the separate rules file
         // can each have a rule with that ID, so ignore such IDs.
@@ -186,13 +226,23 @@ fn report(name: &str, text: &str, findings: &[Diagnostic]) -> String {
 /// Reads the graph file again and compares it with `before`.
 pub(crate) fn load_again(
     path: &Path,
-    rules: Option<&Path>,
+    extras: &Extras,
     before: &ParsedFile,
 ) -> Result<FileChange, FileRefused> {
     let text = read_or_refuse(path)?;
-    if rules.is_some() {
-        let (source, warnings) = load(path, rules)?;
-        let is_same = source.program == before.program;
+    if expand::is_site(&text) {
+        let (source, rules, warnings) = load_site(path, text, extras)?;
+        if before.site.as_ref().is_some_and(|site| site.is_same(&source, &rules)) {
+            return Ok(FileChange::Same);
+        }
+        let secrets = Secrets::decrypt(&source, extras.identity.as_deref());
+        let site = ParsedFile::of_site(LoadedSite::new(source, secrets, rules));
+        return Ok(FileChange::Whole(site, warnings));
+    }
+    if extras.rules.is_some() || before.site.is_some() {
+        let (source, warnings) = parse(path, text)?;
+        let (source, warnings) = with_rules(source, warnings, extras.rules.as_deref())?;
+        let is_same = before.site.is_none() && source.program == before.program;
         return Ok(if is_same { FileChange::Same } else { FileChange::Whole(source, warnings) });
     }
     if text == before.text {
@@ -258,7 +308,7 @@ pub(crate) fn finish(resources: &mut [ResourceSpec], path_of: PathOf<'_>) -> Vec
 }
 
 /// Resolves a relative path against the directory of the graph file at `path`.
-fn beside(path: &Path, relative: &str) -> Result<String, String> {
+pub(super) fn beside(path: &Path, relative: &str) -> Result<String, String> {
     let devices = ["/dev", "/proc"].iter().any(|folder| path.starts_with(folder));
     if is_stream(path) || devices {
         return Err(format!(
@@ -338,6 +388,11 @@ pub fn read(path: &Path) -> Result<String, String> {
     if is_stream(path) {
         return read_stream(path);
     }
+    text(path, read_file(path)?)
+}
+
+/// Reads a regular file, up to the size limit of a graph file.
+pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     let name = path.display();
     let cannot = |why: &dyn std::fmt::Display| format!("cannot read {name}: {why}");
     // Without `O_NONBLOCK`, opening a pipe waits for a writer.
@@ -362,7 +417,7 @@ pub fn read(path: &Path) -> Result<String, String> {
         let read = file.take(limit.saturating_add(1)).read_to_end(&mut bytes);
         read.map_err(|failure| cannot(&failure))?;
     }
-    if about.len() > limit { Err(too_large(path)) } else { text(path, bytes) }
+    if about.len() > limit { Err(too_large(path)) } else { Ok(bytes) }
 }
 
 fn too_large(path: &Path) -> String {
@@ -433,14 +488,14 @@ mod tests {
         let file = folder.path().join("site.yaml");
         let one = |name| format!("graph: g\nresources:\n  noop:\n  - name: {name}\n");
         std::fs::write(&file, one("a")).expect("a file");
-        let (mut source, _) = load(&file, None).expect("it is good");
+        let (mut source, _) = load(&file, &Extras::default()).expect("it is good");
         source.forget_text();
         assert!(
             source.text.is_empty()
-                && matches!(load_again(&file, None, &source), Ok(FileChange::Same))
+                && matches!(load_again(&file, &Extras::default(), &source), Ok(FileChange::Same))
         );
         std::fs::write(&file, one("b")).expect("a file");
-        let Ok(FileChange::Whole(new, _)) = load_again(&file, None, &source) else {
+        let Ok(FileChange::Whole(new, _)) = load_again(&file, &Extras::default(), &source) else {
             panic!("the change was not detected")
         };
         assert_eq!(new.text, one("b"));

@@ -113,7 +113,7 @@ impl Agent {
                     Input::Empty => None,
                 },
                 generation: self.executor.running.generation,
-                error: self.graph_file.error.clone(),
+                error: self.graph_file.problem().cloned(),
             },
             converged,
             waits_for,

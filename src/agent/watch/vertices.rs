@@ -20,8 +20,9 @@ use crate::kind::{MoveAnnouncer, Watch, led_to};
 /// One ID is for the file itself. If the file is reached through symbolic links, the other IDs are
 /// for the targets of these links.
 const IDS_PER_SOURCE: u64 = 16;
-/// Watch IDs below this value are reserved for watching the graph file and the `--collect` file.
-const SOURCE_IDS: u64 = 2 * IDS_PER_SOURCE;
+/// Watch IDs below this value are reserved for watching the graph file, the `--collect` file and
+/// the other files of a site.
+const SOURCE_IDS: u64 = (1 << 28) * IDS_PER_SOURCE;
 
 /// The watches of a vertex. Most vertices watch only one path. Any further watches go into the
 /// field `more`, which is allocated only if needed.
@@ -143,16 +144,30 @@ impl Watches {
     /// Watches the graph file or the `--collect` file. If the limit on inotify watches has been
     /// reached, the agent polls the file instead.
     pub(crate) async fn add_source(&mut self, path: Arc<Path>) -> Result<(), String> {
+        self.add_sources([&*path]).await.map(drop)
+    }
+
+    /// Like [`Self::add_source`], for several files. Returns whether one of them is new.
+    pub(crate) async fn add_sources(
+        &mut self,
+        paths: impl IntoIterator<Item = &Path>,
+    ) -> Result<bool, String> {
         // The file watcher compares paths as text, so it needs them normalized.
-        let path: Arc<Path> = path.components().collect::<PathBuf>().into();
-        let id = IDS_PER_SOURCE * self.sources.len() as u64;
-        match self.file_watcher.add(id, path.clone(), Scope::Entry).await {
-            Err(error) if !error.exhausted => return Err(error.message),
-            result => self.take_source_event(id, result.err(), Instant::now()),
+        let paths = paths.into_iter().map(|path| path.components().collect::<PathBuf>().into());
+        let mut paths: BTreeSet<Arc<Path>> = paths.collect();
+        self.sources.iter().for_each(|(known, _)| _ = paths.remove(known));
+        for path in &paths {
+            let id = IDS_PER_SOURCE * self.sources.len() as u64;
+            match self.file_watcher.add(id, path.clone(), Scope::Entry).await {
+                Err(error) if !error.exhausted => return Err(error.message),
+                result => self.take_source_event(id, result.err(), Instant::now()),
+            }
+            self.sources.push((path.clone(), Vec::new()));
         }
-        self.sources.push((path, Vec::new()));
-        self.follow_links().await;
-        Ok(())
+        if !paths.is_empty() {
+            self.follow_links().await;
+        }
+        Ok(!paths.is_empty())
     }
 
     /// Whether this watch ID is reserved for watching the graph file or the `--collect` file.
@@ -163,11 +178,11 @@ impl Watches {
     /// Watches the targets of symbolic links. The links are those in the path of the graph file and
     /// in the path of the `--collect` file.
     pub(crate) async fn follow_links(&mut self) {
-        for at in 0..self.sources.len() {
-            let (path, known) = &self.sources[at];
-            let (path, known) = (path.clone(), known.clone());
-            let found = tokio::task::spawn_blocking(move || led_to(&path)).await;
-            let mut found = found.unwrap_or_default();
+        let paths: Vec<Arc<Path>> = self.sources.iter().map(|(path, _)| path.clone()).collect();
+        let follow = move || paths.iter().map(|path| led_to(path)).collect::<Vec<_>>();
+        let all = tokio::task::spawn_blocking(follow).await.unwrap_or_default();
+        for (at, mut found) in all.into_iter().enumerate() {
+            let known = self.sources[at].1.clone();
             found.truncate(IDS_PER_SOURCE as usize - 1);
             for step in 0..known.len().max(found.len()) {
                 let (id, now) = (IDS_PER_SOURCE * at as u64 + step as u64 + 1, found.get(step));

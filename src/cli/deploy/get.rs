@@ -12,6 +12,7 @@ use crate::agent::tell;
 use crate::cli::site::CommandError;
 use crate::deploy::Directory;
 use crate::deploy::contents::is_repository;
+use crate::deploy::sealed::SEALED_FILE;
 
 /// Linux's limit on the length of a file name, in bytes.
 const NAME_BYTES_MAX: usize = 255;
@@ -50,7 +51,7 @@ fn write<'a>(
         return Err(failed(format!("{shown} exists and is not empty; choose a new directory")));
     }
     let mut skipped = Vec::new();
-    for below in files.paths() {
+    for below in files.paths().filter(|path| *path != SEALED_FILE) {
         if below.split('/').any(is_repository) {
             skipped.push((below, "version control data can run commands on this machine"));
             continue;

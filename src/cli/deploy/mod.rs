@@ -7,6 +7,7 @@ mod check;
 mod connection;
 mod get;
 mod rollback;
+mod secrets;
 mod show;
 mod site;
 mod source;
@@ -23,6 +24,7 @@ use clap::Subcommand;
 
 use self::check::{Change, Checked, Depth, check, host_named};
 use self::connection::{Connected, Connection};
+use self::secrets::Secrets;
 use self::site::{Known, read_deploys};
 use self::source::Source;
 use super::agents::Which;
@@ -30,7 +32,7 @@ use super::site::CommandError;
 use crate::agent::tell;
 use crate::deploy::progress::{HostState, KnownHost};
 use crate::deploy::{DeployRecord, Deploys, Directory, Step};
-use crate::ident::{HostName, counted, shown};
+use crate::ident::{HostName, counted, listed, shown};
 use crate::matching::Globs;
 
 /// The exit code if the deploy is stored, but did not succeed on some host. The host failed,
@@ -48,6 +50,8 @@ Examples:
   quorate deploy site/                    deploy to all hosts
   quorate deploy --on h1 site/            deploy to h1 only
   quorate deploy --on role=web site/      deploy to the hosts with this label
+  quorate deploy --on group:web site/     deploy to a group of the site
+  quorate deploy --age-identity key site/ deploy a site with secrets
   quorate deploy --steps 1,10%,all site/  deploy in steps; roll back on failure
   quorate deploy status                   show which host runs which deploy
   quorate deploy rollback                 undo the newest deploy
@@ -130,7 +134,8 @@ pub(super) struct Args {
 /// The options of a new deploy.
 #[derive(clap::Args)]
 struct Submit {
-    /// Only deploy to these hosts, given as names, as patterns such as web*, or as LABEL=VALUE
+    /// Only deploy to these hosts, given as names, as patterns such as web*, as LABEL=VALUE, or as
+    /// group:NAME
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     on: Vec<String>,
     /// Deploy in steps instead of to all hosts at once, and roll back if a host fails. Example:
@@ -159,6 +164,15 @@ struct Submit {
     /// Deploy even if a resource uses an empty submodule, a pointer file or the like
     #[arg(long)]
     allow_incomplete: bool,
+    /// Decrypt the secrets of the site with the private key in this file; needs the program `age`
+    ///
+    /// The command seals each secret for the hosts that may read it. It needs the key only if an
+    /// age file has changed or has a new reader.
+    #[arg(long, env = "QUORATE_AGE_IDENTITY", value_name = "FILE")]
+    age_identity: Option<PathBuf>,
+    /// Seal the secrets for these hosts although their keys have changed, as after a reinstallation
+    #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = HostName::parse)]
+    accept_new_key: Vec<HostName>,
 }
 
 #[derive(clap::Args)]
@@ -188,16 +202,19 @@ impl Output {
 enum Verb {
     /// Show what deploying a directory would change on each host
     #[command(after_help = format!(
-        "Examples:\n  quorate deploy plan site/\n  quorate deploy plan --on h1 site/\n\n\
+        "Examples:\n  quorate deploy plan site/\n  quorate deploy plan --diff --on h1 site/\n\n\
          {READ_EXIT_CODES}"
     ))]
     Plan {
         /// The directory to compare with the newest deploy
         directory: PathBuf,
-        /// Limit the plan to these hosts, given as names, as patterns such as web*, or as
-        /// LABEL=VALUE
+        /// Limit the plan to these hosts, given as names, as patterns such as web*, as
+        /// LABEL=VALUE, or as group:NAME
         #[arg(long, value_name = "HOST", value_delimiter = ',')]
         on: Vec<String>,
+        /// Also show the changed lines
+        #[arg(long)]
+        diff: bool,
         /// Make the plan even if a resource uses an empty submodule, a pointer file or the like
         #[arg(long)]
         allow_incomplete: bool,
@@ -316,9 +333,9 @@ async fn answer(args: Args) -> Answer {
             source::must_exist(&directory)?;
             submit::run(&directory, submit, &output, &connection.open().await?).await
         }
-        Some(Verb::Plan { directory, on, allow_incomplete, json, connection }) => {
+        Some(Verb::Plan { directory, on, diff, allow_incomplete, json, connection }) => {
             source::must_exist(&directory)?;
-            plan(&directory, &on, (allow_incomplete, json), &connection.open().await?).await
+            plan(&directory, (&on, allow_incomplete), (json, diff), &connection.open().await?).await
         }
         Some(Verb::Status { check, json, connection }) => {
             let known = Known::read(&*connection.open().await?.store).await?;
@@ -347,12 +364,31 @@ fn failed(why: impl std::fmt::Display) -> CommandError {
 ///
 /// `LABEL=VALUE` becomes the names of the hosts that have this label now. So a later change of a
 /// label does not move a host to another deploy.
-fn chosen(on: &[String], known: &Known) -> Result<Option<Vec<String>>, CommandError> {
+fn chosen(
+    on: &[String],
+    source: &Source,
+    known: &Known,
+) -> Result<Option<Vec<String>>, CommandError> {
     let follows = known.hosts.iter().filter(|(_, host)| host.follows());
     let hosts: Vec<HostName> = follows.map(|(name, _)| name.clone()).collect();
     let mut patterns: Vec<String> = Vec::new();
     for one in on {
         let (found, next): (Vec<String>, _) = match one.split_once('=') {
+            None if let Some(group) = one.strip_prefix("group:") => {
+                let sites = source.sites();
+                let groups: BTreeMap<_, _> =
+                    sites.values().flat_map(|site| site.groups()).collect();
+                let all = groups.get(group).copied().unwrap_or_default();
+                let members = Globs::new(all).map_err(failed)?;
+                let matches = hosts.iter().any(|host| members.matches(host.as_str()));
+                let next = match groups.is_empty() {
+                    true => {
+                        "the site has no groups, or has mistakes; run `quorate check`".to_owned()
+                    }
+                    false => format!("the groups are {}", shown(&listed(groups.keys()))),
+                };
+                (if matches { all.to_vec() } else { Vec::new() }, next)
+            }
             Some((label, value)) => {
                 let has = |host: &&HostName| {
                     known.site.labels(host).get(label.trim()).is_some_and(|it| it == value.trim())
@@ -461,14 +497,14 @@ fn accept(checked: &Checked, directory: &Directory, json: bool) -> Result<(), Co
 
 async fn plan(
     path: &Path,
-    on: &[String],
-    (allow_incomplete, json): (bool, bool),
+    (on, allow_incomplete): (&[String], bool),
+    (json, diff): (bool, bool),
     connected: &Connected,
 ) -> Answer {
     let known = Known::read(&*connected.store).await?;
     let source = read_source(path, on, allow_incomplete, &known)?;
     some_host_follows(&known, connected)?;
-    let on = chosen(on, &known)?;
+    let on = chosen(on, &source, &known)?;
     let (id, _, after) = with_new(&known, &source.directory, on.clone(), &connected.by);
     let change = Change { after: &after, new: Some((id, &source)), depth: Depth::Changes };
     let checked = check(&*connected.store, &known, change).await?;
@@ -477,7 +513,17 @@ async fn plan(
     let mut flags: String =
         on.iter().map(|on| format!(" --on {}", show::word(&on.join(",")))).collect();
     flags += if allow_incomplete { " --allow-incomplete" } else { "" };
-    Ok((show::plan(&known, &checked, path, &flags, json), 0))
+    let secrets = Secrets::of(&source, &known, &*connected.store).await?;
+    let changed = secrets.changed_keys();
+    if !changed.is_empty() {
+        let hosts = show::names(&changed);
+        tell(format_args!(
+            "warning: the key of {hosts} has changed; the deploy needs --accept-new-key\n"
+        ));
+    }
+    let readers = secrets.new_readers();
+    flags += if readers.is_empty() { "" } else { " --age-identity FILE" };
+    Ok((show::plan(&known, &checked, path, &flags, &readers, (json, diff)), 0))
 }
 
 /// Returns the command's exit code: [`EXIT_HOSTS`] if any host had a problem, and 0 otherwise.

@@ -1,6 +1,6 @@
 //! Prints deploys, host states, and planned changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::IsTerminal as _;
 use std::path::Path;
 
@@ -8,11 +8,12 @@ use serde_json::{Value as Json, json};
 
 use super::check::Checked;
 use super::now_seconds;
+use super::secrets::NewReaders;
 use super::site::Known;
 use crate::agent::{status, tell};
 use crate::cli::site::table;
 use crate::cluster::time;
-use crate::deploy::preview::Difference;
+use crate::deploy::preview::{Difference, ResourceChange};
 use crate::deploy::progress::{self, HostState, grouped};
 use crate::ident::{HostName, shown, shown_up_to};
 
@@ -137,38 +138,53 @@ pub(super) fn list(known: &Known, json: bool) -> String {
     }
 }
 
+/// The mark, the resource and the difference, and the lines of the diff.
+type ChangeLine = ([String; 3], Vec<String>);
+
+/// The widest first column. A longer list of hosts gets a line of its own.
+const HOSTS_WIDTH_MAX: usize = 60;
+
+fn change_line(
+    checked: &Checked,
+    host: &HostName,
+    change: &ResourceChange,
+    diff: bool,
+) -> ChangeLine {
+    (checked.describe(change), if diff { checked.diff(host, change) } else { Vec::new() })
+}
+
 /// Lists the resource changes of each host. Hosts with identical changes share one entry.
 fn changes(
     checked: &Checked,
+    diff: bool,
     only: impl Fn(&Difference) -> bool,
-) -> Vec<(String, Vec<[String; 3]>)> {
-    let rows = checked.changes.iter().map(|(host, changes)| {
+) -> Vec<(String, Vec<ChangeLine>)> {
+    let mut groups: HashMap<Vec<ChangeLine>, Vec<&str>> = HashMap::new();
+    for (host, changes) in &checked.changes {
         let chosen = changes.iter().filter(|one| only(&one.what));
-        let lines: Vec<[String; 3]> = chosen.map(|one| checked.describe(one)).collect();
-        (host.to_string(), lines)
-    });
-    let mut groups: Vec<(String, Vec<[String; 3]>)> = Vec::new();
-    for (host, lines) in rows.filter(|(_, lines)| !lines.is_empty()) {
-        match groups.iter_mut().find(|(_, known)| *known == lines) {
-            Some((hosts, _)) => *hosts = format!("{hosts} {host}"),
-            None => groups.push((host, lines)),
-        }
+        let lines = chosen.map(|one| change_line(checked, host, one, diff)).collect();
+        groups.entry(lines).or_default().push(host.as_str());
     }
-    groups
+    let mut groups: Vec<_> = groups.into_iter().filter(|(lines, _)| !lines.is_empty()).collect();
+    groups.sort_by_key(|(_, hosts)| hosts[0]);
+    groups.into_iter().map(|(lines, hosts)| (hosts.join(" "), lines)).collect()
 }
 
-fn change_lines(groups: &[(String, Vec<[String; 3]>)]) -> String {
+fn change_lines(groups: &[(String, Vec<ChangeLine>)]) -> String {
     let lines = || groups.iter().flat_map(|(_, lines)| lines);
-    let width = lines().map(|[_, id, _]| id.chars().count()).max().unwrap_or_default();
-    let first = groups.iter().map(|(hosts, _)| hosts.chars().count()).max().unwrap_or_default();
-    let first = first.max(COLUMN);
+    let width = lines().map(|([_, id, _], _)| id.chars().count()).max().unwrap_or_default();
+    let firsts = groups.iter().map(|(hosts, _)| hosts.len()).filter(|it| *it <= HOSTS_WIDTH_MAX);
+    let first = firsts.max().unwrap_or_default().max(COLUMN);
     let mut text = String::new();
+    let mut push = |line: String| text.extend([line.trim_end(), "\n"]);
     for (hosts, lines) in groups {
-        for (at, [mark, id, what]) in lines.iter().enumerate() {
-            let hosts = if at == 0 { hosts.as_str() } else { "" };
-            let line = format!("{hosts:first$}  {mark} {id:width$}  {what}");
-            text.push_str(line.trim_end());
-            text.push('\n');
+        let mut hosts = hosts.as_str();
+        if hosts.len() > first {
+            push(std::mem::take(&mut hosts).to_owned());
+        }
+        for ([mark, id, what], diff) in lines {
+            push(format!("{:first$}  {mark} {id:width$}  {what}", std::mem::take(&mut hosts)));
+            diff.iter().for_each(|line| push(format!("{:first$}      {line}", "")));
         }
     }
     text
@@ -178,7 +194,7 @@ fn change_lines(groups: &[(String, Vec<[String; 3]>)]) -> String {
 pub(super) fn dropped(checked: &Checked) -> String {
     use Difference::{Deleted, Dropped, Removed};
     let gone = |what: &Difference| matches!(what, Dropped | Removed | Deleted { .. });
-    change_lines(&changes(checked, gone))
+    change_lines(&changes(checked, false, gone))
 }
 
 pub(super) fn plan(
@@ -186,36 +202,47 @@ pub(super) fn plan(
     checked: &Checked,
     path: &Path,
     flags: &str,
-    json: bool,
+    readers: &[NewReaders],
+    (json, diff): (bool, bool),
 ) -> String {
     let newest = known.deploys.newest().map(|(id, _)| id);
-    let groups = changes(checked, |_| true);
     if json {
+        // One tree for all hosts would take far more memory than its text.
         let hosts = checked.changes.iter().map(|(host, changes)| {
-            let one = |[mark, resource, what]: [String; 3]| {
-                json!({"mark": mark, "resource": resource, "what": what})
+            let one = |([mark, resource, what], lines): ChangeLine| {
+                let mut json = json!({"mark": mark, "resource": resource, "what": what});
+                if diff {
+                    json["diff"] = json!(lines);
+                }
+                json
             };
             let changes: Vec<Json> =
-                changes.iter().map(|change| one(checked.describe(change))).collect();
-            json!({"host": host.as_str(), "changes": changes})
+                changes.iter().map(|it| one(change_line(checked, host, it, diff))).collect();
+            json!({"host": host.as_str(), "changes": changes}).to_string()
         });
-        let hosts: Vec<Json> = hosts.collect();
-        return document(&json!({"v": 1, "compared_with": newest, "hosts": hosts}));
+        let (newest, hosts) = (json!(newest), hosts.collect::<Vec<_>>().join(","));
+        let readers =
+            (!readers.is_empty()).then(|| format!(r#""new_readers":{},"#, json!(readers)));
+        let readers = readers.unwrap_or_default();
+        return format!(r#"{{"compared_with":{newest},"hosts":[{hosts}],{readers}"v":1}}"#) + "\n";
     }
+    let groups = changes(checked, diff, |_| true);
     let mut text = match newest {
         Some(id) => format!("compared with deploy {id}:\n"),
         None => "changes of the first deploy:\n".to_owned(),
     };
-    text.push_str(&match groups.is_empty() {
+    let is_empty = groups.is_empty() && readers.is_empty();
+    text.push_str(&match is_empty {
         true => "nothing would change\n".to_owned(),
         false => change_lines(&groups),
     });
+    text.extend(readers.iter().map(NewReaders::to_string));
     let own = known.hosts.iter().filter(|(_, host)| !host.follows());
     let own: Vec<&str> = own.map(|(name, _)| name.as_str()).collect();
     if !own.is_empty() {
         text.push_str(&row(&own.join(" "), "not compared: runs its own graph file"));
     }
-    if !groups.is_empty() {
+    if !is_empty {
         let newest = newest.unwrap_or_default();
         let next =
             format!("quorate deploy --after {newest}{flags} {}", word(&path.display().to_string()));

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use crate::agent::deploys::fetch;
 use crate::agent::exchange;
 use crate::cli::site::CommandError;
+use crate::cluster::etcd::flags::Version;
 use crate::cluster::etcd::users::{self, AuthRecord};
-use crate::cluster::records::keys::{self as records, MemberRecord, PerHost};
+use crate::cluster::records::keys::{self as records, HostRecord, MemberRecord, PerHost};
 use crate::deploy::progress::{self, HostState, KnownHost};
 use crate::deploy::{self, Deploys, Directory, RunningDeploy};
 use crate::exchange::convergence::ConvergenceRecord;
@@ -15,7 +16,10 @@ use crate::exchange::records::keys;
 use crate::exchange::site::hosts::{SiteRecords, hosts_prefix};
 use crate::exchange::site::policy;
 use crate::exchange::{Exports, Site};
+use crate::expand::Host;
+use crate::facts::{self, Facts, FactsRecord};
 use crate::ident::HostName;
+use crate::matching::ThisHost;
 use crate::store::{Compare, Entry, Rejection, Snapshot, Store, StoreError};
 
 /// The deploys and the hosts of a cluster at one moment.
@@ -29,6 +33,12 @@ pub(super) struct Known {
     pub(super) exports: Exports,
     /// Hosts that have received all of `exports` report this digest.
     pub(super) digest: String,
+    /// The last facts of each host. An older agent has none.
+    pub(super) facts: BTreeMap<HostName, FactsRecord>,
+    /// The revision at which authentication was enabled.
+    pub(super) auth_since: Option<i64>,
+    /// The members whose etcd is known not to enforce permissions.
+    pub(super) unenforced: Vec<HostName>,
 }
 
 impl Known {
@@ -38,19 +48,33 @@ impl Known {
         let hosts = [keys::convergence_prefix(), PerHost::Host.all(), records::members()];
         // Read the hosts' states first and the deploys last. A host's state may mention a new
         // deploy. This order ensures that the list of deploys includes that new deploy.
-        let prefixes = [&site[..], &hosts, &exchange::export_prefixes(), &[deploy::prefix()]];
+        let last = [facts::prefix(), deploy::prefix()];
+        let prefixes = [&site[..], &hosts, &exchange::export_prefixes(), &last];
         let mut snapshots = store.ranges(&prefixes.concat()).await.map_err(silent)?.into_iter();
         let mut next = || snapshots.next().unwrap_or_default();
-        let site = site_of(site.map(|_| next()));
-        let mut hosts = hosts_of(hosts.map(|_| next()));
+        let (site, auth_since) = site_of(site.map(|_| next()));
+        let hosts = hosts.map(|_| next());
+        let unenforced = unenforced(&hosts);
+        let mut hosts = hosts_of(hosts);
         let roster = exchange::roster_of(exchange::export_prefixes().map(|_| next()));
         let (exports, digest) = (roster.exports(), roster.digest());
+        let record = |it: Entry| Some((facts::host_of(&it.key)?, FactsRecord::decode(&it.value)?));
+        let facts = next().entries.into_iter().filter_map(record).collect();
         let records = next().entries;
         for host in site.hosts.keys() {
             hosts.entry(host.clone()).or_default();
         }
         hosts.retain(|host, _| !site.is_decommissioned(host));
-        Ok(Known { deploys: Deploys::new(&records), records, hosts, site, exports, digest })
+        let deploys = Deploys::new(&records);
+        Ok(Known { deploys, records, hosts, site, exports, digest, facts, auth_since, unenforced })
+    }
+
+    /// Calls `with` for a host as a site sees it in a preview.
+    pub(super) fn preview<T>(&self, name: &HostName, with: impl FnOnce(Host<'_>) -> T) -> T {
+        let me = ThisHost { labels: self.site.labels(name), ..ThisHost::new(name.clone()) };
+        let none = Facts::default();
+        let facts = self.facts.get(name).map_or(&none, |record| &record.facts);
+        with(Host { me: &me, facts, private: None })
     }
 
     /// Returns conditions for a transaction. They fail if a deploy was added or modified after
@@ -83,7 +107,8 @@ pub(super) async fn read_deploys(store: &dyn Store) -> Result<Deploys, CommandEr
     Ok(Deploys::new(&store.range(&deploy::prefix()).await.map_err(silent)?.entries))
 }
 
-fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
+/// Also returns the revision at which authentication was enabled.
+fn site_of([hosts, rules, users]: [Snapshot; 3]) -> (Arc<Site>, Option<i64>) {
     let mut records = SiteRecords::default();
     records.replace(&hosts_prefix(), hosts);
     records.replace(&policy::key(), rules);
@@ -94,7 +119,19 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> Arc<Site> {
     // of a deploy assumes that every host has already rewritten its exports. So pretend that
     // authentication began at revision 0, before all exports were written.
     let proved = record.filter(|record| record.on).map(|_| 0);
-    Arc::new(Site { proved, complete: true, ..records.grants() })
+    let since = users.filter(|_| proved.is_some()).map(|entry| entry.revision);
+    (Arc::new(Site { proved, complete: true, ..records.grants() }), since)
+}
+
+fn unenforced([_, claims, members]: &[Snapshot; 3]) -> Vec<HostName> {
+    let members = members.entries.iter().filter_map(|it| records::read::<MemberRecord>(&it.value));
+    let members: BTreeSet<String> = members.map(|member| member.host).collect();
+    let host = |claim: &Entry| {
+        let name = PerHost::Host.host(&claim.key).filter(|name| members.contains(name))?;
+        let version = Version::parse(&records::read::<HostRecord>(&claim.value)?.etcd?)?;
+        HostName::parse(&name).ok().filter(|_| !version.enforces_permissions())
+    };
+    claims.entries.iter().filter_map(host).collect()
 }
 
 /// Returns every host that has reported its state, is online, or is an etcd member.

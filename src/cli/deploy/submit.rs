@@ -8,6 +8,7 @@ use serde_json::{Value as Json, json};
 
 use super::check::{Change, Checked, Depth, check};
 use super::connection::Connected;
+use super::secrets::Secrets;
 use super::site::{Known, read_deploys};
 use super::source::Source;
 use super::wait::wait;
@@ -37,11 +38,21 @@ pub(super) async fn run(
     let folder = path.to_owned();
     let git = tokio::task::spawn_blocking(move || source::checkout(&folder));
     let known = Known::read(&*connected.store).await?;
-    let source = read_source(path, &submit.on, submit.allow_incomplete, &known)?;
+    let mut source = read_source(path, &submit.on, submit.allow_incomplete, &known)?;
     some_host_follows(&known, connected)?;
-    let (on, steps) = (chosen(&submit.on, &known)?, std::mem::take(&mut submit.steps));
+    let (on, steps) = (chosen(&submit.on, &source, &known)?, std::mem::take(&mut submit.steps));
+    let secrets = Secrets::of(&source, &known, &*connected.store).await?;
+    let (identity, accepted) = (submit.age_identity.as_deref(), &submit.accept_new_key);
+    secrets.new_readers().iter().for_each(tell);
+    let sealed = secrets.seal(&source.directory, identity, accepted).await;
+    let unsealed = sealed.map(|directory| source.directory = directory).err();
     let git = git.await.ok().flatten();
     let new = NewDeploy { source, on, submit, git, output, connected };
+    if let Some(error) = unsealed {
+        // Report the mistakes in the site first. They need no key.
+        new.check(&known, Depth::Mistakes).await?;
+        return Err(error);
+    }
     if let Submission::Nothing(_) = new.submission(&known)? {
         return Ok(new.apply(known).await?.answer(output));
     }

@@ -10,7 +10,8 @@ use super::{Listing, counted, request_listing};
 use crate::agent::requests::socket::Topic;
 use crate::agent::status::Status;
 use crate::cli::agents::Which;
-use crate::cli::check::{self, Checked};
+use crate::cli::check;
+use crate::cli::inventory::Listed;
 use crate::cli::site::{CommandError, ask, document};
 use crate::exchange::Policy;
 use crate::exchange::publish::plan;
@@ -33,11 +34,8 @@ struct Difference {
 }
 
 pub(super) fn run(which: &Which, file: &Path, json: bool) -> Result<String, CommandError> {
-    let Checked { text, program, findings } = check::load(file).map_err(CommandError::failed)?;
-    if check::print(&file.display().to_string(), &text, &findings) > 0 {
-        return Err(CommandError::already_printed());
-    }
-    let program = program.ok_or_else(CommandError::already_printed)?;
+    let (program, _) = check::program(file, || Listed::named(which, None))
+        .map_err(|why| why.map_or_else(CommandError::already_printed, CommandError::failed))?;
     let status = which.answer(Topic::Status).map_err(CommandError::failed)?;
     let host = Status::parse(&status).unwrap_or_default().host;
     if host.is_empty() {

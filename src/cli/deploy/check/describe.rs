@@ -1,17 +1,27 @@
 //! Describes the change of a resource in a few words.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use similar::TextDiff;
 
 use super::Checked;
 use super::parts::PLACE;
 use crate::cli::deploy::source::shown_path;
 use crate::deploy::preview::{Difference, ResourceChange};
-use crate::ident::{ResourceId, shown};
+use crate::expand::without_stamps;
+use crate::ident::{HostName, ResourceId, shown, shown_up_to};
 use crate::spec::Value;
 
 /// The maximum number of changed files that a plan lists for one directory. Removed files come
 /// first.
 const NAMED_FILES: usize = 5;
+/// The maximum length of a line in a diff, in characters.
+const LINE_MAX: usize = 500;
+
+/// After this time, a diff gives up on being short.
+const DIFF_TIME: Duration = Duration::from_secs(1);
+
 const PURGES: &str = "deletes all unmanaged files in this directory";
 
 impl Checked {
@@ -45,13 +55,71 @@ impl Checked {
         [mark.to_owned(), id(&change.id), what]
     }
 
-    fn difference(&self, old: Option<&Value>, new: Option<&Value>) -> String {
-        let text = |value: Option<&Value>| match value {
-            Some(Value::Str(text)) => Some(match self.inputs.get(text) {
+    /// The changed lines of a resource, with two lines around them. Each line starts with `+`, `-`
+    /// or a space.
+    pub(in crate::cli::deploy) fn diff(
+        &self,
+        host: &HostName,
+        change: &ResourceChange,
+    ) -> Vec<String> {
+        let sides: Vec<[Option<&Value>; 2]> = match &change.what {
+            Difference::Changed(fields) => {
+                fields.iter().map(|(_, old, new)| [old.as_ref(), new.as_ref()]).collect()
+            }
+            Difference::Added { .. } => {
+                let added = self.added.get(host).map_or(&[][..], Vec::as_slice);
+                let at = added.binary_search_by(|(id, _)| id.cmp(&change.id));
+                let fields = at.into_iter().flat_map(|at| added[at].1.iter());
+                let is_text = |(name, value): &(&str, &Value)| {
+                    *name == "content"
+                        || matches!(value, Value::Str(path) if self.inputs.contains_key(path))
+                };
+                fields.filter(is_text).map(|(_, value)| [None, Some(value)]).collect()
+            }
+            _ => Vec::new(),
+        };
+        let mut lines = Vec::new();
+        for sides in sides {
+            let is_directory = |it: &Value| matches!(it, Value::Str(path) if path.starts_with(PLACE) && path.ends_with('/'));
+            if sides.into_iter().flatten().any(is_directory) {
+                continue;
+            }
+            let [old, new] =
+                sides.map(|value| value.map(|it| self.lines_of(it)).unwrap_or_default());
+            if old.contains('\0') || new.contains('\0') {
+                continue;
+            }
+            let diff = TextDiff::configure().timeout(DIFF_TIME).diff_lines(&old, &new);
+            for (number, group) in diff.grouped_ops(2).iter().enumerate() {
+                lines.extend((number > 0).then(|| "  …".to_owned()));
+                lines.extend(group.iter().flat_map(|op| diff.iter_changes(op)).map(|line| {
+                    let text = line.value().trim_end_matches(['\r', '\n']).replace('\t', "    ");
+                    format!("{} {}", line.tag(), shown_up_to(&text, LINE_MAX))
+                }));
+            }
+        }
+        lines
+    }
+
+    /// A value as lines. The path of a deployed file stands for the file's content.
+    fn lines_of(&self, value: &Value) -> String {
+        match value {
+            Value::Str(text) => match self.inputs.get(text) {
                 Some(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-                None => text.clone(),
-            }),
-            _ => None,
+                None => without_stamps(text).into_owned(),
+            },
+            Value::Bool(value) => value.to_string(),
+            Value::Int(number) => number.to_string(),
+            Value::List(items) => items.iter().map(|item| self.lines_of(item) + "\n").collect(),
+            Value::Map(map) => {
+                map.iter().map(|(key, it)| format!("{key}: {}\n", self.lines_of(it))).collect()
+            }
+        }
+    }
+
+    fn difference(&self, old: Option<&Value>, new: Option<&Value>) -> String {
+        let text = |value: Option<&Value>| {
+            value.filter(|it| matches!(it, Value::Str(_))).map(|it| self.lines_of(it))
         };
         let is_file = |value: Option<&Value>| match value {
             Some(Value::Str(path)) => path.starts_with(PLACE),
@@ -74,7 +142,7 @@ impl Checked {
                     n => format!("{n} lines differ"),
                 }
             }
-            (.., Some(old), Some(new)) if old.len() + new.len() < 60 => {
+            (.., Some(old), Some(new)) if old.len() + new.len() < 60 && old != new => {
                 format!("{} -> {}", shown(&old), shown(&new))
             }
             _ => "differs".to_owned(),

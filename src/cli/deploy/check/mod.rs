@@ -5,39 +5,26 @@ mod describe;
 mod parts;
 mod warnings;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::io::IsTerminal as _;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
-
-use self::parts::{Part, Parts};
+use self::parts::Parts;
 pub(super) use self::warnings::host_named;
 use super::show;
 use super::site::{Known, read_directory};
 use super::source::Source;
+use crate::cli::findings::{Findings, Mistake};
 use crate::cli::site::CommandError;
 use crate::deploy::preview::{self, HostPreview, Inputs, Programs, ResourceChange, Scene};
 use crate::deploy::progress::grouped;
 use crate::deploy::{Changes, Deploys};
-use crate::diag::{self, Diagnostic};
-use crate::ident::{HostName, shown_up_to};
+use crate::diag::Diagnostic;
+use crate::ident::{HostName, ResourceId, shown_up_to};
 use crate::matching::ThisHost;
+use crate::spec::Fields;
 use crate::store::Store;
 
 /// The maximum length of a problem with an export, in characters. It can quote another host.
 const PROBLEM_MAX: usize = 400;
-
-/// A mistake that prevents a deploy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Mistake {
-    hosts: Vec<String>,
-    file: String,
-    line: usize,
-    column: usize,
-    message: String,
-    help: Option<String>,
-}
 
 /// The result of a check.
 #[derive(Default)]
@@ -51,6 +38,8 @@ pub(super) struct Checked {
     pub(super) warnings: String,
     /// Filled for [`Depth::Changes`].
     pub(super) changes: BTreeMap<HostName, Vec<ResourceChange>>,
+    /// The fields of the resources that each host begins to manage. Filled for [`Depth::Changes`].
+    added: BTreeMap<HostName, Vec<(ResourceId, Fields)>>,
     /// What each host tries by taking the deploy. Filled for [`Depth::Steps`].
     pub(super) tries: BTreeMap<HostName, Changes>,
     /// The deploys whose files are damaged.
@@ -99,19 +88,23 @@ pub(super) async fn check(
     let hosts: Vec<HostName> = follows.map(|(host, _)| host.clone()).collect();
     let switches = hosts.iter().map(|host| (host, switch(known, &change, host)));
     let switches: BTreeMap<&HostName, Switch> = switches.collect();
-    let new = change.new.map(|(id, source)| (id, Parts::of(source.directory.clone(), &hosts)));
-    let mut deploys: BTreeMap<u64, Parts> = new.into_iter().collect();
     let needed = |(host, switch): (&&HostName, &Switch)| {
         let gets_none = change.new.is_some_and(|(_, new)| new.directory.graph_file(host).is_none());
         [switch.before.filter(|_| gets_none || change.depth != Depth::Mistakes), switch.after]
     };
+    let parts = |id: u64, directory| {
+        let users = switches.iter().filter(|switch| needed(*switch).contains(&Some(id)));
+        (id, Parts::of(directory, &hosts, &users.map(|(host, _)| *host).collect::<Vec<_>>(), known))
+    };
+    let new = change.new.map(|(id, source)| parts(id, source.directory.clone()));
+    let mut deploys: BTreeMap<u64, Parts> = new.into_iter().collect();
     let (mut unreadable, mut damaged) = (String::new(), BTreeSet::new());
     for id in switches.iter().flat_map(needed).flatten().collect::<BTreeSet<u64>>() {
         if deploys.contains_key(&id) {
             continue;
         }
         match read_directory(store, &known.deploys, id).await? {
-            Ok(directory) => drop(deploys.insert(id, Parts::of(directory, &hosts))),
+            Ok(directory) => deploys.extend([parts(id, directory)]),
             Err(why) => {
                 unreadable += &format!("warning: cannot compare with deploy {id}: {why}\n");
                 damaged.insert(id);
@@ -148,7 +141,7 @@ fn compare(
     let program = |id, host| part(id, host).and_then(|it| it.program.clone()).unwrap_or_default();
     let (site, exports) = (known.site.clone(), known.exports.clone());
     let inputs = deploys.values().flat_map(|parts| parts.inputs.clone()).collect();
-    let mut scene = Scene { site, exports, inputs, hosts: BTreeMap::new() };
+    let mut scene = Scene { site, exports, inputs, ..Scene::default() };
     let (mut checked, mut found) = (Checked::default(), Findings::default());
     let mut emptied = Vec::new();
     for (&host, &Switch { before, after, is_target }) in switches {
@@ -167,7 +160,8 @@ fn compare(
         let me = ThisHost { labels: known.site.labels(host), ..ThisHost::new(host.clone()) };
         match parts.of_host(host) {
             Some(part) => {
-                found.add(host, part, part.findings.iter().chain(&parts.review(part, &me)))
+                let reviewed = parts.review(part, &me);
+                found.add(Some(host), &part.sources, part.findings.iter().chain(&reviewed));
             }
             None => emptied.extend(part(before, host).map(|_| host.clone())),
         }
@@ -180,8 +174,9 @@ fn compare(
     for (host, result) in results {
         let Switch { after, is_target, .. } = switches[&host];
         match (result, deploys.get(&after.unwrap_or_default()).and_then(|it| it.of_host(&host))) {
-            (Ok(HostPreview { changes, problems: texts }), _) => {
+            (Ok(HostPreview { changes, problems: texts, added }), _) => {
                 problems.extend(texts.into_iter().map(|text| (host.to_string(), text)));
+                checked.added.insert(host.clone(), added);
                 checked.changes.insert(host, changes);
             }
             // Another host's errors count only if the new exports cause them.
@@ -191,12 +186,14 @@ fn compare(
                 let is_known = |one: &&Diagnostic| {
                     part.findings.iter().any(|other| other.is_error() && other.span == one.span)
                 };
-                found.add(&host, part, mistakes.iter().filter(|one| !is_known(one)));
+                found.add(Some(&host), &part.sources, mistakes.iter().filter(|one| !is_known(one)));
             }
             (Err(_), None) => {}
         }
     }
     if matches!(change.depth, Depth::Steps { .. }) {
+        let new = change.new.and_then(|(id, _)| deploys.get(&id));
+        scene.signatures = new.map(|parts| parts.signatures(known)).unwrap_or_default();
         checked.tries = preview::own_changes(&scene);
     }
     (checked.mistakes, checked.report) = found.report(Diagnostic::is_error);
@@ -233,51 +230,4 @@ fn fails_today(
         results.filter_map(|(host, result)| result.is_err().then_some(host)).collect()
     });
     failing.contains(host)
-}
-
-/// The errors and warnings found so far. Each one is listed once, with all hosts that it affects.
-#[derive(Default)]
-struct Findings {
-    all: Vec<(Mistake, Diagnostic, Arc<str>)>,
-    /// Maps the file, line, column and message of each mistake to its index in `all`.
-    places: HashMap<(String, usize, usize, String), usize>,
-}
-
-impl Findings {
-    fn add<'a>(
-        &mut self,
-        host: &HostName,
-        part: &Part,
-        found: impl Iterator<Item = &'a Diagnostic>,
-    ) {
-        for one in found {
-            let (line, column, name) = (one.span.line, one.span.column, host.to_string());
-            let key = (part.name.clone(), line, column, one.message.clone());
-            if let Some((known, ..)) = self.places.get(&key).and_then(|at| self.all.get_mut(*at)) {
-                if known.hosts.last() != Some(&name) {
-                    known.hosts.push(name);
-                }
-                continue;
-            }
-            self.places.insert(key, self.all.len());
-            let (file, message, help) = (part.name.clone(), one.message.clone(), one.help.clone());
-            let mistake = Mistake { hosts: vec![name], file, line, column, message, help };
-            self.all.push((mistake, one.clone(), Arc::clone(&part.text)));
-        }
-    }
-
-    /// Returns the chosen findings, and a report to print on a terminal. Adjacent findings share
-    /// one section of the report if they are in the same file and affect the same hosts.
-    fn report(&self, is_chosen: impl Fn(&Diagnostic) -> bool) -> (Vec<Mistake>, String) {
-        let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-        let mut report = String::new();
-        let all: Vec<_> = self.all.iter().filter(|(_, one, _)| is_chosen(one)).collect();
-        for some in all.chunk_by(|(a, ..), (b, ..)| (&a.file, &a.hosts) == (&b.file, &b.hosts)) {
-            let Some((first, _, text)) = some.first() else { continue };
-            let found: Vec<Diagnostic> = some.iter().map(|(_, one, _)| one.clone()).collect();
-            report.push_str(&diag::render(&first.file, text, &found, colour));
-            report.push_str(&format!("  for {}\n", first.hosts.join(", ")));
-        }
-        (all.into_iter().map(|(mistake, ..)| mistake.clone()).collect(), report)
-    }
 }

@@ -6,12 +6,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::agent::graph_file::read;
 use crate::cli::check::{diagnostics, template_of};
+use crate::cli::deploy::site::Known;
 use crate::cli::deploy::source::shown_path;
-use crate::deploy::Directory;
 use crate::deploy::preview::Inputs;
-use crate::diag::{Diagnostic, Span};
+use crate::deploy::{DeployedFiles, Directory, Input};
+use crate::diag::{Diagnostic, Sources, Span};
+use crate::expand::{Expansion, Files as _, Memo, Roles, Source, is_site};
+use crate::facts::LANGUAGE;
 use crate::graph::{Program, ResourceSpec};
-use crate::ident::HostName;
+use crate::ident::{HostName, ResourceId};
 use crate::kind::file::template;
 use crate::matching::{Finding, Scope, Template, ThisHost, Vars};
 use crate::spec::Value;
@@ -21,10 +24,10 @@ use crate::yaml;
 /// real host keeps the files in its state directory.
 pub(super) const PLACE: &str = "/deployed";
 
-/// One parsed graph file of a deploy. Several hosts can use the same file.
+/// One graph file of a deploy, parsed for all hosts or expanded for one.
 pub(super) struct Part {
     pub(super) name: String,
-    pub(super) text: Arc<str>,
+    pub(super) sources: Arc<Sources>,
     /// The parsed file. It is kept even if input files are missing, so that one check finds all
     /// mistakes.
     pub(super) program: Option<Arc<Program>>,
@@ -34,55 +37,127 @@ pub(super) struct Part {
 /// The graph files of a directory, and the input files that they refer to.
 pub(super) struct Parts {
     pub(super) directory: Directory,
+    /// The graph files by name. A site has no program here.
     pub(super) files: BTreeMap<String, Part>,
+    /// The expansion for each host whose graph file is a site.
+    pub(super) expanded: BTreeMap<HostName, Part>,
+    pub(super) sites: BTreeMap<String, Source>,
     pub(super) inputs: Inputs,
     /// For each key of `inputs`, the paths in the directory. Equal files can share a key.
-    pub(super) origins: BTreeMap<String, BTreeSet<String>>,
+    pub(super) origins: Origins,
+}
+
+type Origins = BTreeMap<String, BTreeSet<String>>;
+
+impl Part {
+    /// The text of the graph file.
+    pub(super) fn text(&self) -> &str {
+        self.sources.locate(Span::default()).1
+    }
+}
+
+/// Expands a site for a host. Without facts, the result would be a guess.
+fn expand(source: &Source, memo: &mut Memo, host: &HostName, known: &Known) -> Expansion {
+    let first_line = Span { start: 0, end: 0, line: 1, column: 1 };
+    let found = match (known.facts.get(host), &known.hosts[host].record) {
+        (Some(record), _) if record.language >= LANGUAGE => {
+            return known.preview(host, |host| source.for_host(host, memo));
+        }
+        (None, None) => {
+            let message = "this host has not reported its facts, so the site is not checked for it";
+            Diagnostic::warning(first_line, message)
+        }
+        _ => Diagnostic::error(first_line, "the agent on this host does not know language 2")
+            .with_help("upgrade it and the voters, or select other hosts with --on"),
+    };
+    Expansion { findings: vec![found], ..Expansion::default() }
 }
 
 impl Parts {
-    /// Reads the graph files of these hosts.
-    pub(super) fn of(directory: Directory, hosts: &[HostName]) -> Self {
-        let found = Mutex::new((Inputs::new(), BTreeMap::<String, BTreeSet<String>>::new()));
-        let path_of = |relative: &str| {
-            let input = directory.input(relative);
-            let input =
-                input.ok_or_else(|| format!("{relative} is not in the directory to deploy"))?;
+    /// Reads the graph files of all `hosts`. A site is expanded only for the `users` among them.
+    pub(super) fn of(
+        directory: Directory,
+        hosts: &[HostName],
+        users: &[&HostName],
+        known: &Known,
+    ) -> Self {
+        let found = Arc::new(Mutex::new((Inputs::new(), Origins::new())));
+        let placed = found.clone();
+        let place = move |input: &Input<'_>, relative: &str| {
             let place = format!("{PLACE}/{}/{}", input.address, input.name);
-            let (inputs, origins) = &mut *found.lock().unwrap_or_else(PoisonError::into_inner);
+            let (inputs, origins) = &mut *placed.lock().unwrap_or_else(PoisonError::into_inner);
             for (below, bytes, _) in &input.files {
                 let path = joined(&place, below);
                 inputs.entry(path.clone()).or_insert_with(|| bytes.to_vec());
                 origins.entry(path).or_default().insert(joined(relative, below));
             }
-            Ok(if relative.ends_with('/') { place + "/" } else { place })
+            Ok(place)
         };
-        let mut files = BTreeMap::new();
-        for name in hosts.iter().filter_map(|host| directory.graph_file(host)) {
-            if files.contains_key(name) {
-                continue;
-            }
+        let deployed = Arc::new(DeployedFiles::new(directory.clone(), Box::new(place)));
+        let (mut files, mut sites) = (BTreeMap::new(), BTreeMap::new());
+        let names: BTreeSet<&str> =
+            hosts.iter().filter_map(|host| directory.graph_file(host)).collect();
+        for name in names {
             let bytes = directory.read(name).unwrap_or_default().to_vec();
-            let (text, (program, findings)) = match read::text(Path::new(name), bytes) {
+            let (sources, program, findings) = match read::text(Path::new(name), bytes) {
+                Ok(text) if is_site(&text) => {
+                    let reading = Source::read(name, text, deployed.clone(), Roles::Used);
+                    sites.extend(reading.source.map(|source| (name.to_owned(), source)));
+                    (reading.sources, None, reading.findings)
+                }
                 Ok(text) => {
-                    let parsed = read::locate(yaml::parse(&text), &path_of);
-                    (text, parsed)
+                    let (program, found) =
+                        read::locate(yaml::parse(&text), &|it| deployed.locate(it));
+                    (Arc::new(Sources::of(name, text)), program.map(Arc::new), found)
                 }
                 // The error needs no position (`Span`), because its message contains the line
                 // number.
-                Err(why) => (String::new(), (None, vec![Diagnostic::error(Span::default(), why)])),
+                Err(why) => {
+                    let found = vec![Diagnostic::error(Span::default(), why)];
+                    (Arc::new(Sources::of(name, String::new())), None, found)
+                }
             };
-            let (text, program) = (text.into(), program.map(Arc::new));
-            let part = Part { name: name.to_owned(), text, program, findings };
-            files.insert(name.to_owned(), part);
+            files.insert(
+                name.to_owned(),
+                Part { name: name.to_owned(), sources, program, findings },
+            );
         }
-        let (inputs, origins) = found.into_inner().unwrap_or_else(PoisonError::into_inner);
-        Parts { directory, files, inputs, origins }
+        let mut expanded = BTreeMap::new();
+        for (name, source) in &sites {
+            let mut memo = Memo::default();
+            for &host in users.iter().filter(|host| directory.graph_file(host) == Some(name)) {
+                let Expansion { program, findings, .. } = expand(source, &mut memo, host, known);
+                let (name, sources) = (name.clone(), source.sources().clone());
+                let findings = [&files[&name].findings[..], &findings].concat();
+                expanded.insert(host.clone(), Part { name, sources, program, findings });
+            }
+        }
+        let (inputs, origins) =
+            std::mem::take(&mut *found.lock().unwrap_or_else(PoisonError::into_inner));
+        Parts { directory, files, expanded, sites, inputs, origins }
     }
 
     /// The graph file of this host.
     pub(super) fn of_host(&self, host: &HostName) -> Option<&Part> {
-        self.files.get(self.directory.graph_file(host)?)
+        self.expanded.get(host).or_else(|| self.files.get(self.directory.graph_file(host)?))
+    }
+
+    /// For each host with a site, what identifies the change of each resource.
+    pub(super) fn signatures(
+        &self,
+        known: &Known,
+    ) -> BTreeMap<HostName, BTreeMap<ResourceId, u64>> {
+        let mut all = BTreeMap::new();
+        for (name, source) in &self.sites {
+            let mut memo = Memo::default();
+            for (host, _) in self.expanded.iter().filter(|(_, part)| part.name == *name) {
+                all.insert(
+                    host.clone(),
+                    known.preview(host, |it| source.signatures(it, &mut memo)),
+                );
+            }
+        }
+        all
     }
 
     /// Finds the mistakes in the input files that a host uses.

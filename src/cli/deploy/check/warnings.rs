@@ -7,6 +7,7 @@ use super::parts::{Part, Parts, paths_in};
 use crate::cli::deploy::site::Known;
 use crate::cli::deploy::source::{paths, shown_path};
 use crate::deploy::SITE_FILE;
+use crate::deploy::sealed::SEALED_FILE;
 use crate::graph::ResourceSpec;
 use crate::ident::{HostName, counted, shown};
 use crate::matching::ThisHost;
@@ -17,7 +18,9 @@ use crate::spec::Value;
 pub(super) fn of(parts: &Parts, private: &BTreeSet<String>, known: &Known) -> String {
     let graphs = parts.files.values();
     let graphs = graphs.flat_map(|part| [unused_entries(part, known), exposed_secret(part)]);
-    let used: BTreeSet<&str> = parts.origins.values().flatten().map(String::as_str).collect();
+    let read = parts.sites.values().flat_map(|site| site.paths());
+    let used = parts.origins.values().flatten().chain(read).map(String::as_str);
+    let used: BTreeSet<&str> = used.chain([SEALED_FILE]).collect();
     let is_unused = |path: &&str| !used.contains(path) && !parts.files.contains_key(*path);
     let unused: Vec<&str> = parts.directory.paths().filter(is_unused).collect();
     let files = [opened_files(parts, private), stored_secrets(parts, &unused, private)];
@@ -55,7 +58,7 @@ fn exposed_secret(part: &Part) -> Option<String> {
         resources.find(|one| one.export.as_ref().is_some_and(|it| !it.terms.seal.is_empty()))?;
     Some(format!(
         "warning: {}:{}: `seal` does not protect {} here, because every host can read every file \
-         of a deploy; export secrets from a host that runs its own graph file\n",
+         of a deploy; use `language: 2` with `secrets` or an `output`\n",
         shown(&part.name),
         first.place(None).line,
         shown(&first.id.to_string())
@@ -64,7 +67,11 @@ fn exposed_secret(part: &Part) -> Option<String> {
 
 /// Warns about private files whose content every user of a host could read.
 fn opened_files(parts: &Parts, private: &BTreeSet<String>) -> Option<String> {
-    let programs = parts.files.values().filter_map(|part| part.program.as_ref());
+    let programs = parts
+        .files
+        .values()
+        .chain(parts.expanded.values())
+        .filter_map(|part| part.program.as_ref());
     let resources = programs.flat_map(|program| &program.resources).filter(|_| !private.is_empty());
     let closed = resources.clone().filter(|one| is_closed(one));
     let closed: BTreeSet<&Path> = closed.map(path_of).collect();
@@ -130,7 +137,12 @@ fn unused_graph(parts: &Parts, path: &str, known: &Known) -> Option<String> {
         _ => (host.is_some() || is_yaml) && text.lines().any(is_start),
     };
     // Hosts that join later use `site.yaml`. And the target of a link is used under another name.
-    let is_used = path == SITE_FILE || parts.files.values().any(|part| *part.text == *text);
+    let is_used = path == SITE_FILE || parts.files.values().any(|part| part.text() == text);
+    if let Some(role) = path.strip_prefix("roles/").and_then(|it| it.strip_suffix("/role.yaml"))
+        && !parts.sites.is_empty()
+    {
+        return Some(format!("warning: nothing uses the role {}\n", shown(role)));
+    }
     let next = match host {
         Some(host) if !known.hosts[host].follows() => format!("{host} runs its own graph file"),
         Some(host) => format!("{host} looks for {host}.yaml at the top of the directory"),

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
+use std::sync::Arc;
 
 use self::git::Tracked;
 pub(super) use self::git::{checkout, lacks};
@@ -16,7 +17,10 @@ use self::walk::{Entry, Listing};
 use super::{NOTHING_DEPLOYED, failed};
 use crate::cli::site::CommandError;
 use crate::deploy::contents::{Gap, Unwanted};
-use crate::deploy::{BYTES_MAX, Directory, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits};
+use crate::deploy::{
+    BYTES_MAX, DeployedFiles, Directory, Input, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits,
+};
+use crate::expand::{self, Roles};
 use crate::ident::{HostName, counted, shown_up_to};
 
 /// How many paths one message names. Nobody reads more.
@@ -27,6 +31,20 @@ pub(super) struct Source {
     pub(super) directory: Directory,
     /// The files that other users cannot read on this machine.
     pub(super) private: BTreeSet<String>,
+}
+
+impl Source {
+    /// The graph files that are sites without errors, by name. Their input files are not checked.
+    pub(super) fn sites(&self) -> BTreeMap<&str, expand::Source> {
+        let place =
+            Box::new(|_: &Input<'_>, path: &str| Ok(format!("/{}", path.trim_end_matches('/'))));
+        let files = Arc::new(DeployedFiles::new(self.directory.clone(), place));
+        let graphs = self.directory.paths().filter(|it| !it.contains('/') && it.ends_with(".yaml"));
+        let read = |(name, text)| {
+            Some((name, expand::Source::read(name, text, files.clone(), Roles::Used).source?))
+        };
+        graphs.filter_map(|name| self.directory.site(name)).filter_map(read).collect()
+    }
 }
 
 /// Rejects a mistyped path. Unlike [`read`], this needs no answer from the cluster.

@@ -6,13 +6,15 @@ use std::fs::{self, DirEntry};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::git::{self, Tracked};
 use super::ignores::Ignores;
+use crate::agent::graph_file::directory::{AskedPaths, SiteDirectory};
 use crate::agent::graph_file::read;
 use crate::deploy::contents::{Decision, Gap, Unwanted, Uses, is_repository};
 use crate::deploy::{BYTES_MAX, FILES_MAX, PATH_BYTES_MAX, SITE_FILE};
+use crate::expand::{self, Files, Roles, is_site};
 use crate::ident::{HostName, shown_up_to};
 use crate::yaml;
 
@@ -88,8 +90,12 @@ impl Listing {
             graphs.chain([SITE_FILE.to_owned()]).filter(is_skipped).for_each(|it| drop(add(&it)));
             for (name, place) in self.graph_files() {
                 drop(add(&name));
-                if let Ok(text) = read::read(&place) {
-                    read::locate(yaml::parse(&text), &add);
+                match read::read(&place) {
+                    Ok(text) if is_site(&text) => {
+                        paths_of_site(&place, text).iter().for_each(|path| drop(add(path)));
+                    }
+                    Ok(text) => drop(read::locate(yaml::parse(&text), &add)),
+                    Err(_) => {}
                 }
             }
             uses.into_inner().unwrap_or_else(PoisonError::into_inner)
@@ -259,6 +265,41 @@ impl Listing {
         let mut folders = folder.match_indices('/').map(|(at, _)| &folder[..=at]);
         self.left_out.contains_key(path) || folders.any(|above| self.left_out.contains_key(above))
     }
+}
+
+/// Notes which paths a site names. Only a path without a template is known before the expansion.
+struct NamedPaths {
+    files: SiteDirectory,
+    named: Mutex<Vec<String>>,
+}
+
+impl NamedPaths {
+    fn note(&self, path: &str) {
+        self.named.lock().unwrap_or_else(PoisonError::into_inner).push(path.to_owned());
+    }
+}
+
+impl Files for NamedPaths {
+    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
+        self.note(path);
+        self.files.read(path)
+    }
+
+    fn roles(&self) -> Vec<String> {
+        self.files.roles()
+    }
+
+    fn locate(&self, path: &str) -> Result<String, String> {
+        self.note(path);
+        Ok(format!("/{path}"))
+    }
+}
+
+fn paths_of_site(graph_file: &Path, text: String) -> Vec<String> {
+    let files = SiteDirectory::new(graph_file, AskedPaths::default());
+    let paths = Arc::new(NamedPaths { files, named: Mutex::default() });
+    drop(expand::Source::read(SITE_FILE, text, paths.clone(), Roles::Used));
+    std::mem::take(&mut paths.named.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
 /// Adds a path that a field names. If the way to it has a link to a directory, the real path counts

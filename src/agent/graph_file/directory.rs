@@ -1,0 +1,69 @@
+//! Gives a site (`language: 2`) the files of its directory on this machine.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::read;
+use crate::expand::{Files, Reading, Roles, Source};
+
+/// The paths that a site has asked for, including missing ones. A change of any of them can change
+/// the site.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AskedPaths(Arc<Mutex<BTreeSet<PathBuf>>>);
+
+impl AskedPaths {
+    fn add(&self, path: &str) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(path.into());
+    }
+
+    /// Returns the paths since the last call.
+    pub(crate) fn take(&self) -> BTreeSet<PathBuf> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// The directory that contains a graph file.
+pub(crate) struct SiteDirectory {
+    graph_file: PathBuf,
+    asked: AskedPaths,
+}
+
+impl SiteDirectory {
+    pub(crate) fn new(graph_file: &Path, asked: AskedPaths) -> Self {
+        SiteDirectory { graph_file: graph_file.to_owned(), asked }
+    }
+}
+
+/// Compiles the site whose graph file at `path` has this text.
+pub(crate) fn read_site(path: &Path, text: String, roles: Roles, asked: AskedPaths) -> Reading {
+    let name = path.file_name().unwrap_or(path.as_os_str()).to_string_lossy();
+    Source::read(&name, text, Arc::new(SiteDirectory::new(path, asked)), roles)
+}
+
+impl Files for SiteDirectory {
+    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
+        self.asked.add(&read::beside(&self.graph_file, path)?);
+        read::read_file(Path::new(&self.shown(path)))
+    }
+
+    fn roles(&self) -> Vec<String> {
+        let entries = std::fs::read_dir(self.graph_file.with_file_name("roles"));
+        let folders = entries.into_iter().flatten().flatten().filter(|it| it.path().is_dir());
+        let names: BTreeSet<String> = folders.flat_map(|it| it.file_name().into_string()).collect();
+        names.into_iter().collect()
+    }
+
+    fn locate(&self, path: &str) -> Result<String, String> {
+        let place = read::beside(&self.graph_file, path)?;
+        if !Path::new(&place).exists() {
+            self.asked.add(&place);
+            return Err(format!("{} does not exist", self.shown(path)));
+        }
+        Ok(place)
+    }
+
+    fn shown(&self, path: &str) -> String {
+        self.graph_file.with_file_name(path).display().to_string()
+    }
+}

@@ -1,0 +1,199 @@
+//! A site (`language: 2`) in a running agent. The agent expands it again whenever a label, a fact
+//! or an output changes.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::IsTerminal as _;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use super::read::{FileRefused, ParsedFile, duplicate_name};
+use super::{age, warn_each};
+use crate::deploy::sealed::Sealed;
+use crate::diag::{Diagnostic, Sources, Span};
+use crate::expand::{Expansion, Host, Memo, OUTPUT, Private, Reading, Source};
+use crate::facts::Facts;
+use crate::graph::Program;
+use crate::ident::ResourceId;
+use crate::matching::ThisHost;
+use crate::spec::CollectRule;
+
+/// A compiled site, and the result of its last expansion. Clones share the site.
+#[derive(Clone)]
+pub(crate) struct LoadedSite {
+    pub(super) source: Arc<Source>,
+    secrets: Secrets,
+    /// The rules from `--collect`.
+    pub(super) rules: Vec<CollectRule>,
+    memo: Arc<Mutex<Memo>>,
+    /// The last expansion that had a program.
+    last: Option<Expansion>,
+    /// Why the newest expansion had no program.
+    error: Option<String>,
+}
+
+#[derive(Clone)]
+pub(crate) enum Secrets {
+    /// The secrets of a deploy.
+    Sealed(Arc<Sealed>),
+    /// The text of each age file, or why the host cannot decrypt it.
+    Decrypted(Arc<BTreeMap<String, Result<String, String>>>),
+}
+
+impl fmt::Debug for LoadedSite {
+    /// Omits the secrets.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.source.fmt(f)
+    }
+}
+
+impl Secrets {
+    /// Decrypts all age files of a site. A failure matters only where the secret is read.
+    pub(super) fn decrypt(source: &Source, identity: Option<&Path>) -> Self {
+        let mut all = BTreeMap::new();
+        for secret in source.secrets() {
+            all.entry(secret.path.clone()).or_insert_with(|| match identity {
+                Some(identity) => age::decrypt(&secret.encrypted, identity),
+                None => Err("start the agent with `--age-identity FILE`".to_owned()),
+            });
+        }
+        Secrets::Decrypted(Arc::new(all))
+    }
+}
+
+/// The first error with its place, and the number of further ones.
+fn summary(sources: &Sources, findings: &[Diagnostic]) -> String {
+    let mut errors = findings.iter().filter(|found| found.is_error());
+    let first = errors.next().map_or_else(String::new, |first| match first.span.line {
+        0 => first.message.clone(),
+        _ => format!("{}:{}: {}", sources.place(first.span), first.span.column, first.message),
+    });
+    match errors.count() {
+        0 => first,
+        more => format!("{first} (first of {} errors)", more + 1),
+    }
+}
+
+/// Accepts a site without errors. Also returns the formatted warnings.
+pub(crate) fn accept(reading: Reading) -> Result<(Source, String), FileRefused> {
+    let Reading { source, findings, sources } = reading;
+    let report = match std::io::stderr().is_terminal() {
+        true => sources.render(&findings, std::env::var_os("NO_COLOR").is_none()),
+        false => sources.render_for_log(&findings),
+    };
+    match source {
+        Some(source) => Ok((source, report)),
+        None => Err(FileRefused { summary: summary(&sources, &findings), report }),
+    }
+}
+
+impl LoadedSite {
+    pub(crate) fn new(source: Source, secrets: Secrets, rules: Vec<CollectRule>) -> Self {
+        let (memo, last, error) = Default::default();
+        LoadedSite { source: Arc::new(source), secrets, rules, memo, last, error }
+    }
+
+    /// Whether a site that was just read would give the same result as this one.
+    pub(super) fn is_same(&self, other: &Source, rules: &[CollectRule]) -> bool {
+        let has_error = |last: &Expansion| last.findings.iter().any(Diagnostic::is_error);
+        self.source.sources() == other.sources()
+            && self.source.secrets().eq(other.secrets())
+            && self.rules == rules
+            // An error may be due to an input file or a key that exists by now.
+            && !self.last.as_ref().is_some_and(has_error)
+    }
+
+    /// The summary and the report of errors in this site.
+    pub(super) fn describe(&self, findings: &[Diagnostic]) -> (String, String) {
+        let sources = self.source.sources();
+        (summary(sources, findings), sources.render_for_log(findings))
+    }
+
+    /// Logs what an expansion has found, unless the one before had found it too. A failed resource
+    /// reports its error itself.
+    fn log(&self, new: &Expansion) {
+        let last = self.last.as_ref();
+        let is_new = |found: &&Diagnostic| !last.is_some_and(|last| last.findings.contains(found));
+        let warnings = new.findings.iter().filter(|found| !found.is_error()).filter(is_new);
+        warn_each(&self.describe(&warnings.cloned().collect::<Vec<_>>()).1);
+        for why in new.kept.iter().filter(|why| !last.is_some_and(|last| last.kept.contains(why))) {
+            tracing::error!("a declaration keeps its last result. Cause: {why}");
+        }
+    }
+
+    /// Appends the rules from `--collect`.
+    fn with_rules(&self, program: &Arc<Program>) -> Result<Arc<Program>, Vec<Diagnostic>> {
+        if let Some(twice) = self.rules.iter().find_map(|rule| duplicate_name(rule, program)) {
+            let message = format!("the collect rule `{twice}` is also in the file of `--collect`");
+            return Err(vec![Diagnostic::error(Span::default(), message)]);
+        }
+        let mut program = program.clone();
+        if !self.rules.is_empty() {
+            Arc::make_mut(&mut program).collect.extend(self.rules.iter().cloned());
+        }
+        Ok(program)
+    }
+}
+
+impl ParsedFile {
+    /// Whether the file is a site that has no program yet.
+    pub(crate) fn is_unexpanded(&self) -> bool {
+        self.site.as_ref().is_some_and(|site| site.last.is_none())
+    }
+
+    /// Whether the program has the real fields of all resources.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.site.as_ref().is_none_or(|site| site.last.as_ref().is_some_and(|last| last.is_whole))
+    }
+
+    /// Why the program, or a part of it, is still that of an earlier expansion.
+    pub(crate) fn stale_part(&self) -> Option<&String> {
+        let site = self.site.as_ref()?;
+        site.error.as_ref().or(site.last.as_ref()?.kept.first())
+    }
+
+    /// Expands the site, and returns whether the program has changed. Forgets the outputs that the
+    /// new program lacks.
+    pub(crate) fn expand(
+        &mut self,
+        (me, facts): (&ThisHost, &Facts),
+        outputs: &mut BTreeMap<ResourceId, String>,
+    ) -> Result<bool, Vec<Diagnostic>> {
+        let Some(site) = &mut self.site else { return Ok(false) };
+        let secrets = match (&site.secrets, &me.key) {
+            (Secrets::Decrypted(all), _) => BTreeMap::clone(all),
+            (Secrets::Sealed(sealed), Some(key)) => sealed
+                .open(&me.host, key)
+                .into_iter()
+                .map(|(path, text)| (path, Ok(text)))
+                .collect(),
+            (Secrets::Sealed(_), None) => BTreeMap::new(),
+        };
+        let private = Private { secrets, outputs: outputs.clone() };
+        let host = Host { me, facts, private: Some(&private) };
+        let new = site
+            .source
+            .for_host(host, &mut site.memo.lock().unwrap_or_else(PoisonError::into_inner));
+        let Some(program) = new.program.clone() else { return Err(new.findings) };
+        let before = site.last.as_ref().and_then(|last| last.program.as_ref());
+        let is_new = before.is_none_or(|before| *before != program);
+        if is_new {
+            self.program = site.with_rules(&program)?;
+            let own = program.resources.iter().filter(|spec| spec.id.kind() == OUTPUT);
+            *outputs = own.filter_map(|spec| outputs.remove_entry(&spec.id)).collect();
+        }
+        site.log(&new);
+        (site.last, site.error) = (Some(new), None);
+        Ok(is_new)
+    }
+
+    /// Records that an expansion has failed, and logs a new reason.
+    pub(crate) fn keep_program(&mut self, findings: &[Diagnostic]) {
+        let Some(site) = &mut self.site else { return };
+        let (summary, report) = site.describe(findings);
+        if site.error.as_ref() != Some(&summary) {
+            warn_each(&report);
+        }
+        site.error = Some(summary);
+    }
+}

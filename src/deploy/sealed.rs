@@ -1,0 +1,155 @@
+//! The secrets of a deploy. Each is encrypted for the hosts that may read it, its readers. All
+//! secrets together are one more file of the deploy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
+use super::directory::digest;
+use super::{Directory, DirectoryError, SourceFile};
+use crate::expand::Secret;
+use crate::ident::HostName;
+use crate::seal::{PrivateKey, PublicKey};
+
+/// The path of the file in a deploy.
+pub const SEALED_FILE: &str = ".quorate/sealed.json";
+
+/// The format version of the file.
+const VERSION: u32 = 1;
+
+/// The sealed secrets, by the path of their age file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sealed {
+    v: u32,
+    secrets: BTreeMap<String, Entry>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Entry {
+    /// The SHA-256 of the age file.
+    sha256: String,
+    readers: BTreeMap<String, Reader>,
+    /// The encrypted text, in Base64.
+    data: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Reader {
+    /// The host's public key.
+    public: String,
+    /// The key of `data`, encrypted for this host, in Base64.
+    key: String,
+}
+
+/// A secret with the public keys of the hosts that may read it.
+#[derive(Clone, Debug)]
+pub struct Wanted {
+    /// The secret.
+    pub secret: Secret,
+    /// The readers.
+    pub readers: BTreeMap<HostName, PublicKey>,
+}
+
+impl Default for Sealed {
+    fn default() -> Self {
+        Sealed { v: VERSION, secrets: BTreeMap::new() }
+    }
+}
+
+/// Ties a ciphertext to its age file, so that it cannot stand in for another secret.
+fn context(path: &str, sha256: &str) -> Vec<u8> {
+    format!("deploy secret\0{path}\0{sha256}").into_bytes()
+}
+
+impl Sealed {
+    /// Reads the secrets of a deploy. A missing or unreadable file has none.
+    pub fn of(directory: &Directory) -> Self {
+        let read = directory.read(SEALED_FILE).and_then(|bytes| serde_json::from_slice(bytes).ok());
+        read.filter(|sealed: &Sealed| sealed.v == VERSION).unwrap_or_default()
+    }
+
+    /// Returns the directory with these secrets, in place of any that it has.
+    ///
+    /// # Errors
+    /// The directory becomes too large.
+    pub fn add_to(&self, directory: &Directory) -> Result<Directory, DirectoryError> {
+        let file = |path: &str| SourceFile {
+            path: path.to_owned(),
+            executable: directory.is_executable(path),
+            bytes: directory.read(path).unwrap_or_default().to_vec(),
+        };
+        let others = directory.paths().filter(|path| *path != SEALED_FILE).map(file);
+        let bytes = serde_json::to_vec(self).expect("all keys are texts, so encoding cannot fail");
+        let own = SourceFile { path: SEALED_FILE.to_owned(), executable: false, bytes };
+        Directory::new(others.chain((!self.secrets.is_empty()).then_some(own)).collect())
+    }
+
+    /// Decrypts the secrets that were sealed for this host and this key.
+    pub fn open(&self, host: &HostName, key: &PrivateKey) -> BTreeMap<String, String> {
+        let open = |(path, entry): (&String, &Entry)| {
+            let own = STANDARD.decode(&entry.readers.get(host.as_str())?.key).ok()?;
+            let data = STANDARD.decode(&entry.data).ok()?;
+            let text = key.open(&context(path, &entry.sha256), host.as_str(), &own, &data)?;
+            Some((path.clone(), String::from_utf8(text.to_vec()).ok()?))
+        };
+        self.secrets.iter().filter_map(open).collect()
+    }
+
+    /// The hosts that can read any secret.
+    pub fn readers(&self) -> BTreeSet<HostName> {
+        let names = self.secrets.values().flat_map(|entry| entry.readers.keys());
+        names.filter_map(|name| HostName::parse(name).ok()).collect()
+    }
+
+    /// The key for which the secrets of a host are sealed.
+    pub fn key_of(&self, host: &HostName) -> Option<PublicKey> {
+        let reader = self.secrets.values().find_map(|entry| entry.readers.get(host.as_str()));
+        PublicKey::parse(&reader?.public)
+    }
+
+    /// The readers of `wanted` that cannot read this secret so far.
+    pub fn new_readers<'w>(&self, wanted: &'w Wanted) -> Vec<&'w HostName> {
+        let known = self.secrets.get(&wanted.secret.path).map(|entry| &entry.readers);
+        let is_new = |(host, key): &(&HostName, &PublicKey)| {
+            let reader = known.and_then(|readers| readers.get(host.as_str()));
+            reader.is_none_or(|reader| reader.public != key.to_string())
+        };
+        wanted.readers.iter().filter(is_new).map(|(host, _)| host).collect()
+    }
+
+    /// Takes a secret from an earlier deploy. Returns false if its age file has changed, or if it
+    /// has a new reader.
+    pub fn copy(&mut self, earlier: &Sealed, wanted: &Wanted) -> bool {
+        let (path, sha256) = (&wanted.secret.path, digest(&wanted.secret.encrypted));
+        let entry = earlier.secrets.get(path).filter(|entry| entry.sha256 == sha256);
+        let Some(mut entry) = entry.filter(|_| earlier.new_readers(wanted).is_empty()).cloned()
+        else {
+            return false;
+        };
+        entry.readers.retain(|name, _| {
+            HostName::parse(name).is_ok_and(|it| wanted.readers.contains_key(&it))
+        });
+        self.secrets.insert(path.clone(), entry);
+        true
+    }
+
+    /// Encrypts the text of a secret for its readers.
+    ///
+    /// # Errors
+    /// The name of a host whose public key is invalid.
+    pub fn seal(&mut self, wanted: &Wanted, text: &str, sender: &PrivateKey) -> Result<(), String> {
+        let (path, sha256) = (&wanted.secret.path, digest(&wanted.secret.encrypted));
+        let hosts = wanted.readers.iter().map(|(host, key)| (host.to_string(), *key)).collect();
+        let sealed = sender.seal(&context(path, &sha256), text.as_bytes(), &hosts)?;
+        let reader = |(host, key): (String, Vec<u8>)| {
+            let reader = Reader { public: hosts[&host].to_string(), key: STANDARD.encode(key) };
+            (host, reader)
+        };
+        let readers = sealed.keys.into_iter().map(reader).collect();
+        let entry = Entry { sha256, readers, data: STANDARD.encode(sealed.bytes) };
+        self.secrets.insert(path.clone(), entry);
+        Ok(())
+    }
+}

@@ -1,0 +1,70 @@
+//! Gives a site (`language: 2`) the files of its deploy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+
+use super::directory::parents;
+use super::{Directory, Input};
+use crate::expand::{Files, is_site};
+
+/// Makes an input available, and returns its absolute path without a slash at the end. The second
+/// argument is the input's path in the deploy.
+type Place = Box<dyn Fn(&Input<'_>, &str) -> Result<String, String> + Send + Sync>;
+
+/// The files of a deploy, as a site reads them.
+pub struct DeployedFiles {
+    directory: Directory,
+    roles: Vec<String>,
+    place: Place,
+    /// The inputs that are already placed. Many hosts and items use the same input.
+    placed: Mutex<BTreeMap<String, String>>,
+}
+
+impl DeployedFiles {
+    /// `place` is called once for each input that a resource names.
+    pub fn new(directory: Directory, place: Place) -> Self {
+        let role = |path: &str| Some(path.strip_prefix("roles/")?.split_once('/')?.0.to_owned());
+        let roles: BTreeSet<String> = directory.paths().filter_map(role).collect();
+        DeployedFiles { roles: Vec::from_iter(roles), directory, place, placed: Mutex::default() }
+    }
+}
+
+fn missing(path: &str) -> String {
+    format!("{path} is not in the directory to deploy")
+}
+
+impl Files for DeployedFiles {
+    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
+        self.directory.read(path).map(<[u8]>::to_vec).ok_or_else(|| missing(path))
+    }
+
+    fn roles(&self) -> Vec<String> {
+        self.roles.clone()
+    }
+
+    fn locate(&self, path: &str) -> Result<String, String> {
+        let mut placed = self.placed.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(place) = placed.get(path) {
+            return Ok(place.clone());
+        }
+        let input = self.directory.input(path).ok_or_else(|| missing(path))?;
+        let place = (self.place)(&input, path)? + if path.ends_with('/') { "/" } else { "" };
+        placed.insert(path.to_owned(), place.clone());
+        Ok(place)
+    }
+}
+
+impl Directory {
+    /// The name and the text of a graph file, if it is a site.
+    pub fn site<'n>(&self, name: &'n str) -> Option<(&'n str, String)> {
+        let text = std::str::from_utf8(self.read(name)?).ok()?;
+        is_site(text).then(|| (name, text.to_owned()))
+    }
+
+    /// The addresses of all files and directories. A site can name any of them later, when a label
+    /// or a fact changes.
+    pub fn addresses(&self) -> BTreeSet<String> {
+        let folders: BTreeSet<&str> = self.paths().flat_map(parents).chain(["."]).collect();
+        self.paths().chain(folders).filter_map(|path| Some(self.input(path)?.address)).collect()
+    }
+}
