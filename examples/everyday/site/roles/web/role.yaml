@@ -1,0 +1,13 @@
+resources:
+  pkg: [{name: nginx}]
+  svc: [{name: nginx, state: running}]
+  file:
+  - {name: /etc/nginx/conf.d/, state: exists, recurse: true, purge: true}
+  - name: /etc/nginx/conf.d/{{ item }}.conf
+    for_each: vars.sites
+    content: |
+      server {
+          listen 80;
+          server_name {{ item }}.{{ vars.domain }};
+          location / { proxy_pass http://127.0.0.1:{{ vars.app_port }}; }
+      }
