@@ -2,7 +2,14 @@
 
 use crate::support::Nodes;
 
-const SITE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/web-farm/site");
+/// Creates the secret, and deploys the site for the first time.
+const SET_UP: &str = "cd /root
+apt-get install -y age
+age-keygen -o key.txt
+mkdir site/secrets
+echo open-sesame | age -e -i key.txt -o site/secrets/stats.age
+quorate deploy --wait 200 --age-identity key.txt site
+";
 
 /// Asks the load balancer until `/root/stop` exists, and records each answer.
 const CLIENT: &str = "while [ ! -e /root/stop ]; do
@@ -14,21 +21,20 @@ const DEPLOY: &str = "quorate deploy --steps 1,2,all /root/site";
 
 #[test]
 fn engine_case_17_steps_lose_no_request_and_stop_at_a_failure() {
-    let farm = Nodes::up(&["--nodes", "4", "--voters", "1", "--deploy", SITE]);
-    farm.cluster(&["cp", SITE, "h1:/root/site"]);
-    farm.sh("quorate host label h1 role=lb
-         for host in h2 h3 h4; do quorate host label $host role=web; done");
+    let farm = Nodes::up(&["--example", "web-farm"]);
+    farm.sh(SET_UP);
     farm.until("[ $(for n in 1 2 3; do curl --silent h1; done | sort -u | grep -c release) = 3 ]");
     farm.until("quorate deploy status --check");
     farm.write("/root/client", CLIENT);
     farm.sh("systemd-run --unit client --nice 10 sh /root/client");
 
     for release in 2..=21 {
-        let edit = format!("sed -i 's/release [0-9]*/release {release}/' /root/site/files/*");
+        let edit = format!("sed -i 's/release: [0-9]*/release: {release}/' /root/site/site.yaml");
         let log = farm.sh(&format!("{edit}; {DEPLOY}"));
         assert_eq!(steps(&log), ["1/3  h2", "2/3  h2, h3", "3/3  all hosts"], "{log}");
     }
-    let broken = farm.try_sh(&format!("sed -i s/listen/lisen/ /root/site/files/*; {DEPLOY}"));
+    let mistake = "sed -i s/listen/lisen/ /root/site/roles/web/site.conf";
+    let broken = farm.try_sh(&format!("{mistake}; {DEPLOY}"));
     assert_eq!((broken.status, steps(&broken.output)), (6, vec!["1/3  h2"]), "{}", broken.output);
     for (host, failures) in [("h2", "1"), ("h3", "0"), ("h4", "0")] {
         let count = "journalctl --sync; journalctl -u nginx | grep -c 'Reload failed' || true";

@@ -1,0 +1,16 @@
+params:
+  port:
+resources:
+  pkg: [{name: nginx}]
+  user: [{name: deploy, groups: [www-data]}]
+  file: [{name: /etc/nginx/conf.d/site.conf, template: site.conf}]
+  svc: [{name: nginx, state: running, startup: enabled, notify: "exec[health]"}]
+  exec:
+  - name: health
+    cmd: curl -fsS --retry 3 --retry-connrefused 127.0.0.1:{{ params.port }}
+    after: pkg[curl]
+  value:
+  - name: backend
+    any: "{{ me.facts.ip }}:{{ params.port }}"
+    export: true
+    after: exec[health]
