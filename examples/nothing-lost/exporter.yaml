@@ -1,9 +1,13 @@
 graph: exporter
 resources:
   file:
-  - name: "@@app"
+  - name: app
     path: /etc/app.conf
     content: "listen 80\n"
-  - name: "@@page"
+    hidden: true
+    export: true
+  - name: page
     path: /etc/page.html
     content: "it works\n"
+    hidden: true
+    export: true

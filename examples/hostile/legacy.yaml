@@ -1,5 +1,0 @@
-graph: legacy
-collect:
-- kind: file
-  pattern: /tmp/in/
-- kind: exec
