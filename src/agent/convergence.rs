@@ -216,7 +216,8 @@ impl Agent {
     fn problem(&self) -> Option<Problem> {
         match () {
             () if self.exchange.distrusts_store() => Some(Problem::Store),
-            () if self.graph_file.problem().is_some() => Some(Problem::Graph),
+            () if self.graph_file.error.is_some() => Some(Problem::Graph),
+            () if self.graph_file.source.stale().next().is_some() => Some(Problem::Stale),
             () if self.executor.engine.bad() > 0 => Some(Problem::Resources),
             () => (self.export_problems() > 0).then_some(Problem::Exports),
         }

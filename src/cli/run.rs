@@ -10,6 +10,7 @@ use clap::{Subcommand, ValueEnum};
 use super::logging::{self, LogFormat};
 use crate::agent::{self, ClusterSettings, Converged, Input, MetricsSettings, Settings};
 use crate::cluster::records::timers::Timers;
+use crate::deploy::SITE_FILE;
 use crate::ident::HostName;
 
 const HELP: &str = "\
@@ -427,6 +428,9 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
         prefix: args.prefix,
         tmp_prefix: args.tmp_prefix,
         input: match args.front_end {
+            FrontEnd::Yaml { file } if file.join(SITE_FILE).is_file() => {
+                Input::Yaml(file.join(SITE_FILE))
+            }
             FrontEnd::Yaml { file } => Input::Yaml(file),
             FrontEnd::Empty => Input::Empty,
         },

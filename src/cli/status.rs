@@ -34,6 +34,7 @@ Main keys of the JSON output:
   graph.name:  name of the running graph
   graph.file:  path of the graph file
   graph.error: why the graph file was rejected
+  graph.stale: why parts of a site keep their last result, if any do
   resources:   one entry for each resource
 
 Main keys of a resource:
@@ -185,6 +186,9 @@ fn render(status: &Status) -> String {
         line("", format!("graph file rejected, the previous graph keeps running: {error}"));
     } else if let Some(rejected) = deploy.and_then(|deploy| deploy.rejected.as_ref()) {
         line("", format!("deploy {} rejected: {}", rejected.id, rejected.why));
+    }
+    for why in &graph.stale {
+        line("", format!("not updated: {why}"));
     }
     let deploys = deploys(status);
     if !deploys.is_empty() {

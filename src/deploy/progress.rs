@@ -235,6 +235,9 @@ pub fn describe(problem: &Lenient<Problem>) -> &'static str {
             "it ignores the exports in the replaced store; run `quorate collect accept --store` on \
              that host"
         }
+        Some(Problem::Stale) => {
+            "a part of its site has an error; run `quorate status` on that host"
+        }
         Some(Problem::Graph) => "a graph file was rejected; run `quorate status` on that host",
         Some(Problem::Resources) => "a resource failed; run `quorate status` on that host",
         Some(Problem::Exports) => {

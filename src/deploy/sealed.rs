@@ -153,3 +153,61 @@ impl Sealed {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::deploy::directory::tests::directory;
+
+    fn key(seed: u8) -> PrivateKey {
+        PrivateKey::parse(&format!("x25519-seed:{}", format!("{seed:02x}").repeat(32))).unwrap()
+    }
+
+    fn host(number: u8) -> HostName {
+        HostName::parse(&format!("h{number}")).unwrap()
+    }
+
+    fn wanted(age: &str, readers: &[u8]) -> Wanted {
+        let (variable, path, span) = ("pw".into(), "pw.age".into(), Default::default());
+        let secret = Secret { variable, path, encrypted: age.as_bytes().into(), span };
+        Wanted {
+            secret,
+            readers: readers.iter().map(|it| (host(*it), key(*it).public())).collect(),
+        }
+    }
+
+    fn sealed() -> Sealed {
+        let mut sealed = Sealed::default();
+        sealed.seal(&wanted("age", &[1, 2]), "a: b\n", &key(9)).unwrap();
+        sealed
+    }
+
+    #[test]
+    fn stored_sample_opens_only_for_its_readers() {
+        let sample = include_str!("../../tests/compat/sealed-1.json");
+        let stored = Sealed::of(&directory(&[(SEALED_FILE, sample)]));
+        assert_eq!(stored, sealed(), "{}", serde_json::to_string(&sealed()).unwrap());
+        assert_eq!(stored.open(&host(2), &key(2))["pw.age"], "a: b\n");
+        for (name, seed) in [(3, 3), (1, 2), (3, 1)] {
+            assert_eq!(stored.open(&host(name), &key(seed)), BTreeMap::new());
+        }
+        let renamed =
+            Sealed::of(&directory(&[(SEALED_FILE, &sample.replace("pw.age", "other.age"))]));
+        assert_eq!(renamed.open(&host(1), &key(1)), BTreeMap::new());
+    }
+
+    #[test]
+    fn secret_is_copied_unless_it_or_a_reader_is_new() {
+        let copy = |wanted: &Wanted| {
+            let mut new = Sealed::default();
+            new.copy(&sealed(), wanted).then_some(new)
+        };
+        assert_eq!(copy(&wanted("age", &[1, 2])), Some(sealed()));
+        assert_eq!(copy(&wanted("age", &[2])).unwrap().readers(), [host(2)].into());
+        let mut rekeyed = wanted("age", &[1]);
+        rekeyed.readers.insert(host(2), key(7).public());
+        for new in [wanted("other", &[1, 2]), wanted("age", &[1, 3]), rekeyed] {
+            assert_eq!(copy(&new), None);
+        }
+    }
+}

@@ -71,6 +71,8 @@ pub enum Problem {
     Store,
     /// The host has rejected a graph file.
     Graph,
+    /// A part of a site cannot be expanded, and keeps its last result.
+    Stale,
     /// A resource has failed or is blocked.
     Resources,
     /// An export is not applied or not published.

@@ -21,7 +21,7 @@ use crate::yaml::program::checks;
 use crate::yaml::rules::shadowed;
 
 /// How many collect rules a host can have. Each export is compared with each rule.
-const RULES_MAX: usize = 1_000;
+pub(super) const RULES_MAX: usize = 1_000;
 
 pub(super) fn too_many(what: &str) -> String {
     format!("a host can have at most {RESOURCES_MAX} {what}")

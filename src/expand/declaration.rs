@@ -479,6 +479,7 @@ fn open(
         root: root.clone(),
         keys: keys.to_vec(),
         offset: 0,
+        is_only_tested: false,
     };
     open.inputs = inputs.into_iter().map(read).collect();
     Body::Open(Box::new(open))

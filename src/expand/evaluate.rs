@@ -175,6 +175,7 @@ impl<'a> Scope<'a> {
             let place = || text.place_of(read, self.sources);
             let found = match self.note(read) {
                 Some(Note::Failed(why)) => why.clone().with_related(place(), "read here"),
+                Some(Note::Tainted(_)) if read.is_only_tested => continue,
                 Some(Note::Tainted(more)) => match text.purpose.usage {
                     Usage::Structure => text.purpose.cannot_read(place(), &more.names()),
                     Usage::Field(kind, field)

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::assemble::RULES_MAX;
 use super::declaration::{Declaration, Open, Relation, What};
 use super::ends::Target;
 use super::evaluate::{Failure, Names, Scope, Taint};
@@ -241,7 +242,9 @@ pub(super) fn expand(
         all.is_partial |= made.is_none();
         all.items.extend(made.map(|made| Item { made, links, item }));
         work.keep(ITEM_BYTES);
-        if work.is_spent() {
+        // The caller reports both limits.
+        let is_rule = matches!(declaration.what, What::Rule(_));
+        if work.is_spent() || (is_rule && all.items.len() > RULES_MAX) {
             break;
         }
     }

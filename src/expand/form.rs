@@ -365,7 +365,7 @@ impl Reader<'_> {
             return Err(error(format!("the name after `{root}` must be literal"), &help));
         };
         known(what, name, declared.iter().map(String::as_str))?;
-        if root == "outputs" && matches!(purpose.usage, Usage::Structure) {
+        if root == "outputs" && matches!(purpose.usage, Usage::Structure) && !read.is_only_tested {
             return Err(purpose.cannot_read(nowhere, &format!("outputs.{name}")));
         }
         if root == "vars" {

@@ -281,7 +281,7 @@ impl Reader<'_> {
             overrides.iter().filter_map(|item| self.one_override(item, &variables)).collect();
         values::cycles("vars", &variables, &overrides).into_iter().for_each(|it| self.sink.add(it));
         self.roles[0] = self.body(Role::default(), entries);
-        if roles == Roles::All {
+        if roles == Roles::All && self.sink.errors == 0 {
             self.unused_roles();
         }
         for (name, variable) in

@@ -1,1 +1,163 @@
-//! Tests the expansion of sites whose files are in memory.
+//! Tests the expansion of sites whose files are in memory. A test named `case_NN` covers a mistake
+//! or a surprise that users have reported for a similar tool.
+
+mod changes;
+mod mistakes;
+mod structure;
+mod templates;
+
+use serde_json::json;
+
+use super::*;
+use crate::deploy::{DeployedFiles, Directory, Input, SourceFile};
+use crate::ident::HostName;
+use crate::spec::Value;
+
+/// The start of an age file. The expansion never decrypts one.
+const AGE: &str = "age-encryption.org/v1\n";
+
+/// Compiles a site. A line `--- PATH` starts the next file. `site.yaml` gets its first two lines.
+fn reading(text: &str) -> Reading {
+    let text = format!("--- site.yaml\nlanguage: 2\ngraph: g\n{}", text.trim_start_matches('\n'));
+    let file = |part: &str| {
+        let (path, text) = part.split_once('\n').unwrap_or((part, ""));
+        let bytes = if path.ends_with(".age") { AGE.to_owned() + text } else { text.to_owned() };
+        SourceFile { path: path.to_owned(), executable: false, bytes: bytes.into() }
+    };
+    let directory = Directory::new(text.split("--- ").skip(1).map(file).collect()).unwrap();
+    let (name, text) = directory.site("site.yaml").unwrap();
+    let place = |_: &Input<'_>, path: &str| Ok(format!("/in/{}", path.trim_end_matches('/')));
+    Source::read(name, text, Arc::new(DeployedFiles::new(directory, Box::new(place))), Roles::All)
+}
+
+#[track_caller]
+fn site(text: &str) -> Source {
+    let Reading { source, findings, sources } = reading(text);
+    source.unwrap_or_else(|| panic!("{}", sources.render(&findings, false)))
+}
+
+/// A host with its facts, such as `web1 env=prod`.
+struct Machine {
+    me: ThisHost,
+    facts: Facts,
+}
+
+impl Machine {
+    fn new(text: &str) -> Self {
+        let mut words = text.split(' ');
+        let mut me = ThisHost::new(HostName::parse(words.next().unwrap()).unwrap());
+        me.labels =
+            words.flat_map(|it| it.split_once('=')).map(|(k, v)| (k.into(), v.into())).collect();
+        Machine { me, facts: Facts::default() }.at("10.0.0.1")
+    }
+
+    fn at(self, ip: &str) -> Self {
+        Machine {
+            facts: Facts::from_json(&json!({"ip": ip, "cpus": 8, "os_version": "12"})),
+            ..self
+        }
+    }
+
+    fn preview(&self) -> Host<'_> {
+        Host { me: &self.me, facts: &self.facts, private: None }
+    }
+
+    fn with<'a>(&'a self, private: &'a Private) -> Host<'a> {
+        Host { private: Some(private), ..self.preview() }
+    }
+}
+
+/// Expands a site for a host that must get no errors.
+#[track_caller]
+fn program_of(source: &Source, host: Host<'_>) -> Arc<Program> {
+    let expansion = source.for_host(host, &mut Memo::default());
+    let report = source.sources().render(&expansion.findings, false);
+    assert!(!expansion.findings.iter().any(Diagnostic::is_error), "{report}");
+    crate::graph::compile(expansion.program.as_ref().unwrap(), &[]).unwrap();
+    expansion.program.unwrap()
+}
+
+#[track_caller]
+fn program(text: &str, host: &str) -> Arc<Program> {
+    program_of(&site(text), Machine::new(host).preview())
+}
+
+fn ids(program: &Program) -> Vec<String> {
+    program.resources.iter().map(|spec| spec.id.to_string()).collect()
+}
+
+/// The edges, sorted. `~>` sends a refresh.
+fn edges(program: &Program) -> Vec<String> {
+    let graph = crate::graph::compile(program, &[]).unwrap().graph;
+    let declared =
+        graph.edges.iter().filter(|(_, it)| it.origin == crate::graph::EdgeOrigin::Declared);
+    let line = |((from, to), edge): (&(ResourceId, ResourceId), &crate::graph::Edge)| {
+        format!("{} {} {}", from.name(), if edge.notify { "~>" } else { "->" }, to.name())
+    };
+    declared.map(line).collect()
+}
+
+#[track_caller]
+fn field(program: &Program, id: &str, name: &str) -> Option<String> {
+    let spec = program.resources.iter().find(|spec| spec.id.to_string() == id);
+    match spec.unwrap_or_else(|| panic!("no {id} in {:?}", ids(program))).fields.get(name)? {
+        Value::Str(text) => Some(without_stamps(text).into_owned()),
+        other => Some(values::one_line(other)),
+    }
+}
+
+/// The findings without a host, or else those for the host `h1`, one line each.
+fn findings(text: &str) -> String {
+    let Reading { source, mut findings, sources } = reading(text);
+    let host = Machine::new("h1");
+    findings.extend(
+        source.iter().flat_map(|it| it.for_host(host.preview(), &mut Memo::default()).findings),
+    );
+    let line = |found: &Diagnostic| {
+        let help = found.help.as_ref().map(|help| format!("; {help}")).unwrap_or_default();
+        let related = found.related.iter().map(|(span, _)| format!(" [{}]", sources.place(*span)));
+        let (place, related) = (sources.place(found.span), String::from_iter(related));
+        format!("{place}:{}: {}{help}{related}", found.span.column, found.message)
+    };
+    findings.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn only_the_first_key_makes_a_site() {
+    for start in ["", "\u{feff}", "# a\n\n", "%YAML 1.2\r\n---\r\n", "--- # b\n  ", "{", "{\n "] {
+        for key in ["language:", "\"language\" :"] {
+            assert!(is_site(&format!("{start}{key} 2")), "{start:?}{key}");
+        }
+    }
+    for text in ["", "graph: g\nlanguage: 2", "# language: 2", "languages: 2", "- language: 2"] {
+        assert!(!is_site(text), "{text}");
+    }
+    let (program, found) = crate::yaml::parse("graph: g\nvars: {}\n");
+    let help = found[0].help.as_deref();
+    assert_eq!((program, help), (None, Some("write `language: 2` as the first key of the file")));
+}
+
+#[test]
+fn case_01_plain_resources_mean_the_same_in_a_site() {
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/yaml");
+    let mut compared = 0;
+    for path in std::fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()) {
+        let text = std::fs::read_to_string(&path).unwrap_or_default();
+        let Some(old) = crate::yaml::parse(&text).0.filter(|old| old.collect.is_empty()) else {
+            continue;
+        };
+        let rest = text.lines().filter(|line| !line.starts_with("graph:") && *line != "---");
+        let rest: String = rest.map(|line| format!("{line}\n")).collect();
+        let Some(source) = reading(&rest).source.filter(|_| !form::is_template(&text)) else {
+            continue;
+        };
+        let host = Machine::new("h1");
+        let graph = |program: &Program| {
+            let graph = crate::graph::compile(&program.on_host(&host.me), &[]).unwrap().graph;
+            (graph.vertices, graph.edges)
+        };
+        assert_eq!(graph(&program_of(&source, host.preview())), graph(&old), "{}", path.display());
+        compared += 1;
+    }
+    assert!(compared >= 8, "{compared}");
+}

@@ -80,7 +80,9 @@ impl Source {
         let (_, expansion) =
             memo.last.insert(last.unwrap_or_else(|| (results, assemble::of(&walk))));
         let mut expansion = expansion.clone();
-        expansion.findings.extend(walk.warnings());
+        if !expansion.findings.iter().any(Diagnostic::is_error) {
+            expansion.findings.extend(walk.warnings());
+        }
         diag::sort(&mut expansion.findings);
         expansion
     }

@@ -58,6 +58,8 @@ pub(crate) struct Read {
     pub(crate) keys: Vec<String>,
     /// Where the name starts in the template's source, in bytes.
     pub(crate) offset: usize,
+    /// Whether the template only asks if the name has a value, as in `vars.a is defined`.
+    pub(crate) is_only_tested: bool,
 }
 
 /// The budget of an expansion, and what its templates did.

@@ -318,7 +318,7 @@ fn only_an_unknown_variable_has_its_own_compile_error() {
     for (source, name) in [("{{ nobody }}", Some("nobody")), ("{{ me | nothing }}", None)] {
         let found = match Template::new(source, Scope::Host).unwrap_err() {
             CompileError::UnknownVariable(name) => Some(name),
-            CompileError::Other(_) => None,
+            CompileError::Syntax(_) | CompileError::Other(_) => None,
         };
         assert_eq!(found.as_deref(), name, "{source}");
     }

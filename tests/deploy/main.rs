@@ -10,6 +10,7 @@ mod losing;
 mod planning;
 mod rejecting;
 mod returning;
+mod sites;
 mod sizes;
 mod steps;
 mod telling;

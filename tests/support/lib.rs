@@ -5,6 +5,7 @@
 //! that its agent can be part of a cluster. Both start an [`Agent`]. A host can also run the
 //! cluster code inside the test process ([`in_process`]).
 
+pub mod age;
 mod agent;
 pub mod authority;
 pub mod etcd;

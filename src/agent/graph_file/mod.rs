@@ -142,11 +142,6 @@ impl GraphFile {
         &self.source.program
     }
 
-    /// Why the agent does not run the newest version of the file, or of a part of it.
-    pub(super) fn problem(&self) -> Option<&String> {
-        self.error.as_ref().or(self.source.stale_part())
-    }
-
     /// Waits until the file has been read, and returns the result. If no read is running, waits for
     /// ever.
     pub(super) async fn next(&mut self) -> Loaded {

@@ -146,10 +146,10 @@ impl ParsedFile {
         self.site.as_ref().is_none_or(|site| site.last.as_ref().is_some_and(|last| last.is_whole))
     }
 
-    /// Why the program, or a part of it, is still that of an earlier expansion.
-    pub(crate) fn stale_part(&self) -> Option<&String> {
-        let site = self.site.as_ref()?;
-        site.error.as_ref().or(site.last.as_ref()?.kept.first())
+    /// The errors because of which the program, or a part of it, is that of an earlier expansion.
+    pub(crate) fn stale(&self) -> impl Iterator<Item = &String> {
+        let kept = self.site.iter().flat_map(|site| &site.last).flat_map(|last| &last.kept);
+        self.site.iter().flat_map(|site| &site.error).chain(kept)
     }
 
     /// Expands the site, and returns whether the program has changed. Forgets the outputs that the

@@ -95,7 +95,8 @@ impl Agent {
             .chain(lost)
             .chain(&exports.doubt)
             .collect();
-        let degraded = held > 0 || exports.doubt.is_some();
+        let is_stale = self.graph_file.source.stale().next().is_some();
+        let degraded = held > 0 || exports.doubt.is_some() || is_stale;
         let mode = if self.settings.cluster.is_some() { Mode::Cluster } else { Mode::Standalone };
         let status = Status {
             v: status::VERSION,
@@ -113,7 +114,8 @@ impl Agent {
                     Input::Empty => None,
                 },
                 generation: self.executor.running.generation,
-                error: self.graph_file.problem().cloned(),
+                error: self.graph_file.error.clone(),
+                stale: self.graph_file.source.stale().cloned().collect(),
             },
             converged,
             waits_for,

@@ -127,6 +127,9 @@ pub struct GraphStatus {
     pub generation: u64,
     /// Why the graph file was rejected.
     pub error: Option<String>,
+    /// The errors because of which parts of a site keep their last result.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stale: Vec<String>,
 }
 
 /// The status of one resource.

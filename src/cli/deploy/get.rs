@@ -12,7 +12,7 @@ use crate::agent::tell;
 use crate::cli::site::CommandError;
 use crate::deploy::Directory;
 use crate::deploy::contents::is_repository;
-use crate::deploy::sealed::SEALED_FILE;
+use crate::deploy::sealed::Sealed;
 
 /// Linux's limit on the length of a file name, in bytes.
 const NAME_BYTES_MAX: usize = 255;
@@ -21,6 +21,7 @@ pub(super) async fn run(id: u64, path: &Path, json: bool, connected: &Connected)
     let store = &*connected.store;
     let files = read_directory(store, &read_deploys(store).await?, id).await?;
     let files = files.map_err(|why| failed(format!("deploy {id}: {why}")))?;
+    let files = Sealed::default().add_to(&files).map_err(failed)?;
     let skipped = write(&files, path)?;
     for (path, why) in &skipped {
         tell(format_args!("warning: skipped {}: {why}\n", shown_path(path)));
@@ -51,7 +52,7 @@ fn write<'a>(
         return Err(failed(format!("{shown} exists and is not empty; choose a new directory")));
     }
     let mut skipped = Vec::new();
-    for below in files.paths().filter(|path| *path != SEALED_FILE) {
+    for below in files.paths() {
         if below.split('/').any(is_repository) {
             skipped.push((below, "version control data can run commands on this machine"));
             continue;

@@ -390,7 +390,8 @@ impl<'s> Reader<'s> {
                 self.has_unknown |= is_free;
                 if is_free && self.is_site && name.id != "omit" {
                     let offset = name.span().start_offset as usize;
-                    self.reads.push(Read { root: name.id.to_owned(), keys: Vec::new(), offset });
+                    let (root, keys) = (name.id.to_owned(), Vec::new());
+                    self.reads.push(Read { root, keys, offset, is_only_tested: false });
                 }
                 Expr::Name(name.id.to_owned())
             }
@@ -414,9 +415,9 @@ impl<'s> Reader<'s> {
                 (Some(op), [ast::CallArg::Pos(other)]) => {
                     Expr::Both(op, self.two(&of.expr, other)?)
                 }
-                (None, []) if of.name == "defined" => Expr::Defined(Box::new(self.expr(&of.expr)?)),
+                (None, []) if of.name == "defined" => self.defined(&of.expr)?,
                 (None, []) if of.name == "undefined" && self.is_site => {
-                    Expr::Not(Box::new(Expr::Defined(Box::new(self.expr(&of.expr)?))))
+                    Expr::Not(Box::new(self.defined(&of.expr)?))
                 }
                 (None, args) if of.name == "version" && self.is_site => {
                     self.piped(&VERSION, &of.expr, args)?
@@ -446,6 +447,15 @@ impl<'s> Reader<'s> {
                 (constant, _) => Expr::Is(constant?),
             },
         })
+    }
+
+    fn defined(&mut self, of: &ast::Expr<'s>) -> Result<Expr, CompileError> {
+        let first = self.reads.len();
+        let of = self.expr(of)?;
+        if let Some(read) = self.reads.get_mut(first) {
+            read.is_only_tested = of.keys() == Some(1);
+        }
+        Ok(Expr::Defined(Box::new(of)))
     }
 
     fn list(&mut self, items: &[ast::Expr<'s>]) -> Result<Expr, CompileError> {

@@ -1,0 +1,202 @@
+//! Tests the messages for mistakes. Each has its file, line and column.
+
+use super::*;
+
+#[track_caller]
+fn expect(cases: &[(&str, &str)]) {
+    let wrong = cases.iter().map(|(text, wanted)| (text, wanted, findings(text)));
+    let wrong = wrong.filter(|(_, wanted, found)| *wanted != found);
+    let wrong: Vec<String> = wrong.map(|(text, _, found)| format!("{text}\n=> {found}")).collect();
+    assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
+}
+
+#[test]
+fn case_05_misspelt_name_is_found_in_an_unused_place() {
+    expect(&[
+        (
+            "vars: {workers: 1}\noverrides: [{hosts: [none], set: {wokers: 2}}]",
+            "site.yaml:4:35: unknown variable `wokers`; did you mean `workers`?",
+        ),
+        (
+            "vars: {workers: 1}\nroles: [{role: r, hosts: [none]}]\n--- roles/r/role.yaml\n\
+             resources: {file: [{name: /f, template: t}]}\n--- roles/r/t\n\
+             {{ vars.workers }}\n{% if false %}\n  é {{ vars.wokers }}\n{% endif %}",
+            "roles/r/t:3:8: unknown variable `wokers`; did you mean `workers`?",
+        ),
+        (
+            "resources:\n  file:\n  - name: /f\n    content: |\n      {{ me.facts.ip }}\n      \
+             {{ me.facts.cpu }}",
+            "site.yaml:8:10: unknown fact `cpu`; did you mean `cpus`?",
+        ),
+        (
+            "roles: [wbe]\n--- roles/web/role.yaml",
+            "site.yaml:3:9: unknown role `wbe`; did you mean `web`?",
+        ),
+        (
+            "roles: [{role: r, params: {prot: 1}}]\n--- roles/r/role.yaml\nparams: {port: }",
+            "site.yaml:3:28: unknown parameter `prot`; did you mean `port`?",
+        ),
+        (
+            "resources: {file: [{name: '/{{ me.host }}', if: 'false', contnet: x}]}",
+            "site.yaml:3:58: unknown key `contnet` in `file`; did you mean `content`?",
+        ),
+        (
+            "resources: {pkg: [{name: '{{ item }}', for_each: [nginx]}],\n  noop: [{name: a, after: 'pkg[ngnix]', if: 'false'}]}",
+            "site.yaml:4:27: pkg[ngnix] is not declared; did you mean pkg[nginx]?",
+        ),
+        (
+            "groups: {web: [a]}\nresources: {noop: [{name: a, hosts: {groups: [wbe]}}]}",
+            "site.yaml:4:47: unknown group `wbe`; did you mean `web`?",
+        ),
+    ]);
+}
+
+#[test]
+fn case_08_text_is_no_condition() {
+    expect(&[(
+        "vars: {tls: 'false'}\nresources: {noop: [{name: a, if: vars.tls}]}",
+        "site.yaml:4:34: `if` gives a text, not true or false; compare it, or convert it with `| bool`",
+    )]);
+}
+
+#[test]
+fn case_10_foreign_braces_need_raw() {
+    let file = |content| format!("resources: {{file: [{{name: /f, content: '{content}'}}]}}");
+    let raw = "to keep the braces, put them between {% raw %} and {% endraw %}";
+    expect(&[
+        (
+            &file("a {{ $labels.id }}"),
+            &format!("site.yaml:3:43: not a valid template: unexpected character; {raw}"),
+        ),
+        (&file("{{ job }}"), &format!("site.yaml:3:44: unknown variable `job`; {raw}")),
+    ]);
+    let program = program(&file("{% raw %}{{ $labels.id }}{% endraw %}"), "h1");
+    assert_eq!(field(&program, "file[/f]", "content").unwrap(), "{{ $labels.id }}");
+}
+
+#[test]
+fn mistakes_in_variables_are_named() {
+    let read = "\nresources: {value: [{name: v, any: '{{ vars.a }}'}]}";
+    expect(&[
+        (
+            &format!("vars: {{a: }}{read}"),
+            "site.yaml:4:40: vars.a has no value on this host; give it a default, or add an override for this host",
+        ),
+        (
+            &format!("vars: {{a: '{{{{ me.labels.env }}}}'}}{read}"),
+            "site.yaml:3:15: this host has no label `env`; set it with `quorate host label`, or add `| default(VALUE)` [site.yaml:4]",
+        ),
+        (
+            &format!("vars: {{a: true}}\noverrides: [{{set: {{a: no}}}}]{read}"),
+            "site.yaml:4:23: vars.a is true or false, but this value is `no`; write `false`, without quotes [site.yaml:3]",
+        ),
+        (
+            "vars: {a: '{{ vars.b }}', b: '{{ vars.a }}'}",
+            "site.yaml:3:30: vars.a reads vars.b, which reads vars.a; to extend a value, use `add` in an override",
+        ),
+        (
+            "vars: {a: [x]}\noverrides: [{set: {a: '{{ vars.a + [1] }}'}}]",
+            "site.yaml:4:23: vars.a reads vars.a; to extend a value, use `add` in an override",
+        ),
+        (
+            "vars: {a: '{{ me.host.upper() }}'}",
+            "site.yaml:3:12: unknown method `upper`; write `| upper`",
+        ),
+        ("vars: {a: 1, b: '{{ a }}'}", "site.yaml:3:21: unknown variable `a`; write `vars.a`"),
+        ("vars: {port: 1}", "site.yaml:3:8: nothing reads vars.port"),
+        (
+            "vars: {db-host: a}",
+            "site.yaml:3:8: `db-host` cannot be the name of a variable; use letters, digits and `_`, and start with a letter",
+        ),
+    ]);
+}
+
+#[test]
+fn mistakes_in_the_structure_are_named() {
+    expect(&[
+        (
+            "resources: {noop: [{name: a, notify: 'role:web'}]}\nroles: [web]\n--- roles/web/role.yaml",
+            "site.yaml:3:38: role web cannot be notified; list its resources under `refresh`",
+        ),
+        (
+            "resources: {output: [{name: disks, cmd: /bin/ls}],\n  noop: [{name: a, for_each: outputs.disks}]}",
+            "site.yaml:4:30: `for_each` cannot read outputs.disks; use a variable, a label or a fact",
+        ),
+        (
+            "resources: {file: [{name: /f, for_each: [a, b], content: '{{ item }}'}]}",
+            "site.yaml:3:27: file[/f] is declared twice, with different `content`; give each item and each use of a role its own `name`",
+        ),
+        (
+            "vars: {all: [a]}\nresources: {noop: [{name: 'x{{ item }}', for_each: vars.all}, {name: z, after: 'noop[xb]'}]}",
+            "site.yaml:4:80: noop[xb] is not declared; did you mean noop[xa]?",
+        ),
+        (
+            "roles: [a]\n--- roles/a/role.yaml\nroles: [b]\n--- roles/b/role.yaml\nroles: [a]",
+            "roles/b/role.yaml:1:9: the role a uses itself: a uses b uses a",
+        ),
+        (
+            "resources: {noop: [{name: a, after: 'noop[b]'}, {name: b, after: 'noop[a]'}]}",
+            "site.yaml:3:66: dependency cycle: noop[a] -> noop[b] -> noop[a]; remove one of these \
+             edges; resources in a cycle can never start [site.yaml:3]",
+        ),
+        (
+            "resources: {file: [{name: /f, template: ../t}]}",
+            "site.yaml:3:41: `template` needs a relative path inside the site's directory",
+        ),
+        (
+            "resources: {file: [{name: '/{{ me.host }}', source: gone, if: 'false'}]}",
+            "site.yaml:3:53: `source`: gone is not in the directory to deploy; correct the path, or use an absolute path",
+        ),
+        (
+            "roles: [{role: r, hosts: [h2]}]\n--- roles/r/role.yaml",
+            "site.yaml:3:16: this host gets no role; add the host to a group, or give it a label",
+        ),
+        (
+            "resources: {noop: [{name: '{{ item }}', for_each: range(100001)}]}",
+            "site.yaml:3:51: `for_each` can have at most 100000 items",
+        ),
+    ]);
+}
+
+#[test]
+fn secret_goes_only_where_it_stays_hidden() {
+    let with = |resources: &str| {
+        format!(
+            "vars: {{pw: , url: 'x:{{{{ vars.pw }}}}'}}\noverrides: [{{hosts: [h1], secrets: {{pw: s.age}}}}]\n\
+             {resources}\n--- s.age\n"
+        )
+    };
+    let unused = "site.yaml:4:41: this host receives the secret pw but does not use it; select fewer hosts in this override";
+    expect(&[
+        (
+            &with("resources: {exec: [{name: e, cmd: 'a {{ vars.url }}'}]}"),
+            "site.yaml:5:41: `cmd` cannot contain the secret pw; write the secret to a file, and read it there",
+        ),
+        (
+            &with("resources: {file: [{name: /f, content: '{{ vars.url }}'}]}"),
+            "site.yaml:5:27: file[/f] contains a secret but has no mode; add `mode: \"0600\"`",
+        ),
+        (
+            &with(
+                "resources: {file: [{name: /f, mode: '0600', content: '{{ vars.url }}', export: true}]}",
+            ),
+            "site.yaml:5:54: file[/f] exports the secret pw in `content`; add `seal: [content]` and `to: [HOST]` under `export`",
+        ),
+        (
+            &with("resources: {noop: [{name: a, if: vars.url == 'x'}]}"),
+            "site.yaml:5:34: `if` cannot read the secret pw; use a variable, a label or a fact",
+        ),
+        (
+            &with(
+                "collect: [{kind: value, gather: {kind: file, name: f, path: /a/f, content: '{{ vars.url }}{{ exports | length }}'}}]",
+            ),
+            "site.yaml:5:18: file[f] contains a secret but has no mode; add `mode: \"0600\"`",
+        ),
+        (&with("resources: {noop: [{name: a, if: vars.url is defined}]}"), unused),
+        (
+            "vars: {pw: }\noverrides: [{hosts: [h1], if: 'true', secrets: {pw: pw.txt}}]\n--- pw.txt\nplain",
+            "site.yaml:4:48: `secrets` needs `hosts`, and no `if`; a host could change its facts to get the secret\n\
+             site.yaml:4:53: pw.txt is not encrypted with age; every host could read it; run `age -R admins.txt -o pw.txt`",
+        ),
+    ]);
+}
