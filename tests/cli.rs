@@ -89,6 +89,82 @@ fn help_lists_commands_examples_and_exit_codes() {
 }
 
 #[test]
+fn new_site_has_no_findings_and_runs_on_any_host() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let (site, file) = (path("a/site"), path("a/site/site.yaml"));
+    let made = quorate(&["new", &site]);
+    let expected = "\
+created a site in DIR:
+  site.yaml
+  roles/base/role.yaml
+  roles/web/role.yaml
+  roles/web/server.conf
+  .quorateignore
+  schema/site.json
+  schema/role.json
+
+Next steps:
+  # list all mistakes, after each edit
+  quorate check DIR
+  # see where a value comes from
+  quorate explain DIR web07 vars.workers
+  # apply the site once; it writes only below /tmp/quorate-demo
+  quorate run --tmp-prefix --converged-timeout 0 yaml DIR/site.yaml
+  # with a cluster, see what a deploy would change
+  quorate deploy plan DIR
+";
+    assert_eq!(
+        (made.status.code(), stdout(&made).replace(&site, "DIR")),
+        (Some(0), expected.into())
+    );
+    let checked = quorate(&["check", &site]);
+    assert_eq!((stdout(&checked), stderr(&checked)), (format!("{site}: ok\n"), String::new()));
+
+    let text = std::fs::read_to_string(&file).expect("the site");
+    for host in ["db1", "web07"] {
+        std::fs::write(&file, text.replace("/tmp/quorate-demo", &path(host))).expect("an edit");
+        let once = ["run", "--tmp-prefix", "--converged-timeout", "0", "--max-runtime", "20"];
+        let ran = quorate(&[&once[..], &["--hostname", host, "yaml", &file]].concat());
+        assert_eq!(ran.status.code(), Some(0), "{}", stderr(&ran));
+        assert_eq!(std::fs::read_dir(path(host)).expect("the root").count(), 4);
+    }
+    let written = |name: &str| std::fs::read_to_string(path(name)).expect("a file");
+    assert_eq!(written("db1/shop.conf"), "listen 8001\n");
+    assert_eq!(
+        written("web07/server.conf"),
+        "# Written by quorate for web07.\nworkers 1\ninclude blog.conf  # port 8002\n\
+         include shop.conf  # port 8001\n"
+    );
+}
+
+#[test]
+fn new_leaves_a_used_directory_or_a_file_alone() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (site, file) = (folder.path().display().to_string(), folder.path().join("site.yaml"));
+    std::fs::write(&file, "mine").expect("a file");
+    let refused = quorate(&["new", &site]);
+    let expected = format!("error: {site} is not empty; name a new or empty directory\n");
+    assert_eq!((refused.status.code(), stderr(&refused)), (Some(1), expected));
+    assert_eq!(quorate(&["new", &file.display().to_string()]).status.code(), Some(1));
+    assert_eq!(std::fs::read_dir(&site).expect("the folder").count(), 1);
+    assert_eq!(std::fs::read_to_string(&file).expect("the file"), "mine");
+}
+
+#[test]
+fn new_lists_its_files_and_quoted_commands_as_json() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let site = folder.path().join("ann's site");
+    let made = quorate(&["new", "--json", &site.display().to_string()]);
+    let made: serde_json::Value = serde_json::from_slice(&made.stdout).expect("JSON");
+    let files = made["files"].as_array().expect("a list");
+    assert_eq!(files.len(), 7);
+    assert!(files.iter().all(|file| site.join(file.as_str().expect("a path")).is_file()));
+    let check = format!(r"quorate check '{}/ann'\''s site'", folder.path().display());
+    assert_eq!(made["next"][0], check);
+}
+
+#[test]
 fn every_run_flag_has_an_environment_variable() {
     let text = stdout(&quorate(&["run", "--help"]));
     for flag in [

@@ -4,25 +4,32 @@
 //! implements only some schema keywords. It panics on any other keyword, so that it cannot silently
 //! skip a part of the schema.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use quorate::spec::rule::seconds;
-use quorate::{kind, yaml};
+use quorate::{expand, kind, yaml};
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::{Map, Value, json};
 
 /// The output of `quorate schema`.
 fn printed() -> Value {
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate")).arg("schema").output();
+    printed_with(&[])
+}
+
+fn printed_with(args: &[&str]) -> Value {
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate")).arg("schema").args(args).output();
     serde_json::from_slice(&output.expect("the program runs").stdout).expect("it prints JSON")
 }
 
 /// All graph files below `examples` and `tests/yaml`.
 fn files() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut folders = vec![root.join("examples"), root.join("tests/yaml")];
+    yaml_files(vec![root.join("examples"), root.join("tests/yaml")])
+}
+
+fn yaml_files(mut folders: Vec<PathBuf>) -> Vec<PathBuf> {
     let mut found = Vec::new();
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).expect("a folder").flatten() {
@@ -103,6 +110,111 @@ fn schema_rejects_values_of_the_wrong_type() {
         let mut found = Vec::new();
         validate(&schema, &schema, &file, "", &mut found);
         assert_eq!(found.is_empty(), expected, "{file}: {found:?}");
+    }
+}
+
+fn violations(schema: &Value, text: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    validate(schema, schema, &read(text), "", &mut found);
+    found
+}
+
+#[test]
+fn schemas_of_sites_describe_the_keys_of_the_reader() {
+    let (site, role) = (printed_with(&["--of", "site"]), printed_with(&["--of", "role"]));
+    let common = ["hosts", "for_each", "if", "after", "before", "notify"];
+    for (schema, keys) in [
+        (&site, &expand::SITE_KEYS[..]),
+        (&role, &expand::ROLE_KEYS),
+        (&site["$defs"]["override"], &expand::OVERRIDE_KEYS),
+        (&role["$defs"]["use"], &[&expand::USE_KEYS[..], &common].concat()),
+    ] {
+        let described = schema["properties"].as_object().unwrap();
+        let names: BTreeSet<&str> = described.keys().map(String::as_str).collect();
+        assert_eq!(names, keys.iter().copied().collect());
+        assert!(described.values().all(|key| key["description"].is_string()), "{keys:?}");
+    }
+    for kind in kind::all() {
+        let described = &role["$defs"][format!("resource-{}", kind.name())]["properties"];
+        for field in kind.fields() {
+            assert_eq!(described[field.name]["description"], field.doc, "{}", field.name);
+        }
+    }
+}
+
+#[test]
+fn example_site_matches_the_schemas() {
+    let (site, role) = (printed_with(&["--of", "site"]), printed_with(&["--of", "role"]));
+    let files = yaml_files(vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/schema")]);
+    assert_eq!(files.len(), 6);
+    for path in files {
+        let schema = if path.ends_with("role.yaml") { &role } else { &site };
+        let text = std::fs::read_to_string(&path).unwrap();
+        assert_eq!(violations(schema, &text), [""; 0], "{}", path.display());
+    }
+}
+
+#[test]
+fn files_of_a_new_site_match_the_schemas_that_they_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let made = Command::new(env!("CARGO_BIN_EXE_quorate")).arg("new").arg(folder.path()).output();
+    assert!(made.unwrap().status.success());
+    let files = yaml_files(vec![folder.path().to_owned()]);
+    assert_eq!(files.len(), 3);
+    for path in files {
+        let text = std::fs::read_to_string(&path).unwrap();
+        let named = text.lines().next().unwrap().strip_prefix("# yaml-language-server: $schema=");
+        let schema = std::fs::read(path.with_file_name(named.unwrap())).unwrap();
+        let schema = serde_json::from_slice(&schema).unwrap();
+        assert_eq!(violations(&schema, &text), [""; 0], "{}", path.display());
+    }
+}
+
+/// Each row has a valid text, a part of that text, and a replacement that makes it invalid.
+#[test]
+fn schemas_of_sites_tell_valid_files_from_near_misses() {
+    let (site, role) = (printed_with(&["--of", "site"]), printed_with(&["--of", "role"]));
+    let check = |schema: &Value, text: &str, good: &str, bad: &str| {
+        assert_eq!(violations(schema, text), [""; 0], "{text}");
+        let text = text.replace(good, bad);
+        assert!(!violations(schema, &text).is_empty(), "{text}");
+    };
+    let of_site = |text: &str| format!("language: 2\ngraph: g\n{text}");
+    for (text, good, bad) in [
+        ("", "language: 2", "language: 3"),
+        ("", "language: 2", ""),
+        ("vars: vars.yaml", "vars:", "params:"),
+        ("groups: groups.yaml", "groups:", "group:"),
+        ("groups: {web: [a]}", "[a]", "{a: b}"),
+        ("overrides: [{if: me.host, set: a.yaml, add: b.yaml}]", "set:", "sets:"),
+        ("overrides: [{hosts: {groups: db}, secrets: a.yaml}]", "groups", "group"),
+    ] {
+        check(&site, &of_site(text), good, bad);
+    }
+    check(&role, "{params: params.yaml, refresh: 'svc[a]'}", "params:", "vars:");
+    for (text, good, bad) in [
+        ("roles: [base, {role: web, params: {a: [1]}}]", "params", "parms"),
+        ("roles: [{role: web, for_each: [a], name: '{{ item }}'}]", "role: web,", ""),
+        ("roles: [{role: web, hosts: {groups: [a], labels: {b: c}}}]", "labels", "label"),
+        ("resources: {noop: [{name: a, for_each: vars.all}]}", "for_each", "foreach"),
+        ("resources: {noop: [{name: a, after: 'role:b', before: [c]}]}", "after", "afer"),
+        ("resources: {noop: [{name: a, hosts: [b]}]}", "[b]", "'{{ vars.b }}'"),
+        ("resources: {noop: [{name: a, meta: {retry: '{{ 1 }}'}}]}", "{{ 1 }}", "one"),
+        ("resources: {noop: [{name: a, meta: '{{ vars.m }}'}]}", "{{ vars.m }}", "vars.m"),
+        ("resources: {file: [{name: a, recurse: '{{ true }}'}]}", "{{ true }}", "maybe"),
+        ("resources: {noop: [{name: a, export: {to: {groups: b}}}]}", "groups", "group"),
+        ("resources: {noop: [{name: a, export: {lifetime: '{{ 1 }}m'}}]}", "{{ 1 }}", "x"),
+        ("collect: [{kind: file, where: {not: {host_groups: a}}}]", "groups", "group"),
+        ("collect: [{kind: file, if: vars.on, notify: 'svc[a]'}]", "if:", "when:"),
+        ("collect: [{kind: file, expect: {min: '{{ 1 }}'}}]", "min", "mni"),
+        (
+            "edges: [{from: &a {kind: noop, name: a}, to: *a, if: vars.on, notify: true}]",
+            "notify: true",
+            "after: 'noop[a]'",
+        ),
+    ] {
+        check(&site, &of_site(text), good, bad);
+        check(&role, text, good, bad);
     }
 }
 
@@ -191,6 +303,7 @@ fn meaning(pattern: &Value) -> fn(&str) -> bool {
         Some("^(session|permanent|[0-9]+[smhd])$") => is_lifetime,
         Some("^[0-9]+[smhd]$") => is_duration,
         Some("^[0-9]+ *%$") => is_share,
+        Some("\\{[{%#]") => |text| ["{{", "{%", "{#"].iter().any(|tag| text.contains(tag)),
         _ => panic!("teach the test the pattern {pattern}"),
     }
 }

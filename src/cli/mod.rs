@@ -29,6 +29,7 @@ mod listing;
 mod logging;
 mod man;
 mod mgmt;
+mod new;
 mod run;
 mod schema;
 mod site;
@@ -49,9 +50,12 @@ const UNEXPECTED_ANSWER: &str =
 
 const EXAMPLES: &str = "\
 Examples:
+  quorate new site/                     write a small site to start from
   quorate run yaml site.yaml            apply a graph and keep it applied
   quorate run --noop yaml site.yaml     only show what would change
   quorate check site.yaml               list all mistakes in a file
+  quorate explain site/ web07 vars.workers
+                                        show how a variable gets its value
   quorate run --hostname h1 --ideal-cluster-size 3 yaml site.yaml
                                         create a cluster
   quorate run --hostname h2 --seeds http://127.0.0.1:2379 \\
@@ -93,6 +97,8 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Write a small site to start from
+    New(new::Args),
     /// Apply a graph and keep it applied
     Run(Box<run::Args>),
     /// List all mistakes in a graph file or a site, without running it
@@ -115,7 +121,7 @@ enum Command {
     Deploy(Box<deploy::Args>),
     /// Draw the graph of a file or of the running agent
     Graph(graph::Args),
-    /// Print the JSON Schema of graph files
+    /// Print the JSON Schema of graph files, sites or roles
     Schema(schema::Args),
     /// Print a completion script for a shell
     ///
@@ -144,6 +150,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Err(refusal) => refusal.exit(),
     };
     match cli.command {
+        Command::New(args) => new::run(&args),
         Command::Run(one) => run::run(*one, arguments::variables(&args)),
         Command::Check(args) => check::run(&args),
         Command::Explain(args) => explain::run(&args),

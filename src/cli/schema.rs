@@ -1,12 +1,16 @@
-//! `quorate schema` prints the JSON Schema of graph files, for editors.
+//! `quorate schema` prints the JSON Schema of graph files, sites or roles, for editors.
 
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use crate::yaml;
+
 const EXAMPLES: &str = "\
 Examples:
   quorate schema --output quorate.json
+  quorate schema --of site --output site.json
+  quorate schema --of role --output role.json
 
 Save the schema next to your graph files. To use it in an editor, put this comment on the first \
 line of each graph file:
@@ -20,14 +24,40 @@ values of fields.";
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
+    /// The files that the schema describes
+    #[arg(long, value_name = "FILES", default_value = "graph")]
+    of: Subject,
     /// Write to this file instead of standard output
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
 }
 
+/// The files that a schema describes.
+#[derive(Clone, Copy, clap::ValueEnum)]
+pub(super) enum Subject {
+    /// Graph files without `language`
+    Graph,
+    /// Graph files that start with `language: 2`
+    Site,
+    /// The files roles/ROLE/role.yaml of a site
+    Role,
+}
+
+impl Subject {
+    /// The schema, as the text of a file.
+    pub(super) fn text(self) -> String {
+        let schema = match self {
+            Subject::Graph => yaml::schema(),
+            Subject::Site => yaml::site_schema(),
+            Subject::Role => yaml::role_schema(),
+        };
+        format!("{schema:#}\n")
+    }
+}
+
 /// Runs the command.
 pub(super) fn run(args: &Args) -> ExitCode {
-    let text = format!("{:#}\n", crate::yaml::schema());
+    let text = args.of.text();
     let Some(path) = &args.output else {
         return super::exit_after(std::io::stdout().write_all(text.as_bytes()));
     };

@@ -22,7 +22,7 @@ use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar as yaml_scalar};
 
 /// The keys of the use of a role, besides those of every declaration.
-pub(crate) const USE_KEYS: [&str; 3] = ["role", "name", "params"];
+pub const USE_KEYS: [&str; 3] = ["role", "name", "params"];
 
 /// The fields that name input files.
 const INPUTS: [&str; 6] = ["source", "template", "fragments", "input", "inputs", "script"];

@@ -30,8 +30,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
+pub use self::declaration::USE_KEYS;
 pub use self::evaluate::without_stamps;
 pub use self::explain::{ResourceStory, Step, Story, VariableStory};
+pub use self::read::{OVERRIDE_KEYS, ROLE_KEYS, SITE_KEYS};
 pub use self::walk::Memo;
 use crate::diag::{Diagnostic, Sources, Span};
 use crate::facts::Facts;

@@ -18,7 +18,8 @@ use crate::yaml::program::graph_name;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::{self, TEXT_BYTES_MAX, expect, scalar};
 
-pub(crate) const SITE_KEYS: [&str; 10] = [
+/// The keys of the graph file of a site.
+pub const SITE_KEYS: [&str; 10] = [
     "language",
     "graph",
     "comment",
@@ -30,9 +31,11 @@ pub(crate) const SITE_KEYS: [&str; 10] = [
     "edges",
     "collect",
 ];
-pub(crate) const ROLE_KEYS: [&str; 7] =
+/// The keys of a role.
+pub const ROLE_KEYS: [&str; 7] =
     ["comment", "params", "resources", "edges", "collect", "roles", "refresh"];
-pub(crate) const OVERRIDE_KEYS: [&str; 5] = ["hosts", "if", "set", "add", "secrets"];
+/// The keys of an override.
+pub const OVERRIDE_KEYS: [&str; 5] = ["hosts", "if", "set", "add", "secrets"];
 
 /// How deeply roles can use other roles.
 const DEPTH_MAX: usize = 8;

@@ -20,7 +20,7 @@ pub(crate) mod scalar;
 mod schema;
 pub(crate) mod tree;
 
-pub use schema::schema;
+pub use schema::{role_schema, schema, site_schema};
 
 use self::findings::Findings;
 pub use self::partial::edit::{Edit, edit};

@@ -7,12 +7,14 @@
 use serde_json::{Map, Value, json};
 
 use self::rules::{hosts, labels, matcher, rule_of_any_form, term, texts, where_key};
+pub use self::site::{role_schema, site_schema};
 use super::program;
 use super::program::{edges, export, meta, resource};
 use super::rules::select;
 use crate::kind::{self, FieldDef, FieldType, Kind};
 
 mod rules;
+mod site;
 
 /// The supported meta parameters: name, type and description.
 const META: [(&str, &str, &str); 12] = [
@@ -116,6 +118,8 @@ fn schema_with(kinds: &[&Kind]) -> Value {
     // In mgmt, `remote` runs graphs over SSH. This feature does not exist in quorate, so quorate
     // ignores the key with a warning.
     schema["properties"]["remote"] = json!({"deprecated": true, "description": "has no effect"});
+    schema["properties"]["language"] = json!({"enum": [2, "2"],
+        "description": "makes the file a site; `quorate schema --of site` describes its keys"});
     schema
 }
 
@@ -268,7 +272,9 @@ mod tests {
     #[test]
     fn every_key_that_a_file_may_have_is_described() {
         let nulls = |value: &Value| format!("{value}").matches(":null").count();
-        assert_eq!(nulls(&schema()), 0, "a key has no schema: {}", schema());
+        for schema in [schema(), site_schema(), role_schema()] {
+            assert_eq!(nulls(&schema), 0, "a key has no schema: {schema}");
+        }
     }
 
     #[test]

@@ -1,0 +1,115 @@
+//! `quorate new DIRECTORY` writes a small site to start from. Its files are in `site/`.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use super::schema::Subject;
+use super::site::{CommandError, document, finish};
+use crate::deploy::SITE_FILE;
+use crate::ident::shown_up_to;
+
+const FILES: [(&str, &str); 5] = [
+    (SITE_FILE, include_str!("site/site.yaml")),
+    ("roles/base/role.yaml", include_str!("site/roles/base/role.yaml")),
+    ("roles/web/role.yaml", include_str!("site/roles/web/role.yaml")),
+    ("roles/web/server.conf", include_str!("site/roles/web/server.conf")),
+    (".quorateignore", include_str!("site/.quorateignore")),
+];
+
+const SCHEMAS: [(&str, Subject); 2] =
+    [("schema/site.json", Subject::Site), ("schema/role.json", Subject::Role)];
+
+const HELP: &str = "\
+Examples:
+  quorate new site/     create the directory site/, and write a site into it
+  quorate new .         write a site into this directory, which must be empty
+
+The site has two roles, and shows groups, variables, facts, a template file and a loop. It is \
+safe to run, because it only writes files below /tmp/quorate-demo. The directory schema/ lets \
+editors complete and check the keys; deploys leave it out.
+
+Exit codes:
+  0  done
+  1  the directory is not empty, or a file cannot be written
+  2  invalid command line";
+
+/// Arguments of `new`.
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub(super) struct Args {
+    /// Where to write the site: a new or empty directory
+    directory: PathBuf,
+    /// Print one JSON document
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs the command.
+pub(super) fn run(args: &Args) -> ExitCode {
+    finish(write_site(&args.directory).and_then(|files| {
+        let steps = next_steps(&args.directory);
+        if args.json {
+            let directory = args.directory.to_string_lossy();
+            let next = steps.map(|(_, command)| command);
+            return document(
+                &json!({"v": 1, "directory": directory, "files": files, "next": next}),
+            );
+        }
+        let files: String = files.iter().map(|file| format!("  {file}\n")).collect();
+        let steps = steps.map(|(purpose, command)| format!("  # {purpose}\n  {command}\n"));
+        let directory = word(&args.directory);
+        Ok(format!("created a site in {directory}:\n{files}\nNext steps:\n{}", steps.concat()))
+    }))
+}
+
+/// Writes all files, and returns their relative paths.
+fn write_site(directory: &Path) -> Result<Vec<&'static str>, CommandError> {
+    let failed = |verb: &str, path: &Path, why: io::Error| {
+        CommandError::failed(format!("cannot {verb} {}: {why}", word(path)))
+    };
+    fs::create_dir_all(directory).map_err(|why| failed("create the directory", directory, why))?;
+    if fs::read_dir(directory).map_err(|why| failed("read", directory, why))?.next().is_some() {
+        let sentence = format!("{} is not empty; name a new or empty directory", word(directory));
+        return Err(CommandError::failed(sentence));
+    }
+    let files = FILES.into_iter().map(|(name, text)| (name, text.to_owned()));
+    let schemas = SCHEMAS.into_iter().map(|(name, subject)| (name, subject.text()));
+    let write = |(name, text): (&'static str, String)| {
+        let path = directory.join(name);
+        write_new(&path, &text).map(|()| name).map_err(|why| failed("write", &path, why))
+    };
+    files.chain(schemas).map(write).collect()
+}
+
+fn write_new(path: &Path, text: &str) -> io::Result<()> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    File::create_new(path)?.write_all(text.as_bytes())
+}
+
+/// Commands to try, each after its purpose.
+fn next_steps(directory: &Path) -> [(&'static str, String); 4] {
+    let (site, file) = (word(directory), word(&directory.join(SITE_FILE)));
+    [
+        ("list all mistakes, after each edit", format!("quorate check {site}")),
+        ("see where a value comes from", format!("quorate explain {site} web07 vars.workers")),
+        (
+            "apply the site once; it writes only below /tmp/quorate-demo",
+            format!("quorate run --tmp-prefix --converged-timeout 0 yaml {file}"),
+        ),
+        ("with a cluster, see what a deploy would change", format!("quorate deploy plan {site}")),
+    ]
+}
+
+/// A path as one word for a shell, without control characters.
+fn word(path: &Path) -> String {
+    let text = shown_up_to(&path.to_string_lossy(), usize::MAX);
+    let text = if text.starts_with('-') { format!("./{text}") } else { text };
+    if text.chars().all(|c| c.is_alphanumeric() || "/._-+".contains(c)) {
+        return text;
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}

@@ -1,0 +1,9 @@
+# yaml-language-server: $schema=../../schema/role.json
+# What every host gets.
+resources:
+  file:
+  - name: "{{ vars.root }}/"      # a path that ends in a slash is a directory
+    state: exists
+  - name: "{{ vars.root }}/motd"
+    content: |
+      Welcome to {{ me.host }}, which runs Linux {{ me.facts.kernel }}.

@@ -1,0 +1,149 @@
+//! The JSON Schemas of a site (`language: 2`) and of a role. Both extend the schema of a graph file.
+
+use serde_json::{Value, json};
+
+use super::{nullable, object, reference, schema};
+use crate::yaml::program::resource::SITE_KEYS;
+
+/// Returns the JSON Schema for the graph file of a site.
+pub fn site_schema() -> Value {
+    let keys = ["language", "graph", "vars", "overrides", "groups"];
+    file("a quorate site", &keys, &["language", "graph"])
+}
+
+/// Returns the JSON Schema for `roles/ROLE/role.yaml`.
+pub fn role_schema() -> Value {
+    nullable(file("a role of a quorate site", &["params", "refresh"], &[]))
+}
+
+/// The schema of a file that has declarations and the keys in `own`.
+fn file(title: &str, own: &[&'static str], required: &[&str]) -> Value {
+    let mut graph = schema();
+    let keys = [own, &["comment", "resources", "edges", "collect", "roles"]].concat();
+    let key = |key| match key {
+        "graph" | "comment" | "resources" | "edges" | "collect" => graph["properties"][key].clone(),
+        _ => file_key(key),
+    };
+    let mut file = object(&keys, key, required);
+    file["$schema"] = graph["$schema"].take();
+    file["title"] = json!(title);
+    file["$defs"] = graph["$defs"].take();
+    extend_definitions(&mut file["$defs"]);
+    file
+}
+
+fn extend_definitions(defs: &mut Value) {
+    defs["use"] = object(&["role", "name", "params"], use_key, &["role"]);
+    for (name, def) in defs.as_object_mut().into_iter().flatten() {
+        if name == "hosts" {
+            continue;
+        }
+        allow_templates(def);
+        let keys = match name.as_str() {
+            // The `notify` of an edge is a switch.
+            "edge" => &["for_each", "if"][..],
+            "rule" | "use" => &SITE_KEYS,
+            _ if name.starts_with("resource-") => &SITE_KEYS,
+            _ => continue,
+        };
+        for key in keys.iter().chain(&["hosts"]) {
+            def["properties"][key] = declaration_key(key);
+        }
+    }
+    defs["template"] = json!({"type": "string", "pattern": "\\{[{%#]"});
+    defs["names"] = json!({"anyOf": [{"$ref": "#/$defs/name"}, {"$ref": "#/$defs/texts"}]});
+    defs["values"] = json!({"type": ["object", "string", "null"]});
+    defs["override"] = object(&["hosts", "if", "set", "add", "secrets"], override_key, &[]);
+    defs["where"]["properties"]["host_groups"] =
+        reference("names", "the exporting host must be in all of these groups");
+    let selector = &mut defs["hosts"]["anyOf"][1];
+    selector["required"] = json!([]);
+    selector["properties"]["groups"] =
+        reference("names", "groups of the site; a host must be in all of them");
+    defs["hosts"]["description"] = json!("selects hosts by name pattern, by label or by group");
+}
+
+/// Lets each value inside a map or a list also be a template.
+fn allow_templates(schema: &mut Value) {
+    for (keyword, inner) in schema.as_object_mut().into_iter().flatten() {
+        match (keyword.as_str(), inner) {
+            ("anyOf", Value::Array(choices)) => choices.iter_mut().for_each(allow_templates),
+            ("properties", Value::Object(keys)) => keys.values_mut().for_each(or_template),
+            ("items" | "additionalProperties", inner) => or_template(inner),
+            _ => {}
+        }
+    }
+}
+
+fn or_template(schema: &mut Value) {
+    let def = schema["$ref"].as_str().and_then(|path| path.strip_prefix("#/$defs/"));
+    // A text accepts templates already, and a kind is written out.
+    if matches!(def, Some("text" | "name" | "element" | "matcher" | "kind")) {
+        return;
+    }
+    allow_templates(schema);
+    let Value::Object(keywords) = schema else { return };
+    let notes = ["description", "deprecated"].map(|key| keywords.remove_entry(key));
+    *schema = json!({"anyOf": [keywords, {"$ref": "#/$defs/template"}]});
+    notes.into_iter().flatten().for_each(|(key, note)| schema[key] = note);
+}
+
+fn file_key(key: &str) -> Value {
+    match key {
+        "language" => json!({"enum": [2, "2"],
+            "description": "must be the first key; with 2, every string is a template"}),
+        "vars" => {
+            reference("values", "all variables with their defaults, or the path of a YAML file")
+        }
+        "overrides" => json!({"type": ["array", "null"], "items": {"$ref": "#/$defs/override"},
+            "description": "values of variables for some hosts; the last override wins"}),
+        "groups" => json!({"type": ["object", "string", "null"],
+            "additionalProperties": {"$ref": "#/$defs/texts"},
+            "description": "host names and patterns for each group, or the path of a YAML file"}),
+        "roles" => json!({"type": ["array", "null"],
+            "items": {"anyOf": [{"$ref": "#/$defs/name"}, {"$ref": "#/$defs/use"}]},
+            "description": "the roles to use, each as a name or as a map with `role`"}),
+        "params" => {
+            reference("values", "all parameters with their defaults, or the path of a YAML file")
+        }
+        "refresh" => reference("names", "the resources that a `notify` to this role refreshes"),
+        _ => Value::Null,
+    }
+}
+
+fn override_key(key: &str) -> Value {
+    let (def, doc) = match key {
+        "hosts" => ("hosts", "apply the override only on these hosts"),
+        "if" => ("text", "apply the override only if this is true; it can read only `me`"),
+        "set" => ("values", "values that replace the earlier ones, or the path of a YAML file"),
+        "add" => ("values", "items to add to lists and maps, or the path of a YAML file"),
+        "secrets" => ("values", "an age file for each variable, or the path of a YAML file"),
+        _ => return Value::Null,
+    };
+    reference(def, doc)
+}
+
+fn use_key(key: &str) -> Value {
+    match key {
+        "role" => reference("name", "the role, whose file is `roles/ROLE/role.yaml`"),
+        "name" => reference("text", "the name of this use, for `params.name`; default: the role"),
+        "params" => reference("set", "values for the parameters of the role"),
+        _ => Value::Null,
+    }
+}
+
+fn declaration_key(key: &str) -> Value {
+    let (def, doc) = match key {
+        "for_each" => {
+            return json!({"type": ["array", "object", "string", "null"], "description":
+                "repeat this for each `item` of a list, or of the list or map in an expression"});
+        }
+        "hosts" => ("hosts", "use this only on these hosts"),
+        "if" => ("text", "use this only if the expression is true; it is tested for each item"),
+        "after" => ("names", "run after these: `KIND[NAME]`, `rule:ID` or `role:ROLE[/NAME]`"),
+        "before" => ("names", "run before these: `KIND[NAME]`, `rule:ID` or `role:ROLE[/NAME]`"),
+        "notify" => ("names", "like `before`, but a change also refreshes them"),
+        _ => return Value::Null,
+    };
+    reference(def, doc)
+}
