@@ -1,4 +1,4 @@
-//! The JSON Schemas of a site (`language: 2`) and of a role. Both extend the schema of a graph file.
+//! The JSON Schemas of a site (`language: 2`) and of a role. Both extend that of a graph file.
 
 use serde_json::{Value, json};
 

@@ -1,6 +1,6 @@
 resources:
   file:
-  - name: /root/.ssh/authorized_keys
+  - name: /etc/ssh/admins
     content: |
       {% for user, key in vars.admins | items %}
       {{ key }} {{ user }}
