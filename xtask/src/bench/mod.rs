@@ -10,7 +10,9 @@ mod engine;
 mod file_events;
 mod heal;
 mod server;
+mod site;
 mod table;
+mod timed;
 mod timing;
 
 use std::fs;
@@ -33,7 +35,8 @@ pub(crate) struct Args {
     /// List the benchmarks
     #[arg(long)]
     list: bool,
-    /// How many rounds to measure [default: 20 for `cluster`, 3 for `server`, otherwise 100]
+    /// How many rounds to measure [default: 20 for `cluster`, 3 for `server`, 6 for `site`,
+    /// otherwise 100]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rounds: Option<u32>,
     #[command(flatten)]
@@ -43,6 +46,8 @@ pub(crate) struct Args {
     engine: engine::Options,
     #[command(flatten)]
     collect: collect::Options,
+    #[command(flatten)]
+    site: site::Options,
     /// Measure this quorate binary instead of building a new one
     #[arg(long, value_name = "PATH", env = "QUORATE_AGENT", hide_env_values = true)]
     agent: Option<PathBuf>,
@@ -61,8 +66,11 @@ const ROUNDS: u32 = 100;
 const CLUSTER_ROUNDS: u32 = 20;
 /// The default number of rounds for `cargo xtask bench server`, where each round starts two nodes.
 const SERVER_ROUNDS: u32 = 3;
+/// The default number of rounds for `cargo xtask bench site`. Each of its three graph files then
+/// runs first twice.
+const SITE_ROUNDS: u32 = 6;
 
-const ROWS: [Row; 6] = [
+const ROWS: [Row; 7] = [
     Row {
         name: "heal",
         about: "time to restore a deleted or edited file",
@@ -99,6 +107,15 @@ const ROWS: [Row; 6] = [
         about: "time to set up, check and repair a web server, compared with a shell script",
         run: |agent, args| {
             server::run(agent, args.rounds.unwrap_or(SERVER_ROUNDS), args.engine.json.as_deref())
+        },
+    },
+    Row {
+        name: "site",
+        about: "the cost of `language: 2` on one host, and of a plan for many hosts",
+        run: |agent, args| {
+            let json = args.engine.json.as_deref();
+            let rounds = args.rounds.unwrap_or(SITE_ROUNDS);
+            site::run(agent, &args.cluster.rows, &args.site, json, rounds)
         },
     },
 ];
@@ -149,6 +166,9 @@ fn check_names(known: &[&str], named: &[String]) -> anyhow::Result<()> {
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(folder) = &args.engine.serve {
         return engine::serve(folder);
+    }
+    if let Some(folder) = &args.site.write_sites {
+        return site::write_sites(&args.site, folder);
     }
     if let (Some(name), false) = (&args.name, args.list) {
         let row = ROWS.iter().find(|row| row.name == *name).ok_or_else(|| {

@@ -42,7 +42,7 @@ struct Goal {
 /// The performance targets. Each entry sets the target for one scenario at one workload size
 /// (number of resources). `docs/performance.md` explains the scenarios and names the reference
 /// machine.
-const GOALS: [(&str, usize, Goal); 36] = [
+const GOALS: [(&str, usize, Goal); 50] = [
     ("apply", 10_000, goal("G1", 1200.0, Some(2.1))),
     ("apply", 100_000, goal("G4", 12_000.0, Some(2.1))),
     ("apply durable", 10_000, goal("G2", 1500.0, Some(1.7))),
@@ -79,6 +79,20 @@ const GOALS: [(&str, usize, Goal); 36] = [
     ("server no-op", ANY, goal("server", 50.0, Some(1.0))),
     ("server no-op peak", ANY, goal("server", 30.0, None)),
     ("server restart extra", ANY, goal("server", 20.0, None)),
+    ("literal apply", 10_000, goal("site", 1320.0, Some(1.1))),
+    ("literal no-op", 10_000, goal("site", 275.0, Some(1.1))),
+    ("loop apply", 10_000, goal("site", 1440.0, Some(1.2))),
+    ("loop no-op", 10_000, goal("site", 300.0, Some(1.2))),
+    ("plan first", 1000, goal("site", 3000.0, None)),
+    ("plan first peak", 1000, goal("site", 500.0, None)),
+    ("plan change", 1000, goal("site", 3000.0, None)),
+    ("plan change peak", 1000, goal("site", 500.0, None)),
+    ("plan-collect first", 1000, goal("site", 3000.0, None)),
+    ("plan-collect first peak", 1000, goal("site", 500.0, None)),
+    ("plan-collect change", 1000, goal("site", 3000.0, None)),
+    ("plan-collect change peak", 1000, goal("site", 500.0, None)),
+    ("plan first growth", ANY, goal("site", 1.0, None)),
+    ("plan change growth", ANY, goal("site", 1.0, None)),
 ];
 
 /// Stands for "any number of resources" in an entry of [`GOALS`].

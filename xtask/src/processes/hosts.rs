@@ -79,7 +79,7 @@ impl Host {
 
     /// The agent's state directory. The agent rejects a state directory that contains unrelated
     /// files, so the host's folder itself cannot be used.
-    fn state(&self) -> PathBuf {
+    pub(crate) fn state(&self) -> PathBuf {
         self.folder.join("state")
     }
 

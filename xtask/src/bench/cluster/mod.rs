@@ -28,7 +28,7 @@ use crate::processes::hosts::{Host, Programs, form, script};
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub(super) struct Options {
-    /// With `bench cluster` or `bench collect`: run only these rows, for example `form,stop`
+    /// With `cluster`, `collect` or `site`: run only these rows, for example `form,stop`
     ///
     /// Optional rows run only if you name them.
     ///
@@ -56,6 +56,11 @@ pub(super) struct Options {
     ///   many-exports     one host has many exports
     ///   one-change       a single change among ten thousand exports
     ///   containers       an export reaches another container (optional)
+    ///
+    /// Rows of `bench site`:
+    ///   files            many files, written out and from a loop
+    ///   plan             `quorate deploy plan` for many hosts
+    ///   plan-collect     the same with an export and a collect rule
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "ROWS")]
     pub(super) rows: Vec<String>,
     /// For `bench cluster`: measure without TLS

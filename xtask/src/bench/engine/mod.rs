@@ -10,7 +10,6 @@ mod instructions;
 mod keep;
 mod machine_limit;
 mod receive;
-mod timed;
 mod tools;
 mod workload;
 
@@ -23,6 +22,7 @@ use anyhow::{Context, ensure};
 
 use self::tools::Tool;
 use super::table::{self, Row};
+use super::timed;
 
 /// The options of `cargo xtask bench engine`.
 #[derive(Clone, Debug, clap::Args)]
@@ -56,7 +56,7 @@ pub(super) struct Options {
     /// In `bench engine`, skip the comparison with CFEngine, Puppet and Salt
     #[arg(long, conflicts_with = "all_peers")]
     no_peers: bool,
-    /// With `engine`, `collect` or `server`: append each result to this file as a line of JSON
+    /// With `engine`, `collect`, `server` or `site`: append each result to this file as JSON
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
     /// Run as a minimal program that repairs files in this directory

@@ -11,7 +11,7 @@ use anyhow::{Context, bail};
 use nix::sys::resource::{Usage, UsageWho, getrusage};
 use nix::sys::time::TimeVal;
 
-use crate::bench::table::{Row, ms, number, rank};
+use super::table::{Row, ms, number, rank};
 
 /// The time and memory that one run of a command used.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
