@@ -46,6 +46,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
                 text,
             }),
         );
+        findings.push(age(crate::image::is_installed("age")));
         print(&findings, args.json);
         let broken = findings.iter().any(|finding| finding.needed && !finding.fine);
         Ok(ExitCode::from(if broken { Exit::MISSING } else { 0 }))
@@ -59,6 +60,15 @@ fn local() -> Finding {
         Err(failure) => (false, failure.to_string()),
     };
     Finding { what: "local", fine, needed: false, text }
+}
+
+/// Reports the program that decrypts the secrets of a site.
+fn age(is_installed: bool) -> Finding {
+    let text = match is_installed {
+        true => "installed, for the secrets of a site",
+        false => "not installed; secrets and some tests need it: apt-get install age",
+    };
+    Finding { what: "age", fine: is_installed, needed: false, text: text.to_owned() }
 }
 
 /// Checks whether nodes can run Debian with systemd. `missing` names a missing tool.
@@ -289,6 +299,13 @@ mod tests {
             let seen = debian(missing, cgroup, rootless);
             assert_eq!((seen.fine, seen.needed), (fine, false), "{seen:?}");
         }
+    }
+
+    #[test]
+    fn missing_age_is_a_note_with_the_command_to_install_it() {
+        let seen = age(false);
+        assert_eq!((seen.fine, seen.needed), (false, false));
+        assert!(seen.text.ends_with("apt-get install age"), "{seen:?}");
     }
 
     #[test]

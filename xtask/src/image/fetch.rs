@@ -157,7 +157,7 @@ pub(crate) fn possible() -> bool {
 }
 
 /// Whether `program` is in `PATH`.
-pub(super) fn is_installed(program: &str) -> bool {
+pub(crate) fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
 }

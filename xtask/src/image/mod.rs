@@ -34,7 +34,7 @@ pub(crate) use agent::{optimised as optimised_agent, shim};
 pub(crate) use archive::{IMAGE_KEY, LABELS};
 pub(crate) use debian::{Debian, missing_tool as missing_debian_tool, package_name};
 pub(crate) use elf::{c_library, cut};
-pub(crate) use fetch::{SUITES, arch, etcd_of_release};
+pub(crate) use fetch::{SUITES, arch, etcd_of_release, is_installed};
 pub(crate) use sources::Given;
 pub(crate) use tools::tools;
 

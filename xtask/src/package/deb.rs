@@ -59,7 +59,7 @@ License: MIT or Apache-2.0
 
 /// Returns the text of the package's `DEBIAN/control` file. The package lists etcd under
 /// `Suggests`, not `Depends`, because installing Debian's etcd starts a service that occupies the
-/// cluster's ports.
+/// cluster's ports. Only a machine that decrypts the secrets of a site needs `age`.
 fn fields(version: &str, arch: &str, c_library: &str, kibibytes: u64) -> String {
     let mut text = String::from("Package: quorate\n");
     let _written = write!(
@@ -69,7 +69,7 @@ Architecture: {arch}
 Maintainer: the authors of quorate <quorate@localhost>
 Installed-Size: {kibibytes}
 Depends: libc6 (>= {c_library}), libgcc-s1, init-system-helpers
-Suggests: etcd-server
+Suggests: etcd-server, age
 Section: admin
 Priority: optional
 Description: agent that keeps a host in the state described in a YAML file
