@@ -46,7 +46,8 @@ fn runs(agent: &Agent) -> Vec<(String, Option<u64>)> {
 fn case_11_removed_item_runs_no_other_resource() {
     let text = |items| {
         format!(
-            "resources:\n  exec:\n  - {{name: '{{{{ item }}}}', for_each: [{items}], shell: /bin/sh, \
+            "resources:\n  exec:\n  - {{name: '{{{{ item }}}}', for_each: [{items}], shell: \
+             /bin/sh, \
              cmd: 'echo {{{{ item }}}} >> DIR/ran', meta: {{sema: [one]}}}}\n"
         )
     };

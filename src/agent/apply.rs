@@ -43,7 +43,7 @@ impl Agent {
     }
 
     /// Whether this host still has to learn which deploy it runs, or to expand its site. Until
-    /// then, the list of exports is still empty and must not be published. Publishing an empty list would
+    /// then, the list of exports is empty and must not be published. Publishing an empty list would
     /// withdraw all exports that the agent published before its restart.
     pub(super) fn is_undecided(&self) -> bool {
         let is_undecided = self.deploys.as_ref().is_some_and(|deploys| deploys.is_undecided);

@@ -64,7 +64,7 @@ pub(super) struct Agent {
 
 enum LoopEvent {
     Executor(ExecutorEvent),
-    FileRead(Loaded),
+    FileRead(Box<Loaded>),
     Deploy(DeployEvent),
     Exchange(ExchangeEvent),
     Facts,
@@ -91,7 +91,7 @@ impl Agent {
             // All branches are cancel-safe: an event that is not selected stays for the next round.
             let event = tokio::select! {
                 event = self.executor.next() => LoopEvent::Executor(event),
-                loaded = self.graph_file.next() => LoopEvent::FileRead(loaded),
+                loaded = self.graph_file.next() => LoopEvent::FileRead(Box::new(loaded)),
                 event = next_deploy(&mut self.deploys) => LoopEvent::Deploy(event),
                 event = self.exchange.next() => LoopEvent::Exchange(event),
                 Ok(()) = self.facts.changed() => LoopEvent::Facts,
@@ -128,7 +128,7 @@ impl Agent {
                 self.executor.take(event).await;
                 self.follow_up().await;
             }
-            LoopEvent::FileRead(loaded) => self.take_file(loaded).await,
+            LoopEvent::FileRead(loaded) => self.take_file(*loaded).await,
             LoopEvent::Facts => self.facts_changed().await,
             LoopEvent::Deploy(DeployEvent::Prepared(prepared)) => self.take_deploy(*prepared).await,
             LoopEvent::Exchange(ExchangeEvent::Exports) => self.exports_changed().await,

@@ -155,7 +155,7 @@ impl<'w> Assembler<'w> {
         Some(Owner::Member(member))
     }
 
-    /// Adds a resource, unless an equal one is there. A resource that is only exported is no member.
+    /// Adds a resource, unless an equal one is there. One that is only exported is no member.
     fn add_resource(&mut self, spec: &ResourceSpec, frame: usize) -> Option<Member> {
         let (walk, resources) = (self.walk, &mut self.program.resources);
         let mut spec = ResourceSpec { id: walk.qualified(frame, &spec.id), ..spec.clone() };

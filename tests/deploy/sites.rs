@@ -73,10 +73,12 @@ fn case_03_graph_of_each_host_equals_the_plan() {
     write(
         &cluster,
         "roles/web/role.yaml",
-        "resources:\n  file:\n  - {name: 'HOME/conf', content: '{{ vars.n }} {{ me.facts.cpus }}'}\n  \
+        "resources:\n  file:\n  - {name: 'HOME/conf', content: '{{ vars.n }} {{ me.facts.cpus \
+         }}'}\n  \
          - {name: 'HOME/extra', content: x, if: vars.n > 1}\n  \
          - {name: 'HOME/own', content: '{{ me.host }}{{ vars.n }}', export: true}\n\
-         roles: [{role: vhost, for_each: vars.sites, name: '{{ item }}', params: {n: '{{ vars.n }}'}}]",
+         roles: [{role: vhost, for_each: vars.sites, name: '{{ item }}', params: {n: '{{ vars.n \
+         }}'}}]",
     );
     let vhost = "params: {n: }\nresources: {file: [{name: 'HOME/{{ params.name }}', template: t}]}";
     write(&cluster, "roles/vhost/role.yaml", vhost);
@@ -90,9 +92,12 @@ fn case_03_graph_of_each_host_equals_the_plan() {
         write(&cluster, "roles/vhost/t", if reads { "{{ params.n }}" } else { "fixed" });
         let text = format!(
             "groups: {{web: {web:?}, lb: {lb:?}}}\nvars: {{n: {n}, sites: {sites:?}}}\noverrides:\n\
-             - {{hosts: {{labels: {{env: stage}}}}, set: {{n: {staged}}}, add: {{sites: {more:?}}}}}\n\
-             roles: [{{role: web, hosts: {{groups: web}}}}]\ncollect:\n- hosts: {{groups: lb}}\n  kind: file\n  \
-             gather: {{kind: file, name: all, path: 'HOME/all', content: \"{{{{ exports | join(',', 'fields.content') }}}}\"}}\n"
+             - {{hosts: {{labels: {{env: stage}}}}, set: {{n: {staged}}}, add: {{sites: \
+             {more:?}}}}}\n\
+             roles: [{{role: web, hosts: {{groups: web}}}}]\ncollect:\n- hosts: {{groups: lb}}\n  \
+             kind: file\n  \
+             gather: {{kind: file, name: all, path: 'HOME/all', content: \"{{{{ exports | \
+             join(',', 'fields.content') }}}}\"}}\n"
         );
         site(&cluster, &text);
         let (before, plan) = (HOSTS.map(|host| running(&cluster, host)), planned(&cluster));
@@ -158,15 +163,18 @@ fn names_of_hosts_add_no_steps() {
 
 const KEYS: &str = "
 resources:
-  exec: [{name: make, shell: /bin/sh, cmd: 'echo key-{{ me.host }} > HOME/key', creates: 'HOME/made'}]
+  exec: [{name: make, shell: /bin/sh, cmd: 'echo key-{{ me.host }} > HOME/key', creates: \
+      'HOME/made'}]
   file: [{name: 'HOME/made', content: '', after: 'exec[make]'}]
   output: [{name: key, file: 'HOME/key', after: 'exec[make]'}]
   value: [{name: key, any: '{{ outputs.key }}', export: {lifetime: permanent}}]
 collect:
 - kind: value
-  gather: {kind: file, name: keys, path: 'HOME/keys', content: \"{{ exports | join(' ', 'fields.any') }}\"}
+  gather: {kind: file, name: keys, path: 'HOME/keys', content: \"{{ exports | join(' ', \
+      'fields.any') }}\"}
 - kind: value
-  gather: {kind: file, name: hosts, path: 'HOME/hosts', content: \"{{ exports | join(' ', 'host') }}\"}
+  gather: {kind: file, name: hosts, path: 'HOME/hosts', content: \"{{ exports | join(' ', 'host') \
+      }}\"}
 ";
 
 #[test]
@@ -219,10 +227,12 @@ fn secret_site(line: &str) -> String {
         "groups: {{web: [h1, h2, h4]}}\nvars: {{pw: }}\noverrides:\n\
          - {{hosts: {{groups: web}}, secrets: {{pw: pw.age}}}}\n\
          - {{if: me.facts.os == 'none', set: {{pw: open}}}}\nresources:\n  file:\n  \
-         - {{name: 'HOME/f', hosts: {{groups: web}}, mode: '0600', content: \"{line}\\n{{{{ vars.pw }}}}\\n\"}}\n  \
+         - {{name: 'HOME/f', hosts: {{groups: web}}, mode: '0600', content: \"{line}\\n{{{{ \
+         vars.pw }}}}\\n\"}}\n  \
          - {{name: x, hosts: [h3], path: 'HOME/x', content: x, export: true}}\n\
          collect:\n- {{rule: r, hosts: [h1], kind: file, gone: remove, allow: [remove], \
-         set: {{path: 'HOME/{{{{ name }}}}', mode: '0600', content: '{{{{ host }}}}{{{{ vars.pw }}}}'}}}}\n"
+         set: {{path: 'HOME/{{{{ name }}}}', mode: '0600', content: '{{{{ host }}}}{{{{ vars.pw \
+         }}}}'}}}}\n"
     )
 }
 

@@ -160,7 +160,8 @@ fn hosts_that_run_the_same_code_have_the_same_signature() {
         "
 vars: {n: 1}
 overrides: [{hosts: [h3], set: {n: 2}}]
-resources: {value: [{name: v, any: \"{{ me.host }}{{ vars.n }}{% if me.host == 'h4' %}!{% endif %}\"}]}
+resources: {value: [{name: v, any: \"{{ me.host }}{{ vars.n }}{% if me.host == 'h4' %}!{% endif \
+    %}\"}]}
 ",
     );
     let memo = &mut Memo::default();

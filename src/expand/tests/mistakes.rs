@@ -41,7 +41,8 @@ fn case_05_misspelt_name_is_found_in_an_unused_place() {
             "site.yaml:3:58: unknown key `contnet` in `file`; did you mean `content`?",
         ),
         (
-            "resources: {pkg: [{name: '{{ item }}', for_each: [nginx]}],\n  noop: [{name: a, after: 'pkg[ngnix]', if: 'false'}]}",
+            "resources: {pkg: [{name: '{{ item }}', for_each: [nginx]}],\n  noop: [{name: a, \
+             after: 'pkg[ngnix]', if: 'false'}]}",
             "site.yaml:4:27: pkg[ngnix] is not declared; did you mean pkg[nginx]?",
         ),
         (
@@ -55,7 +56,8 @@ fn case_05_misspelt_name_is_found_in_an_unused_place() {
 fn case_08_text_is_no_condition() {
     expect(&[(
         "vars: {tls: 'false'}\nresources: {noop: [{name: a, if: vars.tls}]}",
-        "site.yaml:4:34: `if` gives a text, not true or false; compare it, or convert it with `| bool`",
+        "site.yaml:4:34: `if` gives a text, not true or false; compare it, or convert it with `| \
+         bool`",
     )]);
 }
 
@@ -80,19 +82,23 @@ fn mistakes_in_variables_are_named() {
     expect(&[
         (
             &format!("vars: {{a: }}{read}"),
-            "site.yaml:4:40: vars.a has no value on this host; give it a default, or add an override for this host",
+            "site.yaml:4:40: vars.a has no value on this host; give it a default, or add an \
+             override for this host",
         ),
         (
             &format!("vars: {{a: '{{{{ me.labels.env }}}}'}}{read}"),
-            "site.yaml:3:15: this host has no label `env`; set it with `quorate host label`, or add `| default(VALUE)` [site.yaml:4]",
+            "site.yaml:3:15: this host has no label `env`; set it with `quorate host label`, or \
+             add `| default(VALUE)` [site.yaml:4]",
         ),
         (
             &format!("vars: {{a: true}}\noverrides: [{{set: {{a: no}}}}]{read}"),
-            "site.yaml:4:23: vars.a is true or false, but this value is `no`; write `false`, without quotes [site.yaml:3]",
+            "site.yaml:4:23: vars.a is true or false, but this value is `no`; write `false`, \
+             without quotes [site.yaml:3]",
         ),
         (
             "vars: {a: '{{ vars.b }}', b: '{{ vars.a }}'}",
-            "site.yaml:3:30: vars.a reads vars.b, which reads vars.a; to extend a value, use `add` in an override",
+            "site.yaml:3:30: vars.a reads vars.b, which reads vars.a; to extend a value, use \
+             `add` in an override",
         ),
         (
             "vars: {a: [x]}\noverrides: [{set: {a: '{{ vars.a + [1] }}'}}]",
@@ -106,7 +112,8 @@ fn mistakes_in_variables_are_named() {
         ("vars: {port: 1}", "site.yaml:3:8: nothing reads vars.port"),
         (
             "vars: {db-host: a}",
-            "site.yaml:3:8: `db-host` cannot be the name of a variable; use letters, digits and `_`, and start with a letter",
+            "site.yaml:3:8: `db-host` cannot be the name of a variable; use letters, digits and \
+             `_`, and start with a letter",
         ),
     ]);
 }
@@ -115,19 +122,24 @@ fn mistakes_in_variables_are_named() {
 fn mistakes_in_the_structure_are_named() {
     expect(&[
         (
-            "resources: {noop: [{name: a, notify: 'role:web'}]}\nroles: [web]\n--- roles/web/role.yaml",
+            "resources: {noop: [{name: a, notify: 'role:web'}]}\nroles: [web]\n--- \
+             roles/web/role.yaml",
             "site.yaml:3:38: role web cannot be notified; list its resources under `refresh`",
         ),
         (
-            "resources: {output: [{name: disks, cmd: /bin/ls}],\n  noop: [{name: a, for_each: outputs.disks}]}",
-            "site.yaml:4:30: `for_each` cannot read outputs.disks; use a variable, a label or a fact",
+            "resources: {output: [{name: disks, cmd: /bin/ls}],\n  noop: [{name: a, for_each: \
+             outputs.disks}]}",
+            "site.yaml:4:30: `for_each` cannot read outputs.disks; use a variable, a label or a \
+             fact",
         ),
         (
             "resources: {file: [{name: /f, for_each: [a, b], content: '{{ item }}'}]}",
-            "site.yaml:3:27: file[/f] is declared twice, with different `content`; give each item and each use of a role its own `name`",
+            "site.yaml:3:27: file[/f] is declared twice, with different `content`; give each item \
+             and each use of a role its own `name`",
         ),
         (
-            "vars: {all: [a]}\nresources: {noop: [{name: 'x{{ item }}', for_each: vars.all}, {name: z, after: 'noop[xb]'}]}",
+            "vars: {all: [a]}\nresources: {noop: [{name: 'x{{ item }}', for_each: vars.all}, \
+             {name: z, after: 'noop[xb]'}]}",
             "site.yaml:4:80: noop[xb] is not declared; did you mean noop[xa]?",
         ),
         (
@@ -145,7 +157,8 @@ fn mistakes_in_the_structure_are_named() {
         ),
         (
             "resources: {file: [{name: '/{{ me.host }}', source: gone, if: 'false'}]}",
-            "site.yaml:3:53: `source`: gone is not in the directory to deploy; correct the path, or use an absolute path",
+            "site.yaml:3:53: `source`: gone is not in the directory to deploy; correct the path, \
+             or use an absolute path",
         ),
         (
             "roles: [{role: r, hosts: [h2]}]\n--- roles/r/role.yaml",
@@ -162,15 +175,18 @@ fn mistakes_in_the_structure_are_named() {
 fn secret_goes_only_where_it_stays_hidden() {
     let with = |resources: &str| {
         format!(
-            "vars: {{pw: , url: 'x:{{{{ vars.pw }}}}'}}\noverrides: [{{hosts: [h1], secrets: {{pw: s.age}}}}]\n\
+            "vars: {{pw: , url: 'x:{{{{ vars.pw }}}}'}}\noverrides: [{{hosts: [h1], secrets: \
+             {{pw: s.age}}}}]\n\
              {resources}\n--- s.age\n"
         )
     };
-    let unused = "site.yaml:4:41: this host receives the secret pw but does not use it; select fewer hosts in this override";
+    let unused = "site.yaml:4:41: this host receives the secret pw but does not use it; select \
+        fewer hosts in this override";
     expect(&[
         (
             &with("resources: {exec: [{name: e, cmd: 'a {{ vars.url }}'}]}"),
-            "site.yaml:5:41: `cmd` cannot contain the secret pw; write the secret to a file, and read it there",
+            "site.yaml:5:41: `cmd` cannot contain the secret pw; write the secret to a file, and \
+             read it there",
         ),
         (
             &with("resources: {file: [{name: /f, content: '{{ vars.url }}'}]}"),
@@ -178,9 +194,11 @@ fn secret_goes_only_where_it_stays_hidden() {
         ),
         (
             &with(
-                "resources: {file: [{name: /f, mode: '0600', content: '{{ vars.url }}', export: true}]}",
+                "resources: {file: [{name: /f, mode: '0600', content: '{{ vars.url }}', export: \
+                 true}]}",
             ),
-            "site.yaml:5:54: file[/f] exports the secret pw in `content`; add `seal: [content]` and `to: [HOST]` under `export`",
+            "site.yaml:5:54: file[/f] exports the secret pw in `content`; add `seal: [content]` \
+             and `to: [HOST]` under `export`",
         ),
         (
             &with("resources: {noop: [{name: a, if: vars.url == 'x'}]}"),
@@ -188,15 +206,19 @@ fn secret_goes_only_where_it_stays_hidden() {
         ),
         (
             &with(
-                "collect: [{kind: value, gather: {kind: file, name: f, path: /a/f, content: '{{ vars.url }}{{ exports | length }}'}}]",
+                "collect: [{kind: value, gather: {kind: file, name: f, path: /a/f, content: '{{ \
+                 vars.url }}{{ exports | length }}'}}]",
             ),
             "site.yaml:5:18: file[f] contains a secret but has no mode; add `mode: \"0600\"`",
         ),
         (&with("resources: {noop: [{name: a, if: vars.url is defined}]}"), unused),
         (
-            "vars: {pw: }\noverrides: [{hosts: [h1], if: 'true', secrets: {pw: pw.txt}}]\n--- pw.txt\nplain",
-            "site.yaml:4:48: `secrets` needs `hosts`, and no `if`; a host could change its facts to get the secret\n\
-             site.yaml:4:53: pw.txt is not encrypted with age; every host could read it; run `age -R admins.txt -o pw.txt`",
+            "vars: {pw: }\noverrides: [{hosts: [h1], if: 'true', secrets: {pw: pw.txt}}]\n--- \
+             pw.txt\nplain",
+            "site.yaml:4:48: `secrets` needs `hosts`, and no `if`; a host could change its facts \
+             to get the secret\n\
+             site.yaml:4:53: pw.txt is not encrypted with age; every host could read it; run `age \
+             -R admins.txt -o pw.txt`",
         ),
     ]);
 }

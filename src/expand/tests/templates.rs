@@ -75,7 +75,10 @@ resources: {value: [{name: v, any: '{{ vars.n }}'}]}
 ",
     );
     let story = source.explain(Machine::new("h1 env=prod").preview(), Some("vars.n")).unwrap();
-    let step = |line, cause, result| json!({"place": format!("site.yaml:{line}"), "cause": cause, "result": result});
+    let step = |line, cause, result| {
+        let place = format!("site.yaml:{line}");
+        json!({"place": place, "cause": cause, "result": result})
+    };
     let steps = [
         step(3, "default", "8, from me.facts.cpus"),
         step(5, "hosts: [h1]", "2"),
@@ -113,7 +116,8 @@ roles:
   params: {mode: '{{ item.mode }}', text: '{{ item.text }}'}
 --- roles/r/role.yaml
 params: {mode: , text: }
-resources: {file: [{name: '/{{ params.name }}', mode: '{{ params.mode }}', content: '{{ params.text }}'}]}
+resources: {file: [{name: '/{{ params.name }}', mode: '{{ params.mode }}', content: '{{ \
+    params.text }}'}]}
 ";
     let program = program(text, "h1");
     let fields = |id| ["mode", "content"].map(|name| field(&program, id, name).unwrap());

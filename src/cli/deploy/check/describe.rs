@@ -80,7 +80,10 @@ impl Checked {
         };
         let mut lines = Vec::new();
         for sides in sides {
-            let is_directory = |it: &Value| matches!(it, Value::Str(path) if path.starts_with(PLACE) && path.ends_with('/'));
+            let is_directory = |value: &Value| match value {
+                Value::Str(path) => path.starts_with(PLACE) && path.ends_with('/'),
+                _ => false,
+            };
             if sides.into_iter().flatten().any(is_directory) {
                 continue;
             }
