@@ -134,7 +134,8 @@ fn check_site<'h>(
 /// The graph file that a host takes from a directory. Any other path is itself the graph file.
 pub(super) fn graph_file(path: &Path, host: Option<&HostName>) -> PathBuf {
     let own = host.map(|host| path.join(format!("{host}.yaml"))).filter(|own| own.is_file());
-    if path.is_dir() { own.unwrap_or_else(|| path.join(SITE_FILE)) } else { path.to_owned() }
+    let shared = || Some(path.join(SITE_FILE)).filter(|shared| shared.exists());
+    own.or_else(shared).unwrap_or_else(|| path.to_owned())
 }
 
 /// All graph files of a directory. Any other path is itself the graph file.
@@ -146,7 +147,7 @@ fn graph_files(path: &Path) -> BTreeSet<PathBuf> {
     };
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let found: BTreeSet<PathBuf> = entries.map(|entry| entry.path()).filter(is_graph).collect();
-    if found.is_empty() { BTreeSet::from([graph_file(path, None)]) } else { found }
+    if found.is_empty() { BTreeSet::from([path.to_owned()]) } else { found }
 }
 
 /// Reads and checks the template files of a graph file. Each template is reported once.

@@ -15,6 +15,7 @@ use super::read::{Reader, find};
 use crate::diag::{Diagnostic, Span};
 use crate::kind::{self, Kind};
 use crate::matching::{Read, Scope, SiteTemplate};
+use crate::spec::Value;
 use crate::yaml::program::resource::SITE_KEYS;
 use crate::yaml::program::{edges, export};
 use crate::yaml::rules::{rule, select};
@@ -338,6 +339,9 @@ impl Reader<'_> {
         let declaration = self.declaration(What::Rule(at), span, entries, |it| {
             it.map(item.span, own(entries), |it, entry| it.rule_key(kind, entry))
         });
+        if let Body::Open(open) = &declaration.body {
+            self.check_export_fields(open);
+        }
         // A rule that reads nothing but exports has the same mistakes on every host.
         if let (Body::Open(open), true) = (&declaration.body, self.sink.mark() == before)
             && let Some(literal) = fill::literal_rule(&open.form)
@@ -345,6 +349,26 @@ impl Reader<'_> {
             rule::read(kind::all(), at, &literal, &mut self.sink);
         }
         Some(declaration)
+    }
+
+    /// Reports a template that reads a field which none of the rule's kinds has.
+    fn check_export_fields(&mut self, rule: &Open) {
+        let kinds = match rule.field("kind").and_then(Form::constant) {
+            Some(Value::List(kinds)) => kinds,
+            kind => Vec::from_iter(kind),
+        };
+        let kinds = kinds.iter().filter_map(|kind| match kind {
+            Value::Str(name) => kind::find(name),
+            _ => None,
+        });
+        let fields: Vec<String> = kinds.flat_map(Kind::fields).map(|it| it.name.into()).collect();
+        rule.form.each_text(&mut |text| {
+            let names = text.template.export_fields().into_iter();
+            for name in names.filter(|_| text.is_late && !fields.is_empty()) {
+                let place = self.sources.find(text.span, &format!("fields.{name}"), 0);
+                self.is_known("field of the exports", name, place.unwrap_or(text.span), &fields);
+            }
+        });
     }
 
     /// Checks the key `kind` of a rule or of its `gather`, and returns the first kind.

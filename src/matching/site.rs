@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::eval::parse::{self, Line, Part};
+use super::eval::parse::{self, Expr, Line, Part};
 use super::eval::{Run, wrong};
 use super::vars::{Map, Val};
 use super::{AtLine, CompileError, TemplateError};
@@ -88,6 +88,30 @@ impl Work {
     }
 }
 
+fn export_field(expr: &Expr) -> Option<&str> {
+    let is_fields = |of: &Expr| match of {
+        Expr::Name(name) => name == "fields",
+        Expr::Item(of) => match &**of {
+            [Expr::Name(root), Expr::Is(Value::Str(key))] => {
+                key == "fields" && !["vars", "params", "outputs", "item"].contains(&&**root)
+            }
+            _ => false,
+        },
+        _ => false,
+    };
+    match expr {
+        Expr::Item(of) => match &**of {
+            [of, Expr::Is(Value::Str(name))] if is_fields(of) => Some(name),
+            _ => None,
+        },
+        Expr::Pipe(_, _, given) => given.iter().flatten().find_map(|argument| match argument {
+            Expr::Is(Value::Str(path)) => path.strip_prefix("fields.")?.split('.').next(),
+            _ => None,
+        }),
+        _ => None,
+    }
+}
+
 /// A compiled template or expression of a site.
 #[derive(Clone, Debug)]
 pub(crate) struct SiteTemplate {
@@ -104,6 +128,32 @@ impl SiteTemplate {
     /// Compiles an expression, as in `if`.
     pub(crate) fn expression(source: &str) -> Result<Self, AtLine<CompileError>> {
         parse::of_site(source, true).map(|(parts, reads)| SiteTemplate { parts, reads })
+    }
+
+    /// The names after `fields`, which are fields of an export. `e.fields.any` and
+    /// `join(",", "fields.any")` both give `any`.
+    pub(crate) fn export_fields(&self) -> BTreeSet<&str> {
+        let (mut parts, mut exprs) = (Vec::from_iter(&self.parts), Vec::new());
+        while let Some((_, part)) = parts.pop() {
+            match part {
+                Part::Text(_) => {}
+                Part::Put(expr) | Part::Set(_, expr) => exprs.push(expr),
+                Part::If(test, then, none) => {
+                    exprs.push(test);
+                    parts.extend(then.iter().chain(none));
+                }
+                Part::For(all) => {
+                    exprs.extend(all.filter.iter().chain([&all.list]));
+                    parts.extend(all.body.iter().chain(&all.none));
+                }
+            }
+        }
+        let mut names = BTreeSet::new();
+        while let Some(expr) = exprs.pop() {
+            names.extend(export_field(expr));
+            exprs.extend(expr.operands());
+        }
+        names
     }
 
     /// The fixed text at the start and at the end of every result.

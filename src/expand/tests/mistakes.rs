@@ -53,6 +53,21 @@ fn case_05_misspelt_name_is_found_in_an_unused_place() {
 }
 
 #[test]
+fn field_that_the_exports_lack_is_found_without_a_host() {
+    let rule = |template| {
+        let gather = "{kind: file, name: f, path: /a/f, template: t}";
+        format!("collect: [{{kind: value, gather: {gather}}}]\n--- t\n{template}")
+    };
+    let unknown = "unknown field of the exports `value`; known names: `any`";
+    let in_loop = "{% for e in exports %}\n{{ e.fields.value }}\n{% endfor %}";
+    expect(&[
+        (&rule(in_loop), &format!("t:2:6: {unknown}")),
+        (&rule("{{ exports | join(',', 'fields.value') }}"), &format!("t:1:25: {unknown}")),
+        (&rule("fields.value {{ exports | join(',', 'fields.any') }}"), ""),
+    ]);
+}
+
+#[test]
 fn case_08_text_is_no_condition() {
     expect(&[(
         "vars: {tls: 'false'}\nresources: {noop: [{name: a, if: vars.tls}]}",

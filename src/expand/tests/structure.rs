@@ -4,8 +4,11 @@ use super::*;
 use crate::spec::{CollectRule, FullRule, HostSelector};
 
 fn rules(program: &Program) -> Vec<&FullRule> {
-    let full = |rule| if let &CollectRule::Full(ref rule) = rule { Some(&**rule) } else { None };
-    program.collect.iter().filter_map(full).collect()
+    let rules = program.collect.iter().filter_map(|rule| match rule {
+        CollectRule::Full(rule) => Some(&**rule),
+        CollectRule::Legacy { .. } => None,
+    });
+    rules.collect()
 }
 
 #[test]

@@ -89,7 +89,7 @@ pub(crate) enum Expr {
 
 impl Expr {
     /// The expressions directly inside this one.
-    pub(super) fn operands(&self) -> Vec<&Expr> {
+    pub(crate) fn operands(&self) -> Vec<&Expr> {
         match self {
             Expr::Is(_) | Expr::Name(_) => Vec::new(),
             Expr::Not(of) | Expr::Defined(of) => vec![of],
