@@ -86,7 +86,7 @@ fn check_all(args: &Args) -> Result<Vec<(String, Findings)>, String> {
     let hosts = args.hosts.as_deref().map(inventory::of_file).transpose()?.unwrap_or_default();
     let (mut findings, mut graph) = (Findings::default(), String::new());
     for path in graph_files(&args.file) {
-        graph = read::read(&path)?;
+        graph = read_graph(&path)?;
         if expand::is_site(&graph) {
             let own = |host: &&Listed| graph_file(&args.file, Some(&host.me.host)) == path;
             check_site(&path, graph.clone(), hosts.iter().filter(own), &mut findings);
@@ -136,6 +136,15 @@ pub(super) fn graph_file(path: &Path, host: Option<&HostName>) -> PathBuf {
     let own = host.map(|host| path.join(format!("{host}.yaml"))).filter(|own| own.is_file());
     let shared = || Some(path.join(SITE_FILE)).filter(|shared| shared.exists());
     own.or_else(shared).unwrap_or_else(|| path.to_owned())
+}
+
+/// Reads the file that [`graph_file`] has chosen. A directory is one that has no graph file.
+pub(super) fn read_graph(path: &Path) -> Result<String, String> {
+    if path.is_dir() {
+        let next = "name a graph file, or start a site with `quorate new DIR`";
+        return Err(format!("{} is a directory without {SITE_FILE}; {next}", path.display()));
+    }
+    read::read(path)
 }
 
 /// All graph files of a directory. Any other path is itself the graph file.
@@ -207,7 +216,7 @@ pub(super) fn program(
     host: impl FnOnce() -> Result<Listed, String>,
 ) -> Result<(Program, Arc<Sources>), Option<String>> {
     let path = &graph_file(path, None);
-    let (name, text) = (path.display().to_string(), read::read(path)?);
+    let (name, text) = (path.display().to_string(), read_graph(path)?);
     let (program, findings, sources) = if expand::is_site(&text) {
         let mut reading = read_site(path, text, Roles::Used, AskedPaths::default());
         let mut program = None;

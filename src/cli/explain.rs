@@ -11,7 +11,6 @@ use super::findings::Findings;
 use super::inventory::{self, Listed};
 use super::site::{CommandError, document, finish};
 use crate::agent::graph_file::directory::{AskedPaths, read_site};
-use crate::agent::graph_file::read;
 use crate::agent::tell;
 use crate::diag::{Diagnostic, nearest};
 use crate::expand::{self, Memo, ResourceStory, Roles, Story, VariableStory};
@@ -99,7 +98,7 @@ fn host(args: &Args) -> Result<Listed, String> {
 /// Returns the output, and whether the site has errors for the host.
 fn answer(args: &Args) -> Result<(String, bool), CommandError> {
     let path = check::graph_file(&args.site, Some(&args.host));
-    let text = read::read(&path).map_err(CommandError::failed)?;
+    let text = check::read_graph(&path).map_err(CommandError::failed)?;
     if !expand::is_site(&text) {
         let why = "does not start with `language: 2`; `quorate graph` shows its resources";
         return Err(CommandError::failed(format!("{} {why}", path.display())));

@@ -148,7 +148,8 @@ impl Walk<'_> {
         let fields = match &item.made {
             Made::Resource(spec) | Made::Failure(spec) => spec.fields.iter().map(field).collect(),
             Made::Rule(rule) => {
-                let fields = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
+                let fields =
+                    rule.gather.as_ref().map_or_else(|| rule.settings(), |it| it.fields.clone());
                 fields.iter().map(|(key, value)| field((key, value))).collect()
             }
             Made::Edge(_) | Made::Use(..) | Made::Refresh => BTreeMap::new(),

@@ -534,8 +534,7 @@ impl<'a> Filler<'a> {
         self.add_about_fields(read.found.into_iter(), open);
         let mut rule = found?;
         let is_hidden = !self.taint.is_empty();
-        rule.bindings =
-            Some(Arc::new(Bindings { is_hidden, ..std::mem::take(&mut self.bindings) }));
+        rule.bind(Bindings { is_hidden, ..std::mem::take(&mut self.bindings) });
         let (id, fields, scope) = match &rule.gather {
             Some(gather) => {
                 rule.last &= open.field("final").is_some();

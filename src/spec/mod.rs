@@ -15,7 +15,7 @@ mod lifetime;
 mod meta;
 pub mod rule;
 
-pub use bindings::{Bindings, Named};
+pub(crate) use bindings::{Bindings, Named};
 pub use fields::Fields;
 pub use meta::{Limit, Meta, Retry, Semaphore, SemaphoreError};
 pub use rule::{FullRule, HostSelector, Terms};

@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 pub use super::lifetime::{Lifetime, duration, seconds};
-use super::{Bindings, Meta, Value};
+use super::{Meta, Value};
 use crate::diag::Span;
 use crate::ident::ResourceId;
 
@@ -62,8 +62,6 @@ pub struct FullRule {
     pub notify: Vec<Reference>,
     /// If set, the rule combines all selected exports into a single resource.
     pub gather: Option<Gather>,
-    /// The values for the rule's templates, if the rule belongs to a site with `language: 2`.
-    pub bindings: Option<Arc<Bindings>>,
     /// The position of the rule in the file.
     pub span: Span,
 }
@@ -77,11 +75,6 @@ impl FullRule {
             && self.channels == other.channels
             && (self.own, self.last) == (other.own, other.last)
             && self.filter == other.filter
-    }
-
-    /// Whether the rule's templates read a secret or an output of the site.
-    pub(crate) fn has_hidden_values(&self) -> bool {
-        self.bindings.as_ref().is_some_and(|bindings| bindings.is_hidden)
     }
 }
 
@@ -113,7 +106,6 @@ impl FullRule {
             before: Vec::new(),
             notify: Vec::new(),
             gather: None,
-            bindings: None,
             span,
         }
     }

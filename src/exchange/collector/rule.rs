@@ -30,6 +30,8 @@ pub(super) struct CompiledRule {
     pub(super) filter: Filter,
     name: Option<Template>,
     set: Vec<(String, FieldTemplate)>,
+    /// Whether the templates read a secret or an output of the site.
+    has_hidden_values: bool,
     pub(super) gather: Option<Vec<(String, FieldTemplate)>>,
     /// The directory that all paths must stay inside, if the rule names one.
     within: Option<String>,
@@ -54,7 +56,8 @@ impl CompiledRule {
     pub(super) fn new(rule: &Arc<FullRule>) -> Result<Self, String> {
         #[cfg(test)]
         super::tests::COMPILED.with(|count| count.set(count.get() + 1));
-        let bindings = rule.bindings.as_ref();
+        let bindings = rule.bindings();
+        let bindings = bindings.as_ref();
         let settings = |all: &BTreeMap<String, Value>, scope| {
             let one = |(name, value): (&String, &Value)| {
                 Ok((name.clone(), FieldTemplate::new(value, scope, bindings)?))
@@ -67,7 +70,8 @@ impl CompiledRule {
         Ok(CompiledRule {
             filter: Filter::of_rule(&rule.filter, bindings)?,
             name,
-            set: settings(&rule.set, Scope::Export)?,
+            set: settings(&rule.settings(), Scope::Export)?,
+            has_hidden_values: bindings.is_some_and(|bindings| bindings.is_hidden),
             gather: gather.transpose()?,
             within: within(rule).map(str::to_owned),
             fence: within(rule).and_then(fence),
@@ -333,7 +337,7 @@ fn make(
     let mut given = fields.clone();
     for (field, setting) in &rule.set {
         let value = setting.value_of(kind, field, seen)?;
-        match seen.hides(kind, field) || said.has_hidden_values() {
+        match seen.hides(kind, field) || rule.has_hidden_values {
             true => trace.say("set", format!("{field}: hidden, because it may be secret")),
             false => tell_set(trace, field, fields.get(field), &value),
         }

@@ -55,7 +55,7 @@ impl Interest {
             CollectRule::Legacy { .. } => None,
             CollectRule::Full(rule) => Some((
                 Arc::clone(rule),
-                Filter::of_rule(&rule.filter, rule.bindings.as_ref()).ok()?,
+                Filter::of_rule(&rule.filter, rule.bindings().as_ref()).ok()?,
             )),
         };
         let full: Vec<(Arc<FullRule>, Filter)> = self.rules.iter().filter_map(full).collect();
