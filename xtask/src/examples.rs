@@ -5,11 +5,11 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use crate::book::library::{Library, Page};
-use crate::book::verify;
-use crate::book::verify::Options;
-use crate::cluster::plan::example::{Example, Placed};
-use crate::paths::Exit;
+use chapters::library::{Library, Page};
+use chapters::verify;
+use chapters::verify::Options;
+use lab::cluster::{Example, Placed};
+use lab::paths::Exit;
 
 /// The arguments of `cargo xtask examples`.
 #[derive(clap::Args)]
@@ -35,7 +35,7 @@ enum Verb {
 /// Runs the command.
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let Verb::Run { names, list, options } = args.verb;
-    let library = Library::own();
+    let library = Library::own()?;
     let known = library.examples()?;
     if list {
         known.iter().for_each(|name| println!("{name}"));
@@ -59,7 +59,7 @@ fn absent(name: &str, known: &[String]) -> anyhow::Error {
 /// # Errors
 /// Fails if the example does not exist, or if its README is invalid.
 pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
-    let library = Library::own();
+    let library = Library::own()?;
     let known = library.examples()?;
     if !known.iter().any(|known| known == name) {
         return Err(absent(name, &known));
@@ -93,12 +93,12 @@ fn attribute<'a>(fence: &'a str, name: &str) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::Agent;
-    use crate::paths;
+    use lab::Agent;
+    use lab::paths;
 
     #[test]
     fn every_example_can_be_followed_from_its_first_files_on() {
-        for name in Library::own().examples().unwrap() {
+        for name in Library::own().unwrap().examples().unwrap() {
             let example = described(&name).unwrap();
             assert!(!example.files.is_empty(), "{name}");
             for file in &example.files {

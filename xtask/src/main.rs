@@ -4,46 +4,25 @@
 //! The toolkit runs the built agent and never links its library. The examples and the book
 //! therefore test the same program that users run. `ARCHITECTURE.md` lists the modules.
 
+#[macro_use]
+extern crate lab;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-
-/// Like `std::println!`, but does not panic if the output is closed, for example by `| head`. A
-/// panic would stop the command halfway.
-macro_rules! println {
-    () => { crate::ui::say(&mut std::io::stdout(), format_args!("")) };
-    ($($text:tt)*) => { crate::ui::say(&mut std::io::stdout(), format_args!($($text)*)) };
-}
-
-/// Like `std::eprintln!`, but does not panic if the output is closed.
-macro_rules! eprintln {
-    () => { crate::ui::say(&mut std::io::stderr(), format_args!("")) };
-    ($($text:tt)*) => { crate::ui::say(&mut std::io::stderr(), format_args!($($text)*)) };
-}
-
-// Reading this variable makes cargo rebuild the program when the checkout's path changes; see
-// `.cargo/config.toml`.
-const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
+use lab::{cluster, doctor, engine, image, paths};
 
 mod bench;
 mod book;
 mod chaos;
-mod cluster;
-mod doctor;
-mod engine;
 mod examples;
-mod image;
-mod interrupt;
-mod lab;
 mod package;
-mod paths;
+mod panel;
 mod processes;
-mod project;
 mod random;
 mod test;
 mod tidy;
-mod ui;
 
 /// Development tool of quorate.
 #[derive(Parser)]
@@ -85,7 +64,7 @@ enum Verb {
 
 fn main() -> ExitCode {
     let result = match Cli::parse().verb {
-        Verb::Cluster(args) => cluster::run(args, examples::described),
+        Verb::Cluster(args) => cluster::run(args, examples::described, panel::watch),
         Verb::Image(args) => image::run(args),
         Verb::Doctor(args) => doctor::run(args),
         Verb::Examples(args) => examples::run(args),
@@ -97,8 +76,5 @@ fn main() -> ExitCode {
         Verb::Bench(args) => bench::run(args),
         Verb::RunNode { folder } => engine::local::supervise(folder),
     };
-    result.unwrap_or_else(|failure| {
-        eprintln!("error: {failure:#}");
-        failure.downcast_ref::<paths::Exit>().map_or(ExitCode::FAILURE, |exit| exit.code())
-    })
+    paths::exit_code(result)
 }

@@ -18,9 +18,9 @@ use anyhow::Context;
 use self::plan::{Job, Selection, Tier};
 use self::programs::Built;
 use self::schedule::TestEnvironment;
-use crate::paths::{self, Exit};
-use crate::ui::Ui;
-use crate::{image, interrupt};
+use lab::paths::{self, Exit};
+use lab::ui::Ui;
+use lab::{image, interrupt};
 
 /// The arguments of `cargo xtask test`.
 #[derive(clap::Args)]
@@ -130,7 +130,7 @@ async fn prepare(jobs: &[Job], built: &[Built]) -> anyhow::Result<TestEnvironmen
     }
     // A compiler that runs during the tests would take the processors away from the clusters.
     if engine.is_some() && jobs.iter().any(Job::builds_tools) {
-        let tools = image::shim().await.and_then(|_| crate::book::build_toolkit());
+        let tools = image::shim().await.and_then(|_| crate::book::build_program().map(drop));
         tools.unwrap_or_else(|failure| println!("{failure:#}"));
     }
     // Use a short name, because the length of a socket path is limited.

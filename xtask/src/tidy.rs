@@ -20,7 +20,7 @@ use self::finding::Finding;
 use self::modules::Tables;
 use self::packages::{Metadata, Permissions};
 use self::source::Source;
-use crate::paths;
+use lab::paths;
 
 /// Options of `tidy`.
 #[derive(clap::Args)]

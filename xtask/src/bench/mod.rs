@@ -22,9 +22,9 @@ use std::process::ExitCode;
 use anyhow::{Context, bail};
 use tempfile::TempDir;
 
-use crate::image;
-use crate::paths::{self, Exit};
-use crate::ui::Ui;
+use lab::image;
+use lab::paths::{self, Exit};
+use lab::ui::Ui;
 
 /// The arguments of `cargo xtask bench`.
 #[derive(clap::Args)]

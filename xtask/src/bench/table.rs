@@ -180,7 +180,7 @@ pub(super) fn lines(rows: &[Row], tools: &[&str]) -> Vec<String> {
     heading.extend(["ours/limit", "goal", "met?", "also"]);
     let mut table: Vec<Vec<String>> = vec![heading.into_iter().map(str::to_owned).collect()];
     table.extend(rows.iter().map(|row| row.cells(tools)));
-    crate::ui::table(&table)
+    lab::ui::table(&table)
 }
 
 /// Appends the rows to a file, each as a line of JSON.

@@ -1,38 +1,22 @@
-//! `cargo xtask book`: verifies, records and builds the book.
+//! `cargo xtask book`: verifies, records and builds a book whose nodes may run the agent.
 //!
-//! A chapter is Markdown with code blocks. Each block says where its commands run. The `chapter`
-//! module reads the blocks, and the `runner` module runs them on a new cluster. The `records`
-//! module compares and saves their output, and the `pages` module renders the saved output.
-//! Building a book never runs a command.
+//! The crate `chapters` does the work. The commands that need mdBook start `quorate-book`, so that
+//! the toolkit's first build does not compile mdBook.
 
+mod prose;
+mod verbs;
+
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
+use anyhow::Context as _;
+use chapters::library::{Library, Page};
+use chapters::progress::Progress;
+use chapters::verify::{self, Manner, Options};
+use chapters::{build, list, problem};
 use clap::Subcommand;
-use library::Library;
-
-use self::chapter::block::Action;
-use self::verify::Options;
-
-mod build;
-mod chapter;
-mod checks;
-pub(crate) mod library;
-mod output;
-#[cfg_attr(
-    not(any(feature = "book", test)),
-    expect(dead_code, reason = "pages are made with mdBook only")
-)]
-mod pages;
-mod problem;
-mod progress;
-mod provenance;
-mod records;
-mod runner;
-mod serve;
-pub(crate) mod verify;
-
-pub(crate) use self::build::build_toolkit;
+use lab::paths::{self, Exit};
 
 /// The arguments of `cargo xtask book`.
 #[derive(clap::Args)]
@@ -48,18 +32,15 @@ pub(crate) struct Args {
 #[derive(Subcommand)]
 enum Verb {
     /// Run the commands of each chapter on a new cluster and check their output
+    #[command(visible_alias = "check")]
     Verify(Options),
     /// Run the commands of each chapter and record their output as the expected output
+    #[command(visible_alias = "accept")]
     Bless {
         #[command(flatten)]
         options: Options,
-        /// Accept the new output without asking for confirmation
-        #[arg(long)]
-        yes: bool,
-        /// Record all output again, even if it still matches. This also updates the times and IDs
-        /// that the pages show
-        #[arg(long)]
-        fresh: bool,
+        #[command(flatten)]
+        manner: Manner,
     },
     /// Build the HTML pages from the chapters and their recorded output
     Build(build::Build),
@@ -92,86 +73,55 @@ enum Verb {
 
 /// Runs a command.
 pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCode> {
-    let library = match &args.book {
-        Some(folder) => Library::at(folder)?,
-        None => Library::own(),
-    };
+    let library = || args.book.as_deref().map_or_else(Library::own, Library::at);
     match args.verb {
         Verb::Verify(options) => {
-            let pages = library.pages()?;
-            let full = options.chapter.is_empty();
-            let chosen = verify::chosen(&pages, &options)?;
-            // Check the prose only if this is quorate's own book. Other books may describe programs
-            // whose commands and flags xtask does not know.
-            if library.is_own() {
-                prose(&chosen, program)?;
-            }
-            verify::verify(&library, &chosen, &options, full)
-        }
-        Verb::Bless { options, yes, fresh } => {
+            let library = library()?;
             let chosen = verify::chosen(&library.pages()?, &options)?;
-            let manner = verify::Manner { yes, fresh };
-            verify::bless(&library, &chosen, &|| library.pages(), &options, manner)
-        }
-        Verb::Build(args) => build::run(&library, &args),
-        Verb::Serve { build, addr, live: true } => serve::live::run(&library, &build, &addr),
-        Verb::Serve { build, addr, live: false } => {
-            let code = build::run(&library, &build)?;
-            if code == ExitCode::SUCCESS {
-                let (listener, folder) = (serve::listen(&addr)?, build.folder(&library)?);
-                serve::run(&listener, &folder, &serve::News::default());
+            // Other books may describe programs whose commands and flags the toolkit does not know.
+            if library.is_own() {
+                check_prose(&chosen, program)?;
             }
-            Ok(code)
+            verify::verify(&library, &chosen, &options, options.chapter.is_empty())
         }
-        Verb::List { json } => list(&library, json),
-        Verb::Preprocess { words } => build::preprocess(words.get(1).map(String::as_str)),
+        Verb::Bless { options, manner } => verify::bless(&library()?, &options, manner),
+        Verb::List { json } => list::run(&library()?, json),
+        Verb::Build(_) | Verb::Serve { .. } | Verb::Preprocess { .. } => {
+            let mut command = Command::new(build_program()?);
+            command.arg("--toolkit").arg(paths::program()?).args(std::env::args_os().skip(2));
+            Err(command.exec()).context("cannot start quorate-book")
+        }
     }
+}
+
+/// Compiles `quorate-book`, and returns its path.
+///
+/// # Errors
+/// Fails if cargo is missing or exits with an error.
+pub(crate) fn build_program() -> anyhow::Result<PathBuf> {
+    // With `--workspace`, the libraries get the same features as in the toolkit's other builds, so
+    // cargo does not compile them again.
+    let mut cargo = paths::cargo();
+    cargo.args(["build", "--quiet", "--workspace", "--bin", "quorate-book"]);
+    cargo.env("CARGO_TARGET_DIR", paths::target()).current_dir(paths::root());
+    let _progress = Progress::begin("building quorate-book; the first time takes some minutes", 0);
+    if !cargo.status().context("cannot start cargo")?.success() {
+        return Err(Exit::error(Exit::FAILED, "quorate-book does not build"));
+    }
+    Ok(paths::root().join(paths::target()).join("debug/quorate-book"))
+}
+
+/// The commands and flags of the agent, from its completion script.
+fn agent_verbs() -> anyhow::Result<verbs::Verbs> {
+    let agent = verbs::Verbs::of_completions(&lab::agent(&["completions", "bash"])?);
+    anyhow::ensure!(!agent.is_empty(), "quorate's completion script has an unexpected format");
+    Ok(agent)
 }
 
 /// Reports unknown commands and flags in the prose of the pages.
-fn prose(pages: &[library::Page], program: &clap::Command) -> anyhow::Result<()> {
-    let agent = checks::verbs::Verbs::of_completions(&runner::stage::completions()?);
-    if agent.is_empty() {
-        anyhow::bail!("quorate's completion script has an unexpected format");
-    }
-    let programs = checks::prose::Programs::new(checks::verbs::Verbs::of_command(program), agent);
+fn check_prose(pages: &[Page], program: &clap::Command) -> anyhow::Result<()> {
+    let programs = prose::Programs::new(verbs::Verbs::of_command(program), agent_verbs()?);
     let wrong: Vec<problem::Problem> =
-        pages.iter().flat_map(|page| checks::prose::check(&page.chapter, &programs)).collect();
+        pages.iter().flat_map(|page| prose::check(&page.chapter, &programs)).collect();
     problem::refuse(&wrong)
-}
-
-/// Lists all blocks: chapter, name, place, action, last duration and requirements.
-fn list(library: &Library, json: bool) -> anyhow::Result<ExitCode> {
-    // The durations come from the last full run.
-    let stamp = provenance::last(library);
-    for page in library.pages()? {
-        let needs = page.chapter.header.needs.iter().map(|need| need.name());
-        let needs: Vec<&str> = needs.collect();
-        for block in &page.chapter.blocks {
-            let what = match &block.action {
-                Action::NotRun(_) => "not run",
-                _ if block.hide => "hidden",
-                Action::Console(console) if console.eventually.is_some() => "eventually",
-                Action::Console(_) => "console",
-                Action::File(_) => "file",
-                Action::Topology { .. } | Action::Timeline { .. } => "picture",
-                Action::Made { .. } => "made",
-                Action::Provenance => "provenance",
-            };
-            let (chapter, label, place) = (&page.chapter.name, block.label(), block.place_name());
-            let took = stamp.as_ref().and_then(|stamp| stamp.elapsed.get(&label));
-            if json {
-                let line = serde_json::json!({"chapter": chapter, "block": label, "node": place,
-                    "what": what, "file": &*block.at.file, "line": block.at.line, "needs": needs,
-                    "seconds": took});
-                println!("{line}");
-            } else {
-                let took = took.map_or_else(|| "-".to_owned(), |took| format!("{took:.1} s"));
-                let needs = needs.join(",");
-                let line = format!("{label:<32} {place:<10} {what:<11} {took:>7}  {}", block.at);
-                println!("{chapter:<20} {line} {needs}");
-            }
-        }
-    }
-    Ok(ExitCode::SUCCESS)
 }

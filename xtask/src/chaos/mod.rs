@@ -35,12 +35,12 @@ use self::deploys::Attempt;
 use self::history::{Op, Verdict};
 use self::record::Row;
 use self::schedule::{Action, Bad, Event, Frame, Kind, describe};
-use crate::lab::{self, Lab};
-use crate::paths::{self, Exit};
 use crate::processes::certificates::Certificates;
 use crate::processes::gateway::Gateway;
-use crate::project::STATE;
-use crate::ui::counted;
+use lab::Lab;
+use lab::paths::{self, Exit};
+use lab::project::STATE;
+use lab::ui::counted;
 
 /// Time limit for the cluster to become healthy and collect all exports. The clock starts after the
 /// last fault has been repaired. The repairs themselves are not timed, because they take longer on

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use super::record::Build;
-use crate::{lab, paths};
+use lab::paths;
 
 /// The source paths of the agent and of the toolkit. The check for uncommitted changes looks only
 /// at these paths.

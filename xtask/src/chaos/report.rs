@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use super::CONVERGED;
 use super::record::Row;
 use super::schedule::Kind;
-use crate::ui::counted;
+use lab::ui::counted;
 
 /// A duration as text. `None` means that the event never happened.
 pub(super) fn took(took: Option<Duration>) -> String {

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 
 use super::files::{open_directories, put};
 use super::finish;
-use crate::{image, paths};
+use lab::{image, paths};
 
 /// Files that an administrator edits; an upgrade keeps the edits.
 const CONFIGURATION: &str = "/etc/default/quorate\n/etc/quorate/site.yaml\n";

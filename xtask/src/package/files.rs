@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::Context as _;
 
 use super::finish;
-use crate::{image, paths};
+use lab::{image, paths};
 
 /// The files to copy into the package, as (path in the repository, path in the package).
 const COPIED: [(&str, &str); 7] = [

@@ -9,9 +9,9 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 
-use crate::image;
-use crate::paths::{self, Exit};
-use crate::ui::Ui;
+use lab::image;
+use lab::paths::{self, Exit};
+use lab::ui::Ui;
 
 /// The arguments of `cargo xtask package`.
 #[derive(clap::Args)]

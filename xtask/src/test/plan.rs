@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::bail;
 
 use super::programs::{Built, Program};
-use crate::image::SUITES;
+use lab::image::SUITES;
 
 /// The test programs whose tests start clusters, each with its tests in the quick tier. The quick
 /// tier has all tests of the other programs, except for [`SLOW`], timing tests and containers.
@@ -59,8 +59,8 @@ const CLUSTER_SUBJECTS: [(&str, &[&str]); 6] = [
 /// a debug build, and has a quicker test of the same code beside it.
 const SLOW: [&str; 9] = [
     "agent::exchange::tests::too_large_export_does_not_block_the_others",
-    "book::checks::shown::tests::additional_line_on_a_page_is_reported",
-    "book::runner::redact::tests::redaction_is_idempotent",
+    "checks::shown::tests::additional_line_on_a_page_is_reported",
+    "runner::redact::tests::redaction_is_idempotent",
     "cluster::leader::decide::rules::model::policies_and_zones_never_break_an_invariant",
     "cluster::shell::etcd::process::tests::etcd_log_uses_two_files_of_limited_size",
     "exchange::publish::plan::tests::exports_of_one_host_are_limited_in_size",
@@ -348,8 +348,8 @@ pub(super) fn needs_programs(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::book::library::Library;
-    use crate::paths;
+    use chapters::library::Library;
+    use lab::paths;
 
     fn built() -> Vec<Built> {
         let built = |folder: &str, kind: &str, name: &str, tests: &[&str]| Built {
@@ -466,7 +466,7 @@ mod tests {
 
     #[test]
     fn every_example_is_a_chapter() {
-        let library = Library::own();
+        let library = Library::own().unwrap();
         let pages = library.pages().unwrap();
         for name in library.examples().unwrap() {
             assert!(pages.iter().any(|page| page.chapter.name == name), "{name}");

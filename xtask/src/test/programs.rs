@@ -11,7 +11,7 @@ use anyhow::{Context, ensure};
 use serde::Deserialize;
 use tokio::process::Command;
 
-use crate::paths;
+use lab::paths;
 
 /// A test program.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -12,8 +12,8 @@ use tokio::sync::Semaphore;
 use super::outcome::{Counts, Outcome};
 use super::plan::{Job, Load, Runner};
 use super::watchdog::{self, Limit, OnStop};
-use crate::interrupt::Stop;
-use crate::paths;
+use lab::interrupt::Stop;
+use lab::paths;
 
 /// The budget of clusters for each processor. A cluster spends most of its time waiting for timers,
 /// but needs the processor in time for its heartbeats.

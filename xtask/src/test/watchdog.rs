@@ -14,7 +14,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::Command;
 
-use crate::interrupt::Stop;
+use lab::interrupt::Stop;
 
 /// The environment variable that marks a program and all processes that it starts. It also tells a
 /// test that it may exit with [`super::outcome::EXIT_SKIPPED`].

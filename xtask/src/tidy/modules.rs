@@ -68,7 +68,7 @@ pub(super) fn read(page: &str) -> Tables {
         }
         let Some(name) = names.into_iter().next() else { continue };
         let rows = match heading {
-            _ if heading.contains("`xtask/src/`") => &mut tables.xtask,
+            _ if heading.contains("`xtask/`") => &mut tables.xtask,
             _ if heading.contains("`src/`") => &mut tables.agent,
             _ => continue,
         };
@@ -103,7 +103,7 @@ fn owner<'a>(rows: &'a Rows, module: &[String]) -> Option<(&'a str, &'a Row)> {
 /// have no row, and circular dependencies.
 pub(super) fn check_page(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
     let mut found = Vec::new();
-    for (rows, prefix) in [(&tables.agent, "src/"), (&tables.xtask, "xtask/src/")] {
+    for (rows, prefix) in [(&tables.agent, "src/"), (&tables.xtask, "xtask/")] {
         let modules: BTreeSet<String> = sources
             .iter()
             .filter(|source| source.path.starts_with(prefix) && !source.is_test)
@@ -199,8 +199,9 @@ mod tests {
 | `a` | x | - | pure |
 | `b` | x | `a` | - |
 | `b::deep` | x | all above | - |
-## Modules: `xtask/src/`
+## Modules: `xtask/`
 | `tool` | x | - | - |
+| `lab::ui` | x | - | - |
 ## Which modules may use each library
 | `petgraph` | `b`, xtask `tool` |
 ";
@@ -219,7 +220,7 @@ mod tests {
         assert!(tables.agent["a"].pure && !tables.agent["b"].pure);
         let above: Vec<&str> = tables.agent["b::deep"].may_use.iter().map(String::as_str).collect();
         assert_eq!(above, ["a", "b"]);
-        assert_eq!(tables.xtask.len(), 1);
+        assert_eq!(tables.xtask.len(), 2);
         let owners: Vec<&str> = tables.owners["petgraph"].iter().map(String::as_str).collect();
         assert_eq!(owners, ["b", "xtask tool"]);
     }
@@ -233,6 +234,12 @@ mod tests {
             ("src/a/x.rs", "fn f() { crate::b::g() }", vec!["src/a/x.rs:1: `a` may not use `b`"]),
             ("src/b.rs", "use self::deep::X;", vec!["src/b.rs:1: `b` may not use `b::deep`"]),
             ("src/b/deep.rs", "use super::X; use crate::a::Y;", vec![]),
+            (
+                "xtask/src/tool.rs",
+                "use lab::ui::Ui;",
+                vec!["xtask/src/tool.rs:1: `tool` may not use `lab::ui`"],
+            ),
+            ("xtask/lab/src/ui.rs", "use crate::ui::Ui; use crate::tool::X;", vec![]),
             (
                 "src/b.rs",
                 "#[cfg(test)] mod t { use crate::nothing::X; use crate::b::deep::X; }",
@@ -263,8 +270,15 @@ mod tests {
     #[test]
     fn every_module_needs_a_row_and_every_row_a_module() {
         let text = "fn f() {}";
-        let sources = ["src/lib.rs", "src/a.rs", "src/b.rs", "src/c.rs", "xtask/src/tool.rs"]
-            .map(|path| source(path, text));
+        let sources = [
+            "src/lib.rs",
+            "src/a.rs",
+            "src/b.rs",
+            "src/c.rs",
+            "xtask/src/tool.rs",
+            "xtask/lab/src/ui.rs",
+        ]
+        .map(|path| source(path, text));
         let found = messages(check_page(&read(SAMPLE), &sources));
         let expected = [
             "ARCHITECTURE.md:6: there is no module `b::deep`",

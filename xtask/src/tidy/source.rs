@@ -79,8 +79,12 @@ impl Source {
     /// Returns all Rust paths in this file, such as `std::fs::read`. Skips test code. The search
     /// covers `use` declarations, expressions, types and macro arguments.
     pub(super) fn names(&self) -> Vec<Named> {
-        let mut names =
-            Names { module: self.module.clone(), inside: Vec::new(), found: Vec::new() };
+        let mut names = Names {
+            module: self.module.clone(),
+            root: crate_of(&self.path).map(|(name, _)| name),
+            inside: Vec::new(),
+            found: Vec::new(),
+        };
         if !self.is_test {
             names.visit_file(&self.tree);
         }
@@ -88,9 +92,22 @@ impl Source {
     }
 }
 
+/// The crates of the toolkit beside `xtask`. Their modules share one table, under the name of the
+/// crate.
+const CRATES: [&str; 3] = ["lab", "chapters", "quorate-book"];
+
+/// The crate in [`CRATES`] that a file belongs to, and the file's path in it.
+fn crate_of(path: &str) -> Option<(String, &str)> {
+    let (name, rest) = path.strip_prefix("xtask/")?.split_once('/')?;
+    CRATES.contains(&name).then(|| (name.replace('-', "_"), rest))
+}
+
 /// Converts a file path to a module path: `src/a/b.rs` gives `["a", "b"]`. Returns `None` for a
 /// file outside `src`.
 fn module_of(path: &str) -> Option<Vec<String>> {
+    if let Some((name, rest)) = crate_of(path) {
+        return Some([vec![name], module_of(rest)?].concat());
+    }
     let inner = path.strip_prefix("xtask/").unwrap_or(path).strip_prefix("src/")?;
     let stem = inner.strip_suffix(".rs")?;
     let mut parts: Vec<String> = stem.split('/').map(Into::into).collect();
@@ -175,6 +192,8 @@ impl Visit<'_> for TestLines {
 /// A syntax tree visitor that gathers the Rust paths in a file, such as `crate::a::B`.
 struct Names {
     module: Vec<String>,
+    /// The name of the crate, if it is one of [`CRATES`].
+    root: Option<String>,
     inside: Vec<String>,
     found: Vec<Named>,
 }
@@ -191,6 +210,11 @@ impl Names {
                 let base = here[..here.len().saturating_sub(up)].to_vec();
                 [vec!["crate".into()], base, rest].concat()
             }
+            Some("crate") => {
+                let root = self.root.iter().cloned().collect();
+                [vec!["crate".into()], root, parts[1..].to_vec()].concat()
+            }
+            Some(name) if CRATES.contains(&name) => [vec!["crate".into()], parts].concat(),
             _ => parts,
         };
         self.found.push(Named { parts, line });

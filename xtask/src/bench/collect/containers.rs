@@ -15,9 +15,9 @@ use super::members::Client;
 use super::to_other_hosts::{collects, exports, raw};
 use super::{Bench, HostTimes};
 use crate::bench::file_events::Files;
-use crate::lab::{Agent, Lab, LabSpec, Lease, NodeFile};
 use crate::processes::agent::replace;
 use crate::processes::gateway::Gateway;
+use lab::{Agent, Lab, LabSpec, Lease, NodeFile};
 
 /// The number of nodes. All of them are voters.
 const NODES: u8 = 3;

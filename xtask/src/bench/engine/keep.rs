@@ -12,10 +12,10 @@ use super::workload::Shape;
 use super::{machine_limit, workload};
 use crate::bench::file_events::Watcher;
 use crate::bench::table::{Row, ms, rank};
-use crate::paths;
 use crate::processes::Process;
 use crate::processes::agent::Agent;
 use crate::processes::usage::Usage;
+use lab::paths;
 
 /// Time limit for the repair of a file.
 const LOST: Duration = Duration::from_secs(5);

@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::table::{self, Row};
-use crate::image;
-use crate::lab::{Agent, Debian, Lab, LabSpec, Lease, NodeFile};
+use lab::image;
+use lab::{Agent, Debian, Lab, LabSpec, Lease, NodeFile};
 
 /// The files that each node gets in `/etc/quorate`.
 const FILES: [(&str, &str); 5] = [

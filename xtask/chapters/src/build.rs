@@ -1,0 +1,251 @@
+//! Builds the pages of a book, and checks them. The caller brings mdBook.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use super::checks::{browser, links, shown};
+use super::library::Library;
+use super::progress::Progress;
+use super::provenance;
+use lab::paths::Exit;
+
+/// The options of `cargo xtask book build`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Build {
+    /// Fail if there are uncommitted changes, or if the book has not passed `book verify` on this
+    /// commit
+    #[arg(long)]
+    require_provenance: bool,
+    /// Write the pages to this directory [default: target/book/html]. With --book, the default is a
+    /// directory under target/books
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Check the layout and content of every page in Chromium
+    ///
+    /// Each page is opened at phone and desktop size, in the light and the dark theme. The check
+    /// fails if a page is too wide, writes to the browser console, loads external resources or does
+    /// not show its recorded output.
+    #[arg(long)]
+    browser: bool,
+    /// Take four screenshots of each page and save them in this directory; implies --browser
+    #[arg(long, value_name = "DIR")]
+    pictures: Option<PathBuf>,
+    /// Also run `mdbook build` directly, and check that it produces the same files
+    #[arg(long)]
+    plain: bool,
+}
+
+impl Build {
+    /// The folder for the built pages.
+    pub fn folder(&self, library: &Library) -> anyhow::Result<PathBuf> {
+        let folder = self.out.clone().unwrap_or_else(|| library.work().join("html"));
+        Ok(std::path::absolute(folder)?)
+    }
+}
+
+/// Runs mdBook on a book, and writes the pages into a directory. The pages get the given texts.
+/// Without them, mdBook runs the preprocessor that `book.toml` names.
+pub type MdBook = fn(&Library, Option<Texts>, &Path) -> anyhow::Result<()>;
+
+/// The text of each page, by its path below `src`.
+pub type Texts = BTreeMap<String, String>;
+
+/// Builds the pages and checks them.
+pub fn run(library: &Library, args: &Build, mdbook: MdBook) -> anyhow::Result<ExitCode> {
+    let stamp = provenance::current(library);
+    if args.require_provenance {
+        let changed = provenance::dirty(library);
+        if let Some(why) = provenance::lacking(stamp.as_ref(), changed) {
+            return Err(Exit::error(Exit::FAILED, library.hint(&why)));
+        }
+    }
+    let out = args.folder(library)?;
+    // The build deletes the contents of `out`, so reject a folder that may hold the user's files.
+    // Skip this check for the default folder, because only xtask writes there. The check could
+    // wrongly reject the default folder if an interrupted build has left files in it.
+    if out != library.work().join("html") && !replaceable(&out) {
+        let text = format!(
+            "{} contains files other than built pages, and the build would delete them. Choose a \
+             new directory with --out",
+            out.display()
+        );
+        return Err(Exit::error(Exit::CONFLICT, text));
+    }
+    let progress = Progress::begin("building the pages from the records", 0);
+    mdbook(library, Some(super::pages::render_all(library)?), &out)?;
+    drop(progress);
+    let mut wrong = if args.plain { plain(library, &out, mdbook)? } else { Vec::new() };
+    if stamp.is_some() {
+        fs::copy(library.work().join(provenance::FILE), out.join(provenance::FILE))?;
+    }
+    wrong.extend(check(&out)?);
+    wrong.extend(unlike_record(library, &out)?);
+    if args.browser || args.pictures.is_some() {
+        wrong.extend(browser::check(library, &out, args.pictures.as_deref())?);
+    }
+    if !wrong.is_empty() {
+        return Err(Exit::error(Exit::FAILED, wrong.join("\n       ")));
+    }
+    println!("built   {}", out.join("index.html").display());
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Whether mdBook may safely empty this folder before it builds. That is safe if the folder is
+/// already empty, or if it contains an earlier build and no `.git`.
+fn replaceable(out: &Path) -> bool {
+    let empty = fs::read_dir(out).map_or(true, |mut entries| entries.next().is_none());
+    let has = |name: &str| out.join(name).exists();
+    empty || (has(".nojekyll") && has("toc.html") && !has(".git"))
+}
+
+/// Compares each block on the built pages with its recorded output, and lists the differences.
+fn unlike_record(library: &Library, out: &Path) -> anyhow::Result<Vec<String>> {
+    let mut wrong = Vec::new();
+    let pages = library.pages()?;
+    let progress = Progress::begin("comparing the pages with the records", pages.len());
+    for page in pages {
+        progress.step();
+        let name = page.html();
+        let html = fs::read_to_string(out.join(&name))?;
+        let record = library.record(&page.chapter.name)?;
+        let files = library.files(&page.chapter);
+        let found = shown::differing(&page.chapter, &record, &files, &html);
+        wrong.extend(found.into_iter().map(|one| format!("{name}: {one}")));
+    }
+    Ok(wrong)
+}
+
+/// Searches the built pages for dead links and for content that loads from other machines.
+fn check(out: &Path) -> anyhow::Result<Vec<String>> {
+    let files = files(out)?;
+    let mut pages = BTreeMap::new();
+    for name in &files {
+        // Skip `404.html`, because its links are absolute. They have to be absolute, since a server
+        // shows this page at any unknown URL.
+        let kinds = [".html", ".css"];
+        if kinds.iter().any(|kind| name.ends_with(kind)) && name != "404.html" {
+            pages.insert(name.clone(), fs::read_to_string(out.join(name))?);
+        }
+    }
+    Ok(links::check(&pages, &files))
+}
+
+/// The paths of all files below a folder.
+fn files(out: &Path) -> anyhow::Result<BTreeSet<String>> {
+    let mut files = BTreeSet::new();
+    let mut folders = vec![out.to_owned()];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(&folder)? {
+            let path = entry?.path();
+            if path.is_dir() {
+                folders.push(path);
+            } else {
+                files.insert(path.strip_prefix(out)?.to_string_lossy().replace('\\', "/"));
+            }
+        }
+    }
+    Ok(files)
+}
+
+/// Finds files that differ between two folders or are missing in one of them.
+fn unlike(one: &Path, other: &Path) -> anyhow::Result<Vec<String>> {
+    let all: BTreeSet<String> = files(one)?.into_iter().chain(files(other)?).collect();
+    let differs = |name: &&String| fs::read(one.join(name)).ok() != fs::read(other.join(name)).ok();
+    Ok(all.iter().filter(differs).cloned().collect())
+}
+
+/// Checks that a plain `mdbook build` gives the same pages, and reports the files that differ. The
+/// plain build uses the preprocessor command from book.toml.
+fn plain(library: &Library, out: &Path, mdbook: MdBook) -> anyhow::Result<Vec<String>> {
+    let _progress = Progress::begin("building the pages with plain mdbook", 0);
+    let folder = tempfile::tempdir()?;
+    mdbook(library, None, folder.path())?;
+    let (ours, unlike) = (files(out)?.len(), unlike(folder.path(), out)?);
+    println!(
+        "plain   {ours} files, {} of them differ from the output of plain mdbook",
+        unlike.len()
+    );
+    let message = |name: String| format!("{name}: differs from the output of plain mdbook");
+    Ok(unlike.into_iter().map(message).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use lab::paths;
+
+    /// The dependencies of each package in the lock file.
+    fn lock() -> BTreeMap<String, Vec<String>> {
+        let text = std::fs::read_to_string(paths::root().join("Cargo.lock")).expect("a lock file");
+        let lock: toml::Table = text.parse().expect("TOML");
+        let packages = lock["package"].as_array().expect("packages");
+        let entry = |package: &toml::Value| {
+            let list = package.get("dependencies").and_then(toml::Value::as_array);
+            let names = list.into_iter().flatten().filter_map(toml::Value::as_str);
+            let first = |name: &str| name.split(' ').next().unwrap_or(name).to_owned();
+            (package["name"].as_str().expect("a name").to_owned(), names.map(first).collect())
+        };
+        packages.iter().map(entry).collect()
+    }
+
+    #[test]
+    fn only_folders_of_built_pages_are_emptied() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let folder = folder.path();
+        assert!(super::replaceable(&folder.join("new")) && super::replaceable(folder));
+        for (name, wanted) in
+            [("thesis.tex", false), (".nojekyll", false), ("toc.html", true), (".git", false)]
+        {
+            std::fs::write(folder.join(name), "").expect("a file");
+            assert_eq!(super::replaceable(folder), wanted, "{name}");
+        }
+    }
+
+    #[test]
+    fn different_and_missing_files_are_reported() {
+        let [one, other] = [(), ()].map(|()| tempfile::tempdir().expect("a folder"));
+        for (folder, name, text) in [
+            (&one, "same", "1"),
+            (&other, "same", "1"),
+            (&one, "a/differs", "1"),
+            (&other, "a/differs", "2"),
+            (&one, "a/here", "1"),
+            (&other, "there", "1"),
+        ] {
+            let path = folder.path().join(name);
+            std::fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
+            std::fs::write(path, text).expect("a file");
+        }
+        let seen = super::unlike(one.path(), other.path()).expect("two folders");
+        assert_eq!(seen, ["a/differs", "a/here", "there"]);
+    }
+
+    /// The packages that `package` depends on, directly or not.
+    fn dependencies(package: &str) -> BTreeSet<String> {
+        let lock = lock();
+        let (mut reached, mut next) = (BTreeSet::new(), vec![package.to_owned()]);
+        while let Some(name) = next.pop() {
+            if reached.insert(name.clone()) {
+                next.extend(lock.get(&name).into_iter().flatten().cloned());
+            }
+        }
+        reached
+    }
+
+    #[test]
+    fn case_19_each_program_compiles_only_its_own_libraries() {
+        for (package, needed, foreign) in [
+            ("quorate", "etcd-client", ["mdbook", "bollard"]),
+            ("xtask", "bollard", ["mdbook", "etcd-client"]),
+            ("quorate-book", "mdbook-driver", ["ratatui", "etcd-client"]),
+        ] {
+            let reached = dependencies(package);
+            assert!(reached.contains(needed), "{package}: {reached:?}");
+            let is_foreign = |name: &&String| foreign.iter().any(|start| name.starts_with(start));
+            assert_eq!(reached.iter().find(is_foreign), None, "{package}");
+        }
+    }
+}

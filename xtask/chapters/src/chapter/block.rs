@@ -1,0 +1,245 @@
+//! The data types of a parsed chapter.
+
+use std::time::Duration;
+
+use super::header::Header;
+use super::pattern::Match;
+use super::source::Source;
+use crate::output::generated::Made;
+use crate::problem::At;
+
+/// A chapter, ready to run.
+#[derive(Clone, Debug)]
+pub struct Chapter {
+    /// The chapter's name, such as `a-intro` for the page `a/intro.md`. If the page starts with an
+    /// `{{#include}}` of `examples/NAME/README.md`, the chapter's name is `NAME`. The file with the
+    /// recorded output is named after the chapter.
+    pub name: String,
+    /// The settings from the chapter's header, such as its nodes and its time limit.
+    pub header: Header,
+    /// The chapter's text.
+    pub source: Source,
+    /// The code blocks that have attributes, in order.
+    pub blocks: Vec<Block>,
+    /// All fenced code blocks in order, with or without attributes.
+    pub(crate) fences: Vec<Fence>,
+}
+
+/// A fenced code block, as written in the chapter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fence {
+    /// The location of the opening fence.
+    pub at: At,
+    /// SHA-256 of the whole code block, including the fence lines.
+    pub(crate) digest: String,
+}
+
+/// A fenced code block with attributes, such as `{node=h1 id=first}`.
+#[derive(Clone, Debug)]
+pub struct Block {
+    /// The location of the opening fence.
+    pub at: At,
+    /// The line indices of the opening and the closing fence.
+    pub span: (usize, usize),
+    /// How the block is written.
+    pub(crate) frame: Frame,
+    /// The language after the opening fence, such as `console`.
+    pub language: String,
+    /// The `id` attribute, which identifies the block's recorded output. The attribute is optional
+    /// for hidden blocks, file blocks and blocks that run nothing.
+    pub id: Option<String>,
+    /// SHA-256 of the whole code block, including the fence lines.
+    pub(crate) digest: String,
+    /// Whether the block runs but is folded away on the page.
+    pub hide: bool,
+    /// The nodes or the machine that the block runs on.
+    pub(crate) place: Place,
+    /// The block's action.
+    pub action: Action,
+}
+
+/// The fence of a block, and the text inside it.
+#[derive(Clone, Debug)]
+pub struct Frame {
+    /// The text before the opening fence. In a list, this is the indentation or the item's marker.
+    pub prefix: String,
+    /// The backticks or tildes of the opening fence.
+    pub(crate) mark: String,
+    /// The lines between the fences, without the block's indentation.
+    pub body: Vec<String>,
+}
+
+impl Frame {
+    /// Indents a line as far as the block. An empty line stays empty.
+    pub(crate) fn indented(&self, line: &str) -> String {
+        let width = if line.is_empty() { 0 } else { self.prefix.len() };
+        format!("{:width$}{line}", "")
+    }
+}
+
+/// Where a block runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// On the reader's machine. Only `cargo xtask ...` can run there.
+    Host,
+    /// The block runs in the nodes with these names.
+    Nodes(Vec<String>),
+    /// The block runs in every node.
+    All,
+    /// The block is only displayed and never runs.
+    Nowhere,
+}
+
+/// The action of a block.
+#[derive(Clone, Debug)]
+pub enum Action {
+    /// Runs commands.
+    Console(Console),
+    /// Shows a file of the repository and optionally copies it to nodes.
+    File(Shown),
+    /// Draws the cluster from its live status.
+    Topology {
+        /// Text under the picture.
+        caption: String,
+    },
+    /// Draws a timeline that shows when each resource on each node reached its current state.
+    Timeline {
+        /// Text under the picture.
+        caption: String,
+    },
+    /// Shows something that the agent generates: a table of schema fields, or a picture of a graph.
+    Made {
+        /// Which table or picture the block shows.
+        made: Made,
+        /// Text under the table or picture.
+        caption: String,
+    },
+    /// Shows when the book was last verified, and with which program versions. Runs nothing.
+    Provenance,
+    /// Shows the block without running it. The string gives the reason.
+    NotRun(String),
+}
+
+/// Commands and their expected output.
+#[derive(Clone, Debug)]
+pub struct Console {
+    /// The commands in order.
+    pub steps: Vec<Step>,
+    /// Whether the block runs its commands to completion, starts a background command, or stops
+    /// one.
+    pub(crate) mode: Mode,
+    /// If set, the command is retried until its output matches. The value is the time limit for
+    /// these retries.
+    pub(crate) eventually: Option<Duration>,
+    /// Time between two attempts, if `eventually` is set.
+    pub every: Duration,
+    /// Time limit for each command.
+    pub(crate) timeout: Duration,
+    /// How output is compared.
+    pub how: Match,
+    /// How standard error is shown.
+    pub stderr: Stderr,
+    /// Width and height of the terminal. `None` if the commands run without a terminal.
+    pub(crate) terminal: Option<(u16, u16)>,
+    /// Extracts a value from the output for use in later commands.
+    pub(crate) capture: Option<Capture>,
+}
+
+/// A value that later commands of the chapter refer to as `${NAME}`.
+#[derive(Clone, Debug)]
+pub struct Capture {
+    /// The variable name: upper-case letters, digits and underscores.
+    pub name: String,
+    /// A regular expression that is applied to the output. Its only capture group gives the value
+    /// of the variable.
+    pub(crate) regex: regex::Regex,
+}
+
+impl Capture {
+    /// Extracts the variable's value from the first output line that matches the regular
+    /// expression.
+    pub fn of(&self, lines: &[String]) -> Option<String> {
+        let found = lines.iter().find_map(|line| self.regex.captures(line))?;
+        found.get(1).map(|value| value.as_str().to_owned())
+    }
+}
+
+/// How a console block runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// The block waits until its commands end.
+    Run,
+    /// Starts a background command with this name. The command's output must begin with the lines
+    /// that the block expects.
+    Start(String),
+    /// Sends a signal to a background command and shows the rest of its output. The first part of
+    /// the output appears in the block that started the command.
+    Stop {
+        /// The name that `bg=` gave to the background command.
+        name: String,
+        /// The signal to send: `INT` or `TERM`.
+        signal: String,
+    },
+}
+
+/// How a block shows standard error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stderr {
+    /// Mixed with standard output, in the order written.
+    Join,
+    /// Standard error is shown after standard output, under the heading `stderr:` ([`SECOND`]).
+    Split,
+    /// Discarded.
+    Drop,
+}
+
+/// The heading line that separates standard error from standard output in a `stderr=split` block.
+pub(crate) const SECOND: &str = "stderr:";
+
+/// One command with its expected output.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// The command, with continuation lines joined by newlines. A `stop` block only ends a
+    /// background process, so its command is empty.
+    pub command: String,
+    /// The line index of the command.
+    pub line: usize,
+    /// The expected lines.
+    pub expected: Vec<String>,
+    /// The line index at which the expected output starts. If no output is expected, this is the
+    /// index at which the output would start.
+    pub first: usize,
+    /// The expected exit code; `None` for any.
+    pub exit: Option<i64>,
+}
+
+/// A repository file that a block displays on the page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shown {
+    /// Path from the repository's root.
+    pub path: String,
+    /// The destination path, if the file is copied to nodes.
+    pub to: Option<String>,
+    /// First and last line shown, counted from 1. `None` shows the whole file.
+    pub lines: Option<(usize, usize)>,
+}
+
+impl Block {
+    /// The block's name in messages: its ID, or else its file path or line number.
+    pub fn label(&self) -> String {
+        self.id.clone().unwrap_or_else(|| match &self.action {
+            Action::File(file) => file.path.clone(),
+            _ => format!("at line {}", self.at.line),
+        })
+    }
+
+    /// Describes where the block runs, for example `h1, h2`.
+    pub(crate) fn place_name(&self) -> String {
+        match &self.place {
+            Place::Host => "host".to_owned(),
+            Place::Nodes(nodes) => nodes.join(", "),
+            Place::All => "all nodes".to_owned(),
+            Place::Nowhere => String::new(),
+        }
+    }
+}

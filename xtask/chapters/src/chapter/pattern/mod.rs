@@ -1,0 +1,310 @@
+//! Parses the patterns in expected output, and matches them against real output.
+//!
+//! A line that contains only `...` matches any number of lines. `[..]` matches any text within a
+//! line. `[NAME]` matches the redaction placeholders `[NAME]`, `[NAME1]`, `[NAME2]` and so on.
+//! `{{re: REGEX}}` matches a regular expression. Column widths in tables vary, so all sequences of
+//! two or more spaces count as equal. All other text matches literally.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::OnceLock;
+
+use regex::Regex;
+
+/// How expected and actual lines are compared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Match {
+    /// The expected and actual lines are compared one by one, in order.
+    #[default]
+    Exact,
+    /// The expected lines occur in this order. Other lines may lie between them.
+    Subset,
+    /// Each expected line occurs once, in any order. Other lines are allowed only if the pattern
+    /// contains a `...` line.
+    Unordered,
+    /// The expected and the actual output are parsed as JSON. Both are then formatted with
+    /// indentation and sorted keys, and compared as text.
+    Json,
+}
+
+/// One expected line.
+#[derive(Clone, Debug)]
+enum Item {
+    Gap,
+    Line(Regex),
+}
+
+/// Expected lines.
+#[derive(Clone, Debug)]
+pub(crate) struct Pattern {
+    items: Vec<Item>,
+    texts: Vec<String>,
+}
+
+/// One step in a diff between the expected and the actual lines. The numbers are line indices.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Op {
+    /// The expected line matches the actual line.
+    Keep(usize, usize),
+    /// The expected line is the wildcard `...`, and matches a range of output lines. The fields are
+    /// the index of the wildcard, the start of the range, and its exclusive end.
+    Gap(usize, usize, usize),
+    /// The expected line was replaced by another line.
+    Replace(usize, usize),
+    /// The expected line is missing.
+    Drop(usize),
+    /// The actual line was not expected.
+    Insert(usize),
+}
+
+impl Pattern {
+    /// Parses the expected lines. An error contains the index of the invalid line and the reason.
+    pub(crate) fn parse(lines: &[String]) -> Result<Pattern, (usize, String)> {
+        let items = lines
+            .iter()
+            .enumerate()
+            .map(|(index, line)| item(line).map_err(|why| (index, why)))
+            .collect::<Result<_, _>>()?;
+        Ok(Pattern { items, texts: lines.to_vec() })
+    }
+
+    /// Whether the actual lines match the expected lines.
+    pub(crate) fn matches(&self, actual: &[String], how: Match) -> bool {
+        match how {
+            Match::Exact => self.exact(actual),
+            Match::Subset => self.subset(actual),
+            Match::Unordered => self.unordered(actual),
+            Match::Json => match (json(&self.texts), json(actual)) {
+                (Some(expected), Some(actual)) => {
+                    Pattern::parse(&expected).is_ok_and(|pattern| pattern.exact(&actual))
+                }
+                _ => false,
+            },
+        }
+    }
+
+    /// Matches line by line with backtracking. After a mismatch, the most recent `...` consumes one
+    /// more line, and matching resumes from there.
+    fn exact(&self, actual: &[String]) -> bool {
+        let (mut at, mut line) = (0, 0);
+        let mut retry = None;
+        while line < actual.len() {
+            match self.items.get(at) {
+                Some(Item::Gap) => {
+                    retry = Some((at, line));
+                    at += 1;
+                }
+                Some(Item::Line(regex)) if regex.is_match(&actual[line]) => {
+                    at += 1;
+                    line += 1;
+                }
+                _ => match retry {
+                    Some((gap, taken)) => {
+                        retry = Some((gap, taken + 1));
+                        at = gap + 1;
+                        line = taken + 1;
+                    }
+                    None => return false,
+                },
+            }
+        }
+        self.items[at..].iter().all(|item| matches!(item, Item::Gap))
+    }
+
+    fn subset(&self, actual: &[String]) -> bool {
+        let mut rest = actual.iter();
+        self.items.iter().all(|item| match item {
+            Item::Gap => true,
+            Item::Line(regex) => rest.any(|line| regex.is_match(line)),
+        })
+    }
+
+    fn unordered(&self, actual: &[String]) -> bool {
+        let mut left: Vec<&String> = actual.iter().collect();
+        // Match the patterns without wildcards first. Otherwise, a wildcard pattern could consume
+        // an output line that a literal pattern needs.
+        let mut wanted: Vec<&Regex> = Vec::new();
+        let mut gaps = false;
+        for item in &self.items {
+            match item {
+                Item::Gap => gaps = true,
+                Item::Line(regex) => wanted.push(regex),
+            }
+        }
+        wanted.sort_by_key(|regex| regex.as_str().contains(".*"));
+        let all = wanted.iter().all(|regex| {
+            let found = left.iter().position(|line| regex.is_match(line));
+            found.map(|index| left.swap_remove(index)).is_some()
+        });
+        all && (gaps || left.is_empty())
+    }
+
+    /// Pairs expected lines with actual lines, so that as few lines as possible are dropped or
+    /// inserted. Diffs use these pairs. `book bless` also uses them, to keep the expected lines
+    /// that still match.
+    pub(crate) fn align(&self, actual: &[String]) -> Vec<Op> {
+        let (rows, columns) = (self.items.len(), actual.len());
+        let mut cost = vec![vec![0_u32; columns + 1]; rows + 1];
+        for at in (0..=rows).rev() {
+            for line in (0..=columns).rev() {
+                cost[at][line] = self.cheapest(&cost, at, line, actual).0;
+            }
+        }
+        let mut ops = Vec::new();
+        let (mut at, mut line) = (0, 0);
+        while at < rows || line < columns {
+            let (_, op) = self.cheapest(&cost, at, line, actual);
+            match op {
+                Some(Op::Keep(..) | Op::Replace(..)) => (at, line) = (at + 1, line + 1),
+                Some(Op::Drop(_)) => at += 1,
+                Some(Op::Insert(_)) => line += 1,
+                Some(Op::Gap(_, from, to)) => {
+                    if to == from {
+                        at += 1
+                    } else {
+                        line += 1
+                    }
+                }
+                None => break,
+            }
+            ops.extend(op);
+        }
+        merge_gaps(ops)
+    }
+
+    /// Finds the diff with the lowest edit cost. The diff starts at index `at` of the expected
+    /// lines, and at index `line` of the actual lines. Returns the total cost and the first step of
+    /// that diff.
+    ///
+    /// The wildcard `...` has a small cost for each line that it matches. Without this cost, the
+    /// wildcard could also absorb a neighbouring line that has changed. The diff would then show
+    /// that line as deleted, although it was replaced.
+    fn cheapest(
+        &self,
+        cost: &[Vec<u32>],
+        at: usize,
+        line: usize,
+        actual: &[String],
+    ) -> (u32, Option<Op>) {
+        let (rows, columns) = (self.items.len(), actual.len());
+        let mut best: (u32, Option<Op>) = (u32::MAX, None);
+        let mut offer = |price: u32, op: Op| {
+            if price < best.0 {
+                best = (price, Some(op));
+            }
+        };
+        if at == rows && line == columns {
+            return (0, None);
+        }
+        match self.items.get(at) {
+            Some(Item::Line(regex)) => {
+                if line < columns && regex.is_match(&actual[line]) {
+                    offer(cost[at + 1][line + 1], Op::Keep(at, line));
+                } else if line < columns {
+                    offer(cost[at + 1][line + 1] + 100, Op::Replace(at, line));
+                }
+                offer(cost[at + 1][line] + 100, Op::Drop(at));
+            }
+            Some(Item::Gap) => {
+                offer(cost[at + 1][line], Op::Gap(at, line, line));
+                if line < columns {
+                    offer(cost[at][line + 1] + 1, Op::Gap(at, line, line + 1));
+                }
+            }
+            None => {}
+        }
+        if line < columns {
+            offer(cost[at][line + 1] + 2, Op::Insert(line));
+        }
+        best
+    }
+}
+
+/// Merges consecutive `Gap` steps that belong to the same wildcard.
+fn merge_gaps(ops: Vec<Op>) -> Vec<Op> {
+    let mut merged: Vec<Op> = Vec::new();
+    for op in ops {
+        match (merged.last_mut(), op) {
+            (Some(Op::Gap(at, _, end)), Op::Gap(other, _, to)) if *at == other => *end = to,
+            _ => merged.push(op),
+        }
+    }
+    merged
+}
+
+/// Formats the output as sorted, indented JSON. Returns `None` if the output is not JSON.
+pub(crate) fn json(lines: &[String]) -> Option<Vec<String>> {
+    let value: serde_json::Value = serde_json::from_str(&lines.join("\n")).ok()?;
+    let text = serde_json::to_string_pretty(&sorted(value)).ok()?;
+    Some(text.lines().map(str::to_owned).collect())
+}
+
+/// Sorts the keys of all JSON objects. `serde_json` sorts keys by default, but any crate can turn
+/// that off with the feature `preserve_order`.
+fn sorted(value: serde_json::Value) -> serde_json::Value {
+    match value {
+        serde_json::Value::Object(map) => {
+            let mut entries: Vec<_> = map.into_iter().map(|(k, v)| (k, sorted(v))).collect();
+            entries.sort_by(|a, b| a.0.cmp(&b.0));
+            serde_json::Value::Object(entries.into_iter().collect())
+        }
+        serde_json::Value::Array(items) => {
+            serde_json::Value::Array(items.into_iter().map(sorted).collect())
+        }
+        other => other,
+    }
+}
+
+fn item(line: &str) -> Result<Item, String> {
+    if line == "..." {
+        return Ok(Item::Gap);
+    }
+    let mut regex = String::from("^(?s:");
+    let mut rest = line.trim_end();
+    while !rest.is_empty() {
+        rest = token(rest, &mut regex)?;
+    }
+    regex.push_str(")[ ]*$");
+    Regex::new(&regex).map(Item::Line).map_err(|error| format!("bad pattern: {error}"))
+}
+
+/// Converts the first token of `rest` to a regular expression, and appends it to `regex`. Returns
+/// the text after the token.
+fn token<'a>(rest: &'a str, regex: &mut String) -> Result<&'a str, String> {
+    if let Some(after) = rest.strip_prefix("[..]") {
+        regex.push_str(".*");
+        return Ok(after);
+    }
+    if let Some(after) = rest.strip_prefix("{{re:") {
+        let end = after.find("}}").ok_or("`{{re:` without its `}}`")?;
+        let inner = after[..end].trim();
+        Regex::new(inner).map_err(|error| format!("bad regular expression `{inner}`: {error}"))?;
+        regex.push_str(&format!("(?:{inner})"));
+        return Ok(&after[end + 2..]);
+    }
+    if let Some(name) = class().captures(rest).and_then(|found| found.get(1)) {
+        regex.push_str(&format!("\\[{}[0-9]*\\]", name.as_str()));
+        return Ok(&rest[name.end() + 1..]);
+    }
+    let spaces = rest.len() - rest.trim_start_matches(' ').len();
+    if spaces >= 2 {
+        regex.push_str("[ ]{2,}");
+        return Ok(&rest[spaces..]);
+    }
+    let mut chars = rest.chars();
+    if let Some(first) = chars.next() {
+        regex.push_str(&regex::escape(first.encode_utf8(&mut [0; 4])));
+    }
+    Ok(chars.as_str())
+}
+
+/// The regular expression that recognizes a placeholder such as `[ID]` in a chapter's expected
+/// output. A placeholder consists of capital letters in square brackets.
+///
+/// If a chapter expects `[ID]`, the actual output may contain `[ID1]`, `[ID2]` and so on. If a
+/// chapter expects `[ID1]`, the actual output must contain exactly `[ID1]`.
+fn class() -> &'static Regex {
+    static CLASS: OnceLock<Regex> = OnceLock::new();
+    CLASS.get_or_init(|| Regex::new(r"^\[([A-Z]+)\]").expect("a constant that compiles"))
+}

@@ -1,0 +1,24 @@
+//! Verifies, records and renders the chapters of a book.
+//!
+//! A chapter is Markdown with code blocks. Each block says where its commands run. The `chapter`
+//! module reads the blocks, and the `runner` module runs them on a new cluster. The `records`
+//! module compares and saves their output, and the `pages` module renders the saved output.
+//! Building a book never runs a command.
+
+#[macro_use]
+extern crate lab;
+
+pub mod build;
+pub mod chapter;
+mod checks;
+pub mod library;
+pub mod list;
+pub mod live;
+mod output;
+pub mod pages;
+pub mod problem;
+pub mod progress;
+mod provenance;
+mod records;
+mod runner;
+pub mod verify;

@@ -1,0 +1,43 @@
+//! Lists the blocks of a book.
+
+use std::process::ExitCode;
+
+use crate::chapter::block::Action;
+use crate::library::Library;
+use crate::provenance;
+
+/// Lists all blocks: chapter, name, place, action, last duration and requirements.
+pub fn run(library: &Library, json: bool) -> anyhow::Result<ExitCode> {
+    // The durations come from the last full run.
+    let stamp = provenance::last(library);
+    for page in library.pages()? {
+        let needs = page.chapter.header.needs.iter().map(|need| need.name());
+        let needs: Vec<&str> = needs.collect();
+        for block in &page.chapter.blocks {
+            let what = match &block.action {
+                Action::NotRun(_) => "not run",
+                _ if block.hide => "hidden",
+                Action::Console(console) if console.eventually.is_some() => "eventually",
+                Action::Console(_) => "console",
+                Action::File(_) => "file",
+                Action::Topology { .. } | Action::Timeline { .. } => "picture",
+                Action::Made { .. } => "made",
+                Action::Provenance => "provenance",
+            };
+            let (chapter, label, place) = (&page.chapter.name, block.label(), block.place_name());
+            let took = stamp.as_ref().and_then(|stamp| stamp.elapsed.get(&label));
+            if json {
+                let line = serde_json::json!({"chapter": chapter, "block": label, "node": place,
+                    "what": what, "file": &*block.at.file, "line": block.at.line, "needs": needs,
+                    "seconds": took});
+                println!("{line}");
+            } else {
+                let took = took.map_or_else(|| "-".to_owned(), |took| format!("{took:.1} s"));
+                let needs = needs.join(",");
+                let line = format!("{label:<32} {place:<10} {what:<11} {took:>7}  {}", block.at);
+                println!("{chapter:<20} {line} {needs}");
+            }
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}

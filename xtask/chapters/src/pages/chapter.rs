@@ -1,0 +1,324 @@
+//! Turns a chapter and its recorded output into the page that readers see.
+
+use std::collections::BTreeMap;
+
+use super::lines;
+use crate::chapter::block::{Action, Block, Chapter, Console, Mode, Shown};
+use crate::output::topology::escape;
+use crate::output::{colour, timeline, topology};
+use crate::provenance::Stamp;
+use crate::records::{BlockRecord, ChapterRecord, FileRecord, StepRecord, compare};
+use crate::runner::redact::Rules;
+use lab::project::CHAPTER_HEADER;
+
+/// The `provenance` block shows this notice if `book verify` has not checked the current version of
+/// the book.
+const NOT_AGAIN: &str = "The outputs come from earlier runs. They were not checked against the \
+     commit from which this book was built.\n\n";
+
+/// The data that [`page`] needs to render a chapter, besides the chapter's own text.
+pub(crate) struct Sources<'a> {
+    /// The recorded output of the chapter's commands.
+    pub record: &'a ChapterRecord,
+    /// The current texts of the files that the chapter shows.
+    pub files: &'a BTreeMap<String, FileRecord>,
+    /// The redaction rules, used to highlight placeholders.
+    pub rules: &'a Rules,
+    /// When and how the whole book was last verified. `None` if the book was never verified. Also
+    /// `None` if the commit or the recorded output changed after the verification.
+    pub(crate) stamp: Option<&'a Stamp>,
+}
+
+/// Renders a chapter for mdBook: the prose stays Markdown, and the code blocks become HTML. If the
+/// chapter does not match its recorded output, the error lists all differences.
+pub(crate) fn page(
+    chapter: &Chapter,
+    sources: &Sources<'_>,
+) -> Result<String, Vec<compare::Drift>> {
+    let drifts = compare::records(chapter, sources.record, sources.files);
+    if !drifts.is_empty() {
+        return Err(drifts);
+    }
+    let mut text = String::new();
+    let mut blocks = chapter.blocks.iter().peekable();
+    let mut line = 0;
+    while line < chapter.source.lines.len() {
+        if let Some(block) = blocks.next_if(|block| block.span.0 == line) {
+            line = block.span.1 + 1;
+            if !block.hide {
+                text.push_str(&in_place(block, &html(block, sources)));
+                continue;
+            }
+            // Hidden blocks share one collapsed section if only blank lines separate them.
+            let mut steps = vec![block];
+            while let Some(next) = blocks.next_if(|next| {
+                let between = &chapter.source.lines[line..next.span.0];
+                let is_sibling = next.frame.prefix == " ".repeat(block.frame.prefix.len());
+                next.hide && is_sibling && between.iter().all(|line| line.trim().is_empty())
+            }) {
+                line = next.span.1 + 1;
+                steps.push(next);
+            }
+            text.push_str(&in_place(block, &hidden(&steps)));
+            continue;
+        }
+        let source = &chapter.source.lines[line];
+        let header = line == 0 && source.starts_with(CHAPTER_HEADER);
+        if !header {
+            text.push_str(source);
+            text.push('\n');
+        }
+        line += 1;
+    }
+    Ok(text)
+}
+
+/// Indents the HTML of a block that is in a list, so that the list goes on after it. The text of a
+/// `<pre>` is put on one line, because indentation would show there.
+fn in_place(block: &Block, html: &str) -> String {
+    if block.frame.prefix.is_empty() {
+        return html.to_owned();
+    }
+    let (mut text, mut is_in_pre) = (block.frame.prefix.clone(), false);
+    for (number, line) in html.lines().enumerate() {
+        text.push_str(&if number == 0 || is_in_pre {
+            line.to_owned()
+        } else {
+            block.frame.indented(line)
+        });
+        is_in_pre = (is_in_pre || line.starts_with("<pre")) && !line.contains("</pre>");
+        text.push_str(if is_in_pre { "&#10;" } else { "\n" });
+    }
+    text
+}
+
+/// Renders a `provenance` block: tables with the details of the book's last full verification.
+fn provenance_html(stamp: Option<&Stamp>) -> String {
+    let Some(stamp) = stamp else { return NOT_AGAIN.to_owned() };
+    let row = |(name, value): (String, String)| {
+        format!("<tr><td>{}</td><td>{value}</td></tr>", escape(&name))
+    };
+    let code = |text: &str| format!("<code>{}</code>", escape(text));
+    let dirty = if stamp.dirty { " with local changes" } else { "" };
+    let mut rows = vec![
+        ("commit".to_owned(), format!("{}{dirty}", code(&stamp.commit))),
+        ("began".to_owned(), escape(&stamp.started)),
+        ("ended".to_owned(), escape(&stamp.ended)),
+        ("image of the nodes".to_owned(), code(&stamp.image)),
+        ("supported faults".to_owned(), escape(&stamp.faults.join(", "))),
+    ];
+    rows.extend(stamp.versions.iter().map(|(name, version)| (name.clone(), escape(version))));
+    let digests = stamp.digests.iter();
+    rows.extend(digests.map(|(name, sum)| (format!("SHA-256 of {name}"), code(sum))));
+    let none = ("blocks that are not run".to_owned(), "none".to_owned());
+    rows.extend(stamp.not_run.is_empty().then_some(none));
+    let not_run = stamp.not_run.iter();
+    rows.extend(not_run.map(|(at, why)| (format!("not run: {at}"), escape(why))));
+    let table = |head: &str, rows: Vec<String>| {
+        format!(
+            "<table class=\"provenance\"><thead>{head}</thead><tbody>{}</tbody></table>\n\n",
+            rows.concat()
+        )
+    };
+    let chapters = stamp.chapters.iter();
+    let chapters = chapters.map(|(name, took)| row((name.clone(), format!("{took:.1} s"))));
+    format!(
+        "{}{}",
+        table("<tr><th>item</th><th>value</th></tr>", rows.into_iter().map(row).collect()),
+        table("<tr><th>chapter</th><th>duration</th></tr>", chapters.collect()),
+    )
+}
+
+fn html(block: &Block, sources: &Sources<'_>) -> String {
+    let record = sources.record.blocks.iter().find(|one| Some(&one.id) == block.id.as_ref());
+    let steps = record.map(|record| record.steps.as_slice()).unwrap_or_default();
+    match &block.action {
+        Action::Console(console) => console_html(block, console, record, sources.rules),
+        Action::File(shown) => file_html(block, shown, sources.files),
+        Action::Topology { caption } => {
+            let lines = steps.first().map(|step| step.lines.clone()).unwrap_or_default();
+            let svg = topology::svg(&lines, caption);
+            let (id, caption) = (escape(&block.label()), escape(caption));
+            format!(
+                "<figure class=\"topology\" id=\"{id}\">{svg}<figcaption>{caption}</figcaption>\
+                 </figure>\n\n"
+            )
+        }
+        Action::Timeline { caption } => {
+            let lines = steps.first().map(|step| step.lines.clone()).unwrap_or_default();
+            let svg = timeline::svg(&lines, caption);
+            let (id, caption) = (escape(&block.label()), escape(caption));
+            format!(
+                "<figure class=\"timeline\" id=\"{id}\">{svg}<figcaption>{caption}</figcaption>\
+                 </figure>\n\n"
+            )
+        }
+        Action::Made { made, caption } => {
+            let lines = steps.first().map(|step| step.lines.as_slice()).unwrap_or_default();
+            made.html(&block.label(), lines, caption)
+        }
+        Action::Provenance => provenance_html(sources.stamp),
+        Action::NotRun(reason) => {
+            let body = &block.frame.body;
+            let text = match block.language.as_str() {
+                "console" => commands(body.iter().map(String::as_str)),
+                _ => escape(&body.join("\n")),
+            };
+            pre("", &format!("not run: {}", escape(reason)), &block.language, &text)
+        }
+    }
+}
+
+/// Renders a code block with a heading that says where it ran.
+fn pre(id: &str, place: &str, language: &str, text: &str) -> String {
+    let id = if id.is_empty() { String::new() } else { format!(" id=\"{}\"", escape(id)) };
+    // Terminal output keeps its own colours and gets no syntax highlighting.
+    let class = match language {
+        "console" | "text" | "" => "nohighlight".to_owned(),
+        language => format!("language-{}", escape(language)),
+    };
+    // `<pre` must start its own line. Otherwise, Markdown would end the HTML block at the first
+    // blank line.
+    format!(
+        "<div class=\"where\"{id}>{place}</div>\n\n\
+         <pre class=\"recorded\"><code class=\"{class}\">{text}</code></pre>\n\n"
+    )
+}
+
+/// Renders hidden blocks as a collapsed section.
+fn hidden(blocks: &[&Block]) -> String {
+    let steps = if blocks.len() == 1 { "step" } else { "steps" };
+    let bodies: String = blocks.iter().map(|block| setup(block)).collect();
+    format!(
+        "<details class=\"setup\"><summary>{} setup {steps} hidden</summary>\n\n{bodies}\
+         </details>\n\n",
+        blocks.len()
+    )
+}
+
+fn setup(block: &Block) -> String {
+    let lines: Vec<String> = match &block.action {
+        Action::Console(console) => {
+            let command = |command: &str| format!("$ {}", command.replace('\n', "\n> "));
+            // A block that only stops a background command has an empty command.
+            let typed = console.steps.iter().filter(|step| !step.command.is_empty());
+            typed.map(|step| command(&step.command)).collect()
+        }
+        Action::File(shown) => {
+            let to = shown.to.clone().unwrap_or_default();
+            vec![format!("copy {} to {to}", shown.path)]
+        }
+        Action::Topology { .. }
+        | Action::Timeline { .. }
+        | Action::Made { .. }
+        | Action::Provenance
+        | Action::NotRun(_) => Vec::new(),
+    };
+    pre("", &escape(&block.place_name()), "text", &commands(lines.join("\n").lines()))
+}
+
+/// Renders commands without their output. Long lines wrap.
+fn commands<'a>(lines: impl Iterator<Item = &'a str>) -> String {
+    let line = |line: &str| match line {
+        "" => String::new(),
+        line => format!("<span class=\"wraps\">{}</span>", escape(line)),
+    };
+    lines.map(line).collect::<Vec<_>>().join("\n")
+}
+
+fn console_html(
+    block: &Block,
+    console: &Console,
+    record: Option<&BlockRecord>,
+    rules: &Rules,
+) -> String {
+    let steps = record.map(|record| record.steps.as_slice()).unwrap_or_default();
+    let mut place = block.place_name();
+    match &console.mode {
+        Mode::Run => {}
+        Mode::Start(_) => place.push_str(" · keeps running"),
+        Mode::Stop { signal, .. } if signal == "INT" => place.push_str(" · after Ctrl-C"),
+        Mode::Stop { signal, .. } => place.push_str(&format!(" · after a {signal} signal")),
+    }
+    if let (Some(limit), Mode::Run) = (console.eventually, &console.mode) {
+        place.push_str(&format!(" · within {}", humantime::format_duration(limit)));
+    }
+    for exit in steps.iter().map(|step| step.exit).filter(|exit| *exit != 0) {
+        place.push_str(&format!(" · exit code {exit}"));
+    }
+    let text: Vec<String> = steps.iter().map(|step| step_html(step, rules)).collect();
+    let text = text.concat();
+    pre(&block.label(), &escape(&place), "console", text.strip_suffix('\n').unwrap_or(&text))
+}
+
+fn step_html(step: &StepRecord, rules: &Rules) -> String {
+    let mut html = String::new();
+    for (at, line) in step.command.lines().enumerate() {
+        let prompt = if at == 0 { '$' } else { '>' };
+        let line = escape(&format!("{prompt} {line}"));
+        html.push_str(&format!("<span class=\"command wraps\">{line}</span>\n"));
+    }
+    let shown = if step.coloured.is_empty() { &step.lines } else { &step.coloured };
+    let inline = |text: &str| colour::html(text, &|text| marked(text, rules));
+    html.push_str(&lines::html(shown, lines::is_help(&step.command), &inline));
+    html
+}
+
+/// Converts a line to HTML. Each placeholder, such as `[ID1]`, gets a tooltip that explains it.
+fn marked(line: &str, rules: &Rules) -> String {
+    let mut html = String::new();
+    let mut done = 0;
+    for found in rules.placeholder().find_iter(line) {
+        html.push_str(&escape(&line[done..found.start()]));
+        html.push_str(&format!(
+            "<span class=\"redacted\" title=\"differs from run to run; placeholders with the same \
+             number stand for the same value\">{}</span>",
+            found.as_str()
+        ));
+        done = found.end();
+    }
+    html.push_str(&escape(&line[done..]));
+    html
+}
+
+fn file_html(block: &Block, shown: &Shown, files: &BTreeMap<String, FileRecord>) -> String {
+    let lines = files.get(&shown.path).map(|file| file.lines.as_slice()).unwrap_or_default();
+    let (first, last) = shown.lines.unwrap_or((1, lines.len()));
+    let part = lines.get(first - 1..last.min(lines.len())).unwrap_or_default();
+    let mut place = escape(&shown.path);
+    if shown.lines.is_some() {
+        place.push_str(&format!(", lines {first} to {last} of {}", lines.len()));
+    }
+    if let Some(to) = &shown.to {
+        place.push_str(&format!(" → {} {}", escape(&block.place_name()), escape(to)));
+    }
+    let text = pre("", &place, &block.language, &escape(&part.join("\n")));
+    if part.len() == lines.len() {
+        return text;
+    }
+    let whole = pre("", &escape(&shown.path), &block.language, &escape(&lines.join("\n")));
+    format!(
+        "{text}<details class=\"whole\"><summary>Show the whole file</summary>\n\n{whole}\
+         </details>\n\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chapter::tests::chapter;
+
+    #[test]
+    fn block_stays_inside_its_list_item() {
+        for start in ["1. Run:\n\n   ", "1. "] {
+            let text = format!("{start}```sh {{norun reason=x}}\n   a\n\n    b\n   ```\n");
+            let block = &chapter(&text).unwrap().blocks[0];
+            let html = in_place(block, &pre("", "h1", "sh", &block.frame.body.join("\n")));
+            let page = format!("{}{html}2. Done.\n", &start[..start.len() - 3]);
+            let mut shown = String::new();
+            pulldown_cmark::html::push_html(&mut shown, pulldown_cmark::Parser::new(&page));
+            assert_eq!((shown.matches("<ol").count(), shown.matches("<li>").count()), (1, 2));
+            assert!(shown.contains(">a&#10;&#10; b</code>"), "{shown}");
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Renders the pages of the whole book from the recorded output, without running any commands.
+
+pub(crate) mod chapter;
+mod lines;
+
+use std::collections::BTreeMap;
+
+use super::library::Library;
+use super::provenance;
+use lab::paths::Exit;
+
+/// Renders all pages, including the recorded output of their commands. Returns a map from each
+/// page's path to its text. The paths are relative to the book's `src` folder. Fails if any
+/// recorded output no longer matches its chapter.
+pub fn render_all(library: &Library) -> anyhow::Result<BTreeMap<String, String>> {
+    let stamp = provenance::current(library);
+    let rules = library.rules()?;
+    let all = library.pages()?;
+    let mut texts = BTreeMap::new();
+    let mut problems = Vec::new();
+    for page in &all {
+        let record = library.record(&page.chapter.name)?;
+        let files = library.files(&page.chapter);
+        let (record, files) = (&record, &files);
+        let sources = chapter::Sources { record, files, rules: &rules, stamp: stamp.as_ref() };
+        match chapter::page(&page.chapter, &sources) {
+            Ok(text) => drop(texts.insert(page.path.clone(), text)),
+            Err(drifts) => problems.extend(drifts.iter().map(|drift| library.report(drift))),
+        }
+    }
+    for orphan in library.orphans(&all) {
+        let path = library.record_path(&orphan);
+        problems.push(format!("{path} belongs to no chapter; remove it\n"));
+    }
+    if problems.is_empty() {
+        return Ok(texts);
+    }
+    Err(Exit::error(Exit::FAILED, format!("the records are stale\n{}", problems.concat())))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+
+    use super::*;
+    use crate::checks::links;
+
+    /// Converts a page's Markdown to minimal HTML, with the same links and heading anchors that
+    /// mdBook would create.
+    fn outline(markdown: &str) -> String {
+        let mut html = String::new();
+        let (mut used, mut heading) = (BTreeSet::new(), None::<String>);
+        for event in Parser::new_ext(markdown, Options::ENABLE_TABLES) {
+            match event {
+                Event::Start(Tag::Heading { .. }) => heading = Some(String::new()),
+                Event::End(TagEnd::Heading(_)) => {
+                    let id = anchor(&heading.take().unwrap_or_default());
+                    let more = (1..).map(|number| format!("{id}-{number}"));
+                    let free =
+                        std::iter::once(id.clone()).chain(more).find(|id| !used.contains(id));
+                    let id = free.expect("numbers have no end");
+                    html.push_str(&format!("<h2 id=\"{id}\">\n"));
+                    used.insert(id);
+                }
+                Event::Start(Tag::Link { dest_url, .. }) => {
+                    let page = dest_url.replace(".md#", ".html#");
+                    let page =
+                        page.strip_suffix(".md").map_or(page.clone(), |p| p.to_owned() + ".html");
+                    html.push_str(&format!("<a href=\"{page}\">\n"));
+                }
+                Event::Text(text) | Event::Code(text) => {
+                    heading.iter_mut().for_each(|heading| heading.push_str(&text));
+                }
+                Event::Html(text) | Event::InlineHtml(text) => html.push_str(&text),
+                _ => {}
+            }
+        }
+        html
+    }
+
+    /// The anchor of a heading.
+    fn anchor(heading: &str) -> String {
+        let letter = |c: char| match c {
+            c if c.is_whitespace() => Some('-'),
+            c => (c.is_alphanumeric() || c == '_' || c == '-').then_some(c),
+        };
+        heading.trim().to_lowercase().chars().filter_map(letter).collect()
+    }
+
+    #[test]
+    fn hints_name_the_book_that_was_given() {
+        let project = tempfile::tempdir().expect("a folder");
+        let source = project.path().join("my guide/src");
+        std::fs::create_dir_all(&source).expect("a folder");
+        std::fs::write(source.join("SUMMARY.md"), "- [A](a.md)\n").expect("a file");
+        let text = "<!-- quorate: nodes = 1 -->\n# A\n\n```console {node=h1 id=a}\n$ ls\n```\n";
+        std::fs::write(source.join("a.md"), text).expect("a file");
+        let library = Library::at(&project.path().join("my guide")).expect("a book");
+        let stale = render_all(&library).expect_err("no record").to_string();
+        let folder = std::fs::canonicalize(project.path()).expect("a folder").join("my guide");
+        let command = format!("cargo xtask book --book '{}' bless --block a", folder.display());
+        assert!(stale.contains(&command), "{stale}");
+    }
+
+    #[test]
+    fn pages_show_their_records_with_working_links() {
+        let texts =
+            render_all(&Library::own().unwrap()).unwrap_or_else(|stale| panic!("{stale:#}"));
+        let pages = texts.iter().map(|(path, text)| (path.replace(".md", ".html"), outline(text)));
+        let mut pages: BTreeMap<String, String> = pages.collect();
+        let files: BTreeSet<String> = pages.keys().cloned().collect();
+        assert!(pages.len() >= 35, "{} pages", pages.len());
+        assert_eq!(links::check(&pages, &files), Vec::<String>::new());
+        let links: usize = pages.values().map(|html| html.matches("<a href=").count()).sum();
+        assert!(links >= 15, "{links} links");
+        // Add a broken link, and expect it to be reported. All pages get the same check, so testing
+        // one page is enough.
+        let page = pages.values_mut().next_back().expect("a page");
+        page.push_str(&outline("[x](introduction.md#not-there)"));
+        assert_eq!(links::check(&pages, &files).len(), 1);
+    }
+}

@@ -1,0 +1,70 @@
+//! Describes mistakes in the book's source files. Each mistake has a location, and may have a
+//! suggested fix.
+
+use std::fmt;
+use std::sync::Arc;
+
+/// A line of a file in the repository.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct At {
+    /// Path from the repository's root, with slashes.
+    pub file: Arc<str>,
+    /// Line, counted from 1.
+    pub line: usize,
+}
+
+impl fmt::Display for At {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.file, self.line)
+    }
+}
+
+/// One mistake.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// The file and line of the mistake.
+    pub at: At,
+    /// A description of the problem, written in lower case.
+    pub message: String,
+    /// A suggestion.
+    pub(crate) hint: Option<String>,
+}
+
+impl Problem {
+    /// Creates a problem that has only a location and a message, and no hint on how to fix it.
+    pub fn new(at: At, message: impl Into<String>) -> Problem {
+        Problem { at, message: message.into(), hint: None }
+    }
+
+    /// Reports an unknown word, and suggests the most similar word in `known`.
+    pub fn unknown(at: At, what: &str, word: &str, known: &[&str]) -> Problem {
+        let hint = nearest(word, known).map(|name| format!("did you mean `{name}`?"));
+        Problem { at, message: format!("unknown {what} `{word}`"), hint }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.at, self.message)?;
+        self.hint.as_ref().map_or(Ok(()), |hint| write!(f, "; {hint}"))
+    }
+}
+
+/// The name most similar to `word`, if any name is similar enough.
+pub fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
+    known
+        .iter()
+        .map(|name| (strsim::damerau_levenshtein(word, name), *name))
+        .filter(|(distance, name)| *distance <= 1 + name.len().max(word.len()) / 3)
+        .min()
+        .map(|(_, name)| name)
+}
+
+/// Combines `problems` into one error. Returns `Ok` if the list is empty.
+pub fn refuse(problems: &[Problem]) -> anyhow::Result<()> {
+    if problems.is_empty() {
+        return Ok(());
+    }
+    let lines: Vec<String> = problems.iter().map(Problem::to_string).collect();
+    Err(lab::paths::Exit::error(lab::paths::Exit::FAILED, lines.join("\n       ")))
+}

@@ -1,0 +1,318 @@
+//! Checks the output of a chapter's blocks against two sources. One is the expected text that the
+//! chapter shows. The other is the recording of an earlier run, in `book/verified/`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use similar::{Algorithm, DiffTag, TextDiff, capture_diff_slices};
+
+use super::{BlockRecord, ChapterRecord, FileRecord, StepRecord};
+use crate::chapter::block::{Action, Block, Chapter, Console, Step};
+use crate::chapter::pattern::{Match, Op, Pattern, json};
+use crate::problem::At;
+
+/// The output of a chapter's code block in this run, after the redaction rules were applied.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Seen {
+    /// The results of the block's commands, up to the first command that failed.
+    pub steps: Vec<StepRecord>,
+    /// The names of the redaction rules that matched the block's output.
+    pub rules: BTreeSet<String>,
+    /// How long the block took.
+    pub elapsed: Duration,
+    /// Why the block could not finish, such as a timeout or a lost node.
+    pub(crate) trouble: Option<String>,
+}
+
+/// A mismatch between a chapter and the output of its commands. The output comes from this run or
+/// from a recording.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Drift {
+    /// The file name and line number at which the mismatch is reported.
+    pub at: At,
+    /// The name of the block or file.
+    pub label: String,
+    /// A short description of the mismatch, such as "has no record". It is printed after `label`.
+    /// If a block failed in the current run, the description says where the block ran, how it ended
+    /// and how long it took.
+    pub what: String,
+    /// The difference, line by line.
+    pub(crate) diff: Vec<String>,
+    /// Advice that tells the chapter's author how to resolve the mismatch.
+    pub next: String,
+}
+
+impl Drift {
+    /// The report for the terminal.
+    pub fn report(&self) -> String {
+        let mut text = format!("drift  {}  {}  {}\n", self.at, self.label, self.what);
+        for line in &self.diff {
+            text.push_str(&format!("{}\n", line.trim_end()));
+        }
+        text.push_str(&format!("  {}\n", self.next));
+        text
+    }
+}
+
+/// Compares the output of a block with the chapter's text. Returns `None` if they match.
+pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift> {
+    let hits = Vec::from_iter(seen.rules.iter().map(String::as_str)).join(", ");
+    let hits = if hits.is_empty() { "none" } else { &hits };
+    let place = block.place_name();
+    let elapsed = seen.elapsed.as_secs_f64();
+    let accept = format!("matched redaction rules: {hits}     accept with: {}", accept(block));
+    let drift = |index: usize, what: String, diff: Vec<String>| Drift {
+        at: chapter.source.at(index),
+        label: format!("block {}", block.label()),
+        what: format!("on {place}  ({what}, {elapsed:.2} s)"),
+        diff,
+        next: accept.clone(),
+    };
+    let Action::Console(console) = &block.action else {
+        let trouble = seen.trouble.clone()?;
+        return Some(drift(block.span.0, trouble, Vec::new()));
+    };
+    for (step, got) in console.steps.iter().zip(&seen.steps) {
+        let wrong_exit = step.exit.filter(|exit| *exit != got.exit);
+        let matches = unchecked(block, step) || fits(console, step, &got.lines);
+        if wrong_exit.is_none() && matches {
+            continue;
+        }
+        let what = match wrong_exit {
+            Some(expected) => format!("exit {} instead of {expected}", got.exit),
+            None => format!("exit {}", got.exit),
+        };
+        let (index, diff) = difference(chapter, console, step, &got.lines);
+        let mut found = drift(index, what, diff);
+        if wrong_exit.is_some() {
+            found.next = "if this exit code is correct, add it to the block with exit=".to_owned();
+        }
+        return Some(found);
+    }
+    let trouble = seen.trouble.clone()?;
+    let at = console.steps.get(seen.steps.len()).map_or(block.span.0, |step| step.line);
+    Some(drift(at, trouble, Vec::new()))
+}
+
+/// Whether the output of this step is ignored. This applies if the block is hidden from readers and
+/// the step lists no expected output.
+fn unchecked(block: &Block, step: &Step) -> bool {
+    block.hide && step.expected.is_empty()
+}
+
+/// Whether the actual output in `lines` matches the expected output of a step.
+pub(crate) fn fits(console: &Console, step: &Step, lines: &[String]) -> bool {
+    Pattern::parse(&step.expected).is_ok_and(|pattern| pattern.matches(lines, console.how))
+}
+
+fn accept(block: &Block) -> String {
+    match &block.id {
+        Some(id) => format!("cargo xtask book bless --block {id}"),
+        None => "a manual edit of the expected output in the chapter".to_owned(),
+    }
+}
+
+/// Compares `actual` with the expected output of `step`. Returns a line index in the chapter, and a
+/// diff. The index points to the first expected line that does not match. If `actual` only has
+/// extra lines, there is no such line, and the index points to the step's command.
+fn difference(
+    chapter: &Chapter,
+    console: &Console,
+    step: &Step,
+    actual: &[String],
+) -> (usize, Vec<String>) {
+    let command = step.command.lines().next().unwrap_or("(output of the background command)");
+    let number = chapter.source.at(step.line).line;
+    let mut diff = vec![format!("{number:>5} | $ {command}")];
+    let (mut expected, mut actual) = (step.expected.clone(), actual.to_vec());
+    match console.how {
+        Match::Unordered => {
+            expected.sort();
+            actual.sort();
+        }
+        Match::Json => {
+            expected = json(&expected).unwrap_or(expected);
+            actual = json(&actual).unwrap_or(actual);
+        }
+        Match::Exact | Match::Subset => {}
+    }
+    let ops = Pattern::parse(&expected).map(|pattern| pattern.align(&actual)).unwrap_or_default();
+    let mut first = None;
+    let number = |at: usize| chapter.source.at(step.first + at).line;
+    for op in ops {
+        match op {
+            Op::Keep(at, line) => diff.push(format!("{:>5}   {}", number(at), actual[line])),
+            Op::Gap(at, ..) => diff.push(format!("{:>5}   ...", number(at))),
+            Op::Replace(at, line) => {
+                first.get_or_insert(at);
+                diff.push(format!("{:>5} - {}", number(at), expected[at]));
+                diff.push(format!("      + {}", actual[line]));
+            }
+            Op::Drop(at) => {
+                first.get_or_insert(at);
+                diff.push(format!("{:>5} - {}", number(at), expected[at]));
+            }
+            Op::Insert(_) if console.how == Match::Subset => {}
+            Op::Insert(line) => diff.push(format!("      + {}", actual[line])),
+        }
+    }
+    (first.map_or(step.line, |at| step.first + at), diff)
+}
+
+/// Checks that a chapter, and the files that it shows, still match the chapter's recording.
+/// Building the book fails if there is any difference. `files` holds the current text of each file.
+pub(crate) fn records(
+    chapter: &Chapter,
+    record: &ChapterRecord,
+    files: &BTreeMap<String, FileRecord>,
+) -> Vec<Drift> {
+    let mut drifts = Vec::new();
+    let mut left: BTreeMap<&str, &BlockRecord> =
+        record.blocks.iter().map(|block| (block.id.as_str(), block)).collect();
+    for block in &chapter.blocks {
+        if let (Some(id), true) = (block.id.as_deref(), recorded(block)) {
+            drifts.extend(block_record(chapter, block, left.remove(id)));
+        }
+        if let Action::File(shown) = &block.action {
+            let (now, then) = (files.get(&shown.path), record.files.get(&shown.path));
+            drifts.extend(file_record(block, &shown.path, now, then));
+        }
+    }
+    for id in left.keys() {
+        drifts.push(Drift {
+            at: chapter.source.at(0),
+            label: format!("block {id}"),
+            what: "has a record, but is no longer in the chapter".into(),
+            diff: Vec::new(),
+            next: accept_chapter(chapter),
+        });
+    }
+    drifts.extend(fences(chapter, record, &drifts));
+    drifts
+}
+
+fn accept_chapter(chapter: &Chapter) -> String {
+    format!("accept with: cargo xtask book bless --chapter {}", chapter.name)
+}
+
+/// Finds the code blocks that were added, edited or removed since the chapter's output was
+/// recorded. Skips added or edited blocks that are already in `reported`.
+///
+/// This is the only check that notices edits to:
+/// - a hidden block,
+/// - a block that never runs,
+/// - the destination path in a block that copies a file.
+fn fences(chapter: &Chapter, record: &ChapterRecord, reported: &[Drift]) -> Vec<Drift> {
+    let then: Vec<&str> = record.fences.iter().map(String::as_str).collect();
+    let now: Vec<&str> = chapter.fences.iter().map(|fence| fence.digest.as_str()).collect();
+    let drift = |at: At, label: String, what: &str| Drift {
+        at,
+        label,
+        what: what.to_owned(),
+        diff: Vec::new(),
+        next: accept_chapter(chapter),
+    };
+    let mut drifts = Vec::new();
+    for op in capture_diff_slices(Algorithm::Myers, &then, &now) {
+        if op.tag() == DiffTag::Equal {
+            continue;
+        }
+        let (old, new) = (op.old_range(), op.new_range());
+        let next = chapter.fences.get(new.end).map(|fence| fence.at.clone());
+        for fence in &chapter.fences[new.clone()] {
+            if reported.iter().all(|drift| drift.at != fence.at) {
+                let block = chapter.blocks.iter().find(|block| block.at == fence.at);
+                let label = block.map(|block| format!("block {}", block.label()));
+                let label = label.unwrap_or_else(|| "fence".to_owned());
+                let what = "was added or edited since the chapter was recorded";
+                drifts.push(drift(fence.at.clone(), label, what));
+            }
+        }
+        if old.len() > new.len() {
+            let at = next.unwrap_or_else(|| chapter.source.at(usize::MAX));
+            let what =
+                "is missing: a recorded code block before this line was removed from the chapter";
+            drifts.push(drift(at, "fence".to_owned(), what));
+        }
+    }
+    drifts
+}
+
+/// Whether this block needs recorded output.
+pub(crate) fn recorded(block: &Block) -> bool {
+    let runs = !matches!(block.action, Action::File(_) | Action::NotRun(_) | Action::Provenance);
+    runs && block.id.is_some()
+}
+
+fn block_record(chapter: &Chapter, block: &Block, record: Option<&BlockRecord>) -> Option<Drift> {
+    let drift = |what: &str, diff: Vec<String>| {
+        Some(Drift {
+            at: block.at.clone(),
+            label: format!("block {}", block.label()),
+            what: what.to_owned(),
+            diff,
+            next: format!("record it with: {}", accept(block)),
+        })
+    };
+    let Some(record) = record else { return drift("has no record", Vec::new()) };
+    if record.output != BlockRecord::output_digest(&record.steps) {
+        return drift("has a record that was edited by hand", Vec::new());
+    }
+    if record.fence != block.digest {
+        return drift("was edited since it was recorded", record_diff(chapter, block, record));
+    }
+    None
+}
+
+/// Returns a diff between a block in the chapter and the block's recording. The diff is empty if
+/// the two match.
+fn record_diff(chapter: &Chapter, block: &Block, record: &BlockRecord) -> Vec<String> {
+    let Action::Console(console) = &block.action else { return Vec::new() };
+    let mut diff = Vec::new();
+    for (step, got) in console.steps.iter().zip(&record.steps) {
+        if step.command != got.command {
+            diff.push(format!("{:>5} | $ {}", chapter.source.at(step.line).line, step.command));
+            diff.push(format!("      recorded: $ {}", got.command));
+        } else if !fits(console, step, &got.lines) {
+            diff.extend(difference(chapter, console, step, &got.lines).1);
+        }
+    }
+    diff
+}
+
+fn file_record(
+    block: &Block,
+    path: &str,
+    now: Option<&FileRecord>,
+    then: Option<&FileRecord>,
+) -> Option<Drift> {
+    let (what, line, diff) = match (now, then) {
+        (Some(now), Some(then)) if now == then => return None,
+        (Some(now), Some(then)) => {
+            let line = now.lines.iter().zip(&then.lines).take_while(|(a, b)| a == b).count() + 1;
+            ("differs from its record", line, unified(&then.lines, &now.lines))
+        }
+        (Some(_), None) => ("has no record", 1, Vec::new()),
+        (None, _) => ("is missing", 1, Vec::new()),
+    };
+    Some(Drift {
+        at: At { file: path.into(), line },
+        label: format!("file shown at {}", block.at),
+        what: what.to_owned(),
+        diff,
+        next: "accept with: cargo xtask book bless".into(),
+    })
+}
+
+/// A unified diff, without file names.
+pub(crate) fn unified(old: &[String], new: &[String]) -> Vec<String> {
+    let text = |lines: &[String]| lines.iter().map(|l| format!("{l}\n")).collect::<String>();
+    let (old, new) = (text(old), text(new));
+    let diff = TextDiff::from_lines(old.as_str(), new.as_str());
+    diff.unified_diff()
+        .context_radius(2)
+        .to_string()
+        .lines()
+        .map(|l| format!("      {l}"))
+        .collect()
+}

@@ -1,0 +1,491 @@
+//! Runs the blocks of a chapter and collects their output.
+
+mod captured_values;
+pub(crate) mod input_files;
+pub(crate) mod parallel;
+pub(crate) mod redact;
+pub(crate) mod requirements;
+pub(crate) mod stage;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::{io, thread};
+
+use self::redact::{Memory, Rules};
+use self::stage::Stage;
+use super::chapter::block::{
+    Action, Block, Chapter, Console, Mode, Place, SECOND, Shown, Stderr, Step,
+};
+use super::chapter::{attributes, sum};
+use super::output::generated::Made;
+use super::output::{colour, timeline, topology};
+use super::records::compare::{Drift, Seen};
+use super::records::{StepRecord, compare};
+use lab::Output;
+use lab::project::STATUS;
+
+/// The working directory of commands in a node.
+const HOME: &str = "/root";
+/// The folder in a node that holds each background command's script, output, PID and exit code.
+const KEEP: &str = "/tmp/.book";
+/// Time limit for computing the checksum of a file that was copied to a node.
+const ASK: Duration = Duration::from_secs(10);
+/// A topology picture is a diagram of the cluster's nodes and their status. The runner records the
+/// status only after it has stayed unchanged for this time. The time must be longer than the
+/// interval of the members' health checks (one second).
+const SETTLED: Duration = Duration::from_secs(2);
+/// How long the runner waits, at most, for the cluster to become stable. The runner then records
+/// the topology picture.
+const UNSETTLED: Duration = Duration::from_secs(10);
+/// Time between two status queries while the runner waits for a stable cluster state.
+const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
+/// Redaction replaces parts of the output with placeholders such as `[ID1]`. The placeholders may
+/// make up at most this percentage of a block's redacted output. A block that prints mostly
+/// placeholders proves nothing.
+const MAX_REDACTED_PERCENT: usize = 40;
+
+/// The settings and callbacks for running a chapter.
+pub(crate) struct Run<'a> {
+    /// Redaction rules.
+    pub rules: &'a Rules,
+    /// Reads a file of the repository.
+    pub read: &'a dyn Fn(&str) -> io::Result<String>,
+    /// Whether to run the remaining blocks if a block has unexpected output.
+    pub(crate) keep_going: bool,
+    /// Positions of the blocks whose output is compared with the chapter's text. Earlier blocks run
+    /// without a comparison. Later ones do not run.
+    pub blocks: Range<usize>,
+    /// Called with each block before it runs.
+    pub progress: &'a dyn Fn(&Block),
+}
+
+/// The results of a chapter.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// The output of each block. The key is the block's index in the chapter.
+    pub seen: BTreeMap<usize, Seen>,
+    /// Differences between the output and the chapter's text.
+    pub(crate) drifts: Vec<Drift>,
+    /// The names of the redaction rules that matched some output.
+    pub(crate) fired: BTreeSet<String>,
+}
+
+/// The state that the runner carries from one block to the next.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Left {
+    memory: Memory,
+    /// How many output lines of each background command have been shown.
+    shown: BTreeMap<String, usize>,
+    /// The values that `capture=` has extracted from command output, by name. Later commands refer
+    /// to such a value as `${NAME}`.
+    captured: BTreeMap<String, String>,
+    /// The events to show in timeline pictures. A block with the attribute `host` runs outside the
+    /// nodes. Each such block adds one event when it runs, unless the block is hidden. An event
+    /// holds the block's start time (Unix time in milliseconds) and the block's label.
+    events: Vec<(u64, String)>,
+}
+
+/// Runs a chapter from its first block.
+pub(crate) fn chapter(chapter: &Chapter, stage: &dyn Stage, run: &Run<'_>) -> Outcome {
+    resume(chapter, stage, run, &mut Vec::new())
+}
+
+/// Continues a chapter at the first block that has not run yet. The parameter `left` is a list of
+/// the runner's saved states, one for each finished block. This function starts from the last state
+/// in the list, and appends a new state after each block.
+pub(crate) fn resume(
+    chapter: &Chapter,
+    stage: &dyn Stage,
+    run: &Run<'_>,
+    left: &mut Vec<Left>,
+) -> Outcome {
+    let deadline = Instant::now() + chapter.header.timeout;
+    let mut player = Player {
+        chapter,
+        stage,
+        run,
+        deadline,
+        left: left.last().cloned().unwrap_or_default(),
+        raw: Vec::new(),
+    };
+    let mut outcome = Outcome::default();
+    let wanted = chapter.blocks.iter().enumerate().take(run.blocks.end);
+    for (index, block) in wanted.skip(left.len()) {
+        if matches!(block.action, Action::NotRun(_) | Action::Provenance) {
+            left.push(player.left.clone());
+            continue;
+        }
+        (run.progress)(block);
+        let seen = player.block(block);
+        left.push(player.left.clone());
+        if index < run.blocks.start {
+            continue;
+        }
+        let drift = compare::run(chapter, block, &seen);
+        outcome.seen.insert(index, seen);
+        let stop = drift.is_some() && !run.keep_going;
+        outcome.drifts.extend(drift);
+        if stop {
+            break;
+        }
+    }
+    outcome.fired = player.left.memory.fired.keys().cloned().collect();
+    outcome
+}
+
+struct Player<'a> {
+    chapter: &'a Chapter,
+    stage: &'a dyn Stage,
+    run: &'a Run<'a>,
+    deadline: Instant,
+    left: Left,
+    /// The output of the last command, before redaction.
+    raw: Vec<String>,
+}
+
+impl Player<'_> {
+    fn block(&mut self, block: &Block) -> Seen {
+        let started = Instant::now();
+        if block.place == Place::Host && !block.hide {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+            self.left.events.push((now, block.label()));
+        }
+        let fired = self.left.memory.fired.clone();
+        let mut seen = Seen::default();
+        let result = match &block.action {
+            Action::Console(console) => self.console(block, console, &mut seen),
+            Action::File(shown) => self.file(block, shown),
+            Action::Topology { .. } => self.topology(block, &mut seen),
+            Action::Timeline { .. } => self.timeline(block, &mut seen),
+            Action::Made { made, .. } => self.made(block, made, &mut seen),
+            Action::NotRun(_) | Action::Provenance => Ok(()),
+        };
+        if let Err(error) = result {
+            seen.trouble = Some(format!("{error:#}"));
+        }
+        if seen.trouble.is_none() && self.mostly_redacted(&seen) {
+            seen.trouble =
+                Some(format!("more than {MAX_REDACTED_PERCENT} % of the output is redacted"));
+        }
+        let more = |(name, count): (&String, &usize)| {
+            (fired.get(name) != Some(count)).then(|| name.clone())
+        };
+        seen.rules = self.left.memory.fired.iter().filter_map(more).collect();
+        seen.elapsed = started.elapsed();
+        seen
+    }
+
+    fn console(&mut self, block: &Block, console: &Console, seen: &mut Seen) -> anyhow::Result<()> {
+        for step in &console.steps {
+            let limit = console.eventually.unwrap_or_default();
+            let until = (Instant::now() + limit).min(self.deadline);
+            let memory = self.left.memory.clone();
+            loop {
+                self.left.memory = memory.clone();
+                let got = self.step(block, console, step)?;
+                let right = step.exit.is_none_or(|exit| exit == got.exit)
+                    && compare::fits(console, step, &got.lines);
+                if right || Instant::now() + console.every > until {
+                    let wrong_exit = step.exit.is_some_and(|exit| exit != got.exit);
+                    seen.steps.push(got);
+                    if wrong_exit {
+                        return Ok(());
+                    }
+                    // Extract the value for `capture=` even if the output is unexpected, because
+                    // the chapter's author may later accept the new output as correct.
+                    if let Some(capture) = &console.capture {
+                        let value = capture.of(&self.raw).ok_or_else(|| {
+                            anyhow::anyhow!(
+                                "the output has no match for `capture={}`",
+                                capture.name
+                            )
+                        })?;
+                        self.left.captured.insert(capture.name.clone(), value);
+                    }
+                    break;
+                }
+                thread::sleep(console.every);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs one command once and returns its output, redacted.
+    fn step(
+        &mut self,
+        block: &Block,
+        console: &Console,
+        step: &Step,
+    ) -> anyhow::Result<StepRecord> {
+        let left = self.deadline.saturating_duration_since(Instant::now());
+        anyhow::ensure!(
+            !left.is_zero(),
+            "the chapter took longer than {}",
+            humantime::format_duration(self.chapter.header.timeout)
+        );
+        let timeout = console.timeout.min(left);
+        let command = self.stage.localise(&step.command);
+        let (exit, lines) = match &console.mode {
+            Mode::Start(name) => (0, self.start(block, console, step, name, &command)?),
+            Mode::Stop { name, signal } => self.stop(block, name, signal, timeout)?,
+            Mode::Run if block.place == Place::Host => {
+                // Captured values need no quoting here, because no shell is involved.
+                let words = attributes::split(&command).unwrap_or_default();
+                let words = words.get(2..).unwrap_or_default().iter();
+                let words: Vec<String> = words.map(|word| self.filled(word)).collect();
+                let output = self.stage.host(&words, timeout)?;
+                in_time(&output, timeout)?;
+                (output.exit, output.lines)
+            }
+            Mode::Run => self.everywhere(block, console, &command, timeout, step.exit)?,
+        };
+        self.raw.clone_from(&lines);
+        let mut lines: Vec<String> = lines.iter().map(|line| self.redact(block, line)).collect();
+        let mut coloured = Vec::new();
+        if console.terminal.is_some() {
+            coloured = lines;
+            lines = coloured.iter().map(|line| colour::plain(line)).collect();
+        }
+        Ok(StepRecord { coloured, command: step.command.clone(), exit, lines })
+    }
+
+    fn redact(&mut self, block: &Block, line: &str) -> String {
+        let line = self.stage.generalise(line);
+        let places = [self.chapter.name.as_str(), block.id.as_deref().unwrap_or_default()];
+        self.run.rules.line(line.trim_end(), &places, &mut self.left.memory)
+    }
+
+    /// Replaces each `${NAME}` in an argument with its captured value.
+    fn filled(&self, word: &str) -> String {
+        let fill = |word: String, (name, value): (&String, &String)| {
+            word.replace(&format!("${{{name}}}"), value)
+        };
+        self.left.captured.iter().fold(word.to_owned(), fill)
+    }
+
+    fn nodes(&self, block: &Block) -> Vec<String> {
+        match &block.place {
+            Place::All => self.stage.nodes(),
+            Place::Nodes(nodes) => nodes.clone(),
+            Place::Host | Place::Nowhere => Vec::new(),
+        }
+    }
+
+    /// Runs a command in parallel on all nodes that the block names. Returns one exit code, and the
+    /// output grouped by node. If the nodes' exit codes differ, the first unexpected code is
+    /// returned.
+    fn everywhere(
+        &self,
+        block: &Block,
+        console: &Console,
+        command: &str,
+        timeout: Duration,
+        expected: Option<i64>,
+    ) -> anyhow::Result<(i64, Vec<String>)> {
+        let line = captured_values::line(command, &self.left.captured);
+        let script = format!("{}{}", line.before, script(console.stderr, &line.text));
+        let nodes = self.nodes(block);
+        let stage = self.stage;
+        let outputs: Vec<anyhow::Result<Output>> = thread::scope(|scope| {
+            let script = &script;
+            let start = |node: &'_ String| {
+                let node = node.clone();
+                scope.spawn(move || match console.terminal {
+                    Some(size) => stage.exec_on_terminal(&node, script, size, timeout),
+                    None => stage.exec(&node, script, timeout),
+                })
+            };
+            let running: Vec<_> = nodes.iter().map(start).collect();
+            let lost = |_| Err(anyhow::anyhow!("the thread of a node panicked"));
+            running.into_iter().map(|thread| thread.join().unwrap_or_else(lost)).collect()
+        });
+        let (mut exits, mut lines) = (Vec::new(), Vec::new());
+        for (node, output) in nodes.iter().zip(outputs) {
+            let output = output?;
+            in_time(&output, timeout)?;
+            exits.push(output.exit);
+            if nodes.len() > 1 {
+                lines.push(format!("{node}:"));
+            }
+            lines.extend(output.lines);
+        }
+        let odd = exits.iter().find(|exit| expected.is_some_and(|expected| expected != **exit));
+        Ok((odd.or(exits.first()).copied().unwrap_or_default(), lines))
+    }
+
+    /// Starts a background command, and waits until its first lines match the expected lines.
+    fn start(
+        &mut self,
+        block: &Block,
+        console: &Console,
+        step: &Step,
+        name: &str,
+        command: &str,
+    ) -> anyhow::Result<Vec<String>> {
+        let node = self.nodes(block).first().cloned().unwrap_or_default();
+        let (base, limit) = (format!("{KEEP}/{name}"), Duration::from_secs(10));
+        let line = captured_values::line(command, &self.left.captured);
+        let script = format!("{}cd {HOME}\necho $$ >{base}.pid\nexec {}\n", line.before, line.text);
+        self.stage.upload(&node, &format!("{base}.sh"), script.as_bytes())?;
+        // Write the exit code to a named pipe. Later, a `stop` block reads from that pipe. The read
+        // returns only when the command has ended.
+        let launch = format!(
+            "rm -f {base}.exit {base}.pid; mkfifo {base}.exit && : >{base}.out && \
+             (setsid sh -c 'sh {base}.sh >{base}.out 2>&1; echo $? >{base}.exit' \
+             </dev/null >/dev/null 2>&1 &)"
+        );
+        let output = self.stage.exec(&node, &launch, limit)?;
+        anyhow::ensure!(output.exit == 0, "cannot start the command: {}", output.lines.join(" "));
+        let until = Instant::now() + console.eventually.unwrap_or(console.timeout);
+        let show = format!("cat {base}.out");
+        loop {
+            let raw = self.stage.exec(&node, &show, limit)?.lines;
+            let memory = self.left.memory.clone();
+            let lines: Vec<String> = raw.iter().map(|line| self.redact(block, line)).collect();
+            self.left.memory = memory;
+            let fitting = (0..=lines.len()).find(|n| compare::fits(console, step, &lines[..*n]));
+            let late = Instant::now() >= until.min(self.deadline);
+            if let Some(count) = fitting.or(late.then_some(raw.len())) {
+                self.left.shown.insert(name.to_owned(), count);
+                return Ok(raw[..count].to_vec());
+            }
+            thread::sleep(console.every);
+        }
+    }
+
+    /// Sends a signal to a background command, and waits for the command to end. Returns the exit
+    /// code, and the output that has not been shown yet.
+    fn stop(
+        &mut self,
+        block: &Block,
+        name: &str,
+        signal: &str,
+        timeout: Duration,
+    ) -> anyhow::Result<(i64, Vec<String>)> {
+        let node = self.nodes(block).first().cloned().unwrap_or_default();
+        let base = format!("{KEEP}/{name}");
+        let script = format!(
+            "kill -{signal} \"$(cat {base}.pid)\" 2>/dev/null; cat {base}.exit; cat {base}.out"
+        );
+        let output = self.stage.exec(&node, &script, timeout)?;
+        in_time(&output, timeout)?;
+        let mut lines = output.lines.into_iter();
+        let code = lines.next().and_then(|line| line.parse().ok());
+        let exit = code.ok_or_else(|| anyhow::anyhow!("cannot read the exit code of `{name}`"))?;
+        let shown = self.left.shown.remove(name).unwrap_or_default();
+        Ok((exit, lines.skip(shown).collect()))
+    }
+
+    fn file(&self, block: &Block, shown: &Shown) -> anyhow::Result<()> {
+        let text = (self.run.read)(&shown.path)
+            .map_err(|error| anyhow::anyhow!("cannot read {}: {error}", shown.path))?;
+        if let Some(to) = &shown.to {
+            let bytes = self.stage.localise(&text).into_bytes();
+            for node in self.nodes(block) {
+                self.stage.upload(&node, to, &bytes)?;
+                self.arrived(&node, to, &shown.path, &sum(&bytes))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a file was copied to a node intact: the copy at `to` must have the checksum
+    /// `sum`.
+    fn arrived(&self, node: &str, to: &str, path: &str, sum: &str) -> anyhow::Result<()> {
+        let output = self.stage.exec(node, &format!("sha256sum '{to}'"), ASK)?;
+        let there = output.lines.first().is_some_and(|line| line.starts_with(sum));
+        anyhow::ensure!(there, "{to} in {node} differs from {path}: {}", output.lines.join(" "));
+        Ok(())
+    }
+
+    /// Queries the agent's status on each node that the code block names. A status is `None` if the
+    /// node is not running, and JSON null if the node is running without an agent.
+    fn statuses(&self, block: &Block) -> Vec<(String, Option<serde_json::Value>)> {
+        let ask = |node: String| {
+            let output = self.stage.exec(&node, STATUS, Duration::from_secs(10));
+            let said = |output: Output| serde_json::from_str(&output.lines.join("\n"));
+            let value = output.ok().map(|output| said(output).unwrap_or_default());
+            (node, value)
+        };
+        self.nodes(block).into_iter().map(ask).collect()
+    }
+
+    /// Describes the cluster's topology as text lines for the book to record. Waits until the
+    /// topology has been stable for [`SETTLED`]. The wait lasts at most [`UNSETTLED`].
+    fn settled(&self, block: &Block) -> Vec<String> {
+        let look = || topology::describe(&self.statuses(block));
+        let mut lines = look();
+        let (began, mut since) = (Instant::now(), Instant::now());
+        while since.elapsed() < SETTLED && began.elapsed() < UNSETTLED {
+            thread::sleep(BETWEEN_LOOKS);
+            let now = look();
+            if now != lines {
+                (since, lines) = (Instant::now(), now);
+            }
+        }
+        lines
+    }
+
+    fn topology(&self, block: &Block, seen: &mut Seen) -> anyhow::Result<()> {
+        let lines = self.settled(block);
+        let command = STATUS.to_owned();
+        seen.steps.push(StepRecord { command, exit: 0, lines, ..StepRecord::default() });
+        Ok(())
+    }
+
+    fn timeline(&self, block: &Block, seen: &mut Seen) -> anyhow::Result<()> {
+        let lines = timeline::describe(&self.statuses(block), &self.left.events);
+        let command = STATUS.to_owned();
+        seen.steps.push(StepRecord { command, exit: 0, lines, ..StepRecord::default() });
+        Ok(())
+    }
+
+    fn made(&self, block: &Block, made: &Made, seen: &mut Seen) -> anyhow::Result<()> {
+        let node = self.nodes(block).first().cloned().unwrap_or_default();
+        let (command, limit) = (made.command(), Duration::from_secs(10));
+        let output = self.stage.exec(&node, &format!("cd {HOME} && {command}"), limit)?;
+        in_time(&output, limit)?;
+        let lines = output.lines.iter().map(|line| self.stage.generalise(line)).collect();
+        let lines = made.lines(lines).map_err(|why| anyhow::anyhow!(why))?;
+        let (exit, coloured) = (output.exit, Vec::new());
+        seen.steps.push(StepRecord { command, exit, lines, coloured });
+        Ok(())
+    }
+
+    fn mostly_redacted(&self, seen: &Seen) -> bool {
+        let lines = seen.steps.iter().flat_map(|step| &step.lines);
+        let (mut all, mut hidden) = (0, 0);
+        for line in lines {
+            all += line.len();
+            hidden += self.run.rules.placeholder().find_iter(line).map(|m| m.len()).sum::<usize>();
+        }
+        hidden * 100 > all * MAX_REDACTED_PERCENT
+    }
+}
+
+/// Builds the shell script that runs `command` in a node. `streams` decides whether stderr is
+/// merged into stdout, kept separate or dropped.
+fn script(streams: Stderr, command: &str) -> String {
+    let plain = format!("cd {HOME} && {command}");
+    match streams {
+        Stderr::Join => plain,
+        Stderr::Drop => format!("exec 2>/dev/null; {plain}"),
+        // Buffer both streams in files. Print stdout first and then stderr, so that the lines
+        // always appear in the same order. The newline before `)` is needed if the command ends
+        // with a here-document.
+        Stderr::Split => format!(
+            "t=$(mktemp -d); ( {plain}\n) >$t/1 2>$t/2; code=$?; awk 1 $t/1; \
+             if [ -s $t/2 ]; then echo {SECOND}; cat $t/2; fi; rm -r $t; exit $code"
+        ),
+    }
+}
+
+fn in_time(output: &Output, timeout: Duration) -> anyhow::Result<()> {
+    let limit = humantime::format_duration(timeout);
+    anyhow::ensure!(!output.timed_out, "timed out after {limit}");
+    Ok(())
+}

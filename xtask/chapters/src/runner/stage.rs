@@ -1,0 +1,331 @@
+//! The cluster that a chapter runs on. It is created either by the runner or by the chapter's own
+//! commands.
+//!
+//! When a command prints the cluster's real name or addresses, a [`Stage`] replaces them with fixed
+//! values. The recorded output is then the same on every machine. Before a command runs, the stage
+//! replaces the fixed addresses in the command with the real ones.
+
+use std::ffi::OsString;
+use std::io::Read as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Mutex, PoisonError, mpsc};
+use std::time::{Duration, Instant};
+
+use crate::chapter::block::Chapter;
+use crate::chapter::digest;
+use crate::chapter::header::Making;
+use crate::output::colour;
+use lab::{Acting, Lab, LabSpec, Lease, Output};
+
+/// In the book, the addresses of every cluster are shown with this prefix.
+const BOOK_SUBNET: &str = "10.91.1.";
+/// The cluster's name in the book's text.
+const BOOK_NAME: &str = "demo";
+/// The folder in which the book's text has the result of `cargo xtask package`.
+const BOOK_PACKAGES: &str = "target/package";
+
+/// A real or fake cluster on which a chapter's commands run.
+pub(crate) trait Stage: Sync {
+    /// The host names of the nodes.
+    fn nodes(&self) -> Vec<String>;
+    /// Runs a shell script in a node.
+    fn exec(&self, node: &str, script: &str, timeout: Duration) -> anyhow::Result<Output>;
+    /// Runs a shell script in a node, on a terminal whose width and height are given in `size`. The
+    /// returned output keeps its colour codes.
+    fn exec_on_terminal(
+        &self,
+        node: &str,
+        script: &str,
+        size: (u16, u16),
+        timeout: Duration,
+    ) -> anyhow::Result<Output>;
+    /// Writes a file in a node.
+    fn upload(&self, node: &str, path: &str, bytes: &[u8]) -> anyhow::Result<()>;
+    /// Runs `cargo xtask` on this machine with the arguments `words`. The command acts on this
+    /// cluster.
+    fn host(&self, words: &[String], timeout: Duration) -> anyhow::Result<Output>;
+    /// The output of the node's main process.
+    fn logs(&self, node: &str) -> anyhow::Result<Vec<String>>;
+    /// Replaces the book's fixed addresses with the real addresses of this cluster.
+    fn localise(&self, text: &str) -> String;
+    /// Replaces the real name and addresses of this cluster with the book's fixed values.
+    fn generalise(&self, text: &str) -> String;
+}
+
+/// A cluster of real nodes. It is removed when this value is dropped or a signal stops the process.
+pub(crate) struct Real {
+    lab: Lab,
+    /// The folder of the project. A chapter's `host` blocks run there.
+    root: PathBuf,
+    /// The address prefix of the nodes, such as `10.91.7.`. If the runner creates the cluster, the
+    /// prefix is known immediately. Otherwise, the prefix is read from the output of the first
+    /// command that prints the network.
+    subnet: Mutex<Option<String>>,
+    /// Stands in for [`BOOK_PACKAGES`], so that a chapter does not replace the user's packages.
+    packages: tempfile::TempDir,
+}
+
+impl Real {
+    /// Creates the cluster that the chapter needs. If the cluster does not become ready, the logs
+    /// of its nodes are kept in the folder `logs`.
+    pub(crate) fn up(chapter: &Chapter, root: &Path, logs: PathBuf) -> anyhow::Result<Real> {
+        let root = root.to_owned();
+        let name = cluster_name(&chapter.name, std::process::id());
+        let header = &chapter.header;
+        let packages = tempfile::tempdir()?;
+        if header.making != Making::Fresh {
+            let lab = Lab::promised(&name, header.nodes, header.debian.as_ref())?;
+            return Ok(Real { lab, root, subnet: Mutex::new(None), packages });
+        }
+        let agent = header.agents.of_node();
+        let (nodes, voters) = (header.nodes, header.voters);
+        let (lease, files, logs) = (Lease::Book, Vec::new(), Some(logs));
+        let debian = header.debian.clone();
+        let lab = Lab::up(LabSpec { name, nodes, voters, lease, agent, debian, files, logs })?;
+        let hosts = lab.exec("h1", "cat /etc/hosts", Duration::from_secs(10))?;
+        Ok(Real { subnet: Mutex::new(subnet_of(&hosts.lines)), lab, root, packages })
+    }
+
+    /// Removes the cluster, and fails if a part of it cannot be removed.
+    pub(crate) fn down(self) -> anyhow::Result<()> {
+        self.lab.down()
+    }
+
+    fn subnet(&self) -> Option<String> {
+        self.subnet.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+impl Stage for Real {
+    fn nodes(&self) -> Vec<String> {
+        self.lab.nodes()
+    }
+
+    fn exec(&self, node: &str, script: &str, timeout: Duration) -> anyhow::Result<Output> {
+        self.lab.exec(node, script, timeout)
+    }
+
+    fn exec_on_terminal(
+        &self,
+        node: &str,
+        script: &str,
+        size: (u16, u16),
+        timeout: Duration,
+    ) -> anyhow::Result<Output> {
+        let started = Instant::now();
+        let (exit, text) = self.lab.exec_on_terminal(node, script, size, timeout)?;
+        let elapsed = started.elapsed();
+        let timed_out = exit == 137 && elapsed >= timeout;
+        Ok(Output { exit, lines: colour::kept(&text), timed_out, elapsed })
+    }
+
+    fn upload(&self, node: &str, path: &str, bytes: &[u8]) -> anyhow::Result<()> {
+        self.lab.upload(node, path, bytes, 0o644)
+    }
+
+    fn host(&self, words: &[String], timeout: Duration) -> anyhow::Result<Output> {
+        let mut variables = Vec::new();
+        if words.first().is_some_and(|verb| verb == "package") {
+            // An optimised build and a strong compression would take minutes.
+            variables.push(("QUORATE_AGENT", lab::agent_program()?.into()));
+            variables.push(("DPKG_DEB_COMPRESSOR_TYPE", "none".into()));
+            variables.push(("QUORATE_PACKAGE_DIR", self.packages.path().into()));
+        }
+        let own = self.packages.path().to_string_lossy();
+        let words: Vec<String> =
+            words.iter().map(|word| word.replace(BOOK_PACKAGES, &own)).collect();
+        let output = run_self(&words, self.lab.name(), &self.root, &variables, timeout)?;
+        let mut subnet = self.subnet.lock().unwrap_or_else(PoisonError::into_inner);
+        if subnet.is_none() {
+            *subnet = output.lines.iter().find_map(|line| network_in(line));
+        }
+        Ok(output)
+    }
+
+    fn logs(&self, node: &str) -> anyhow::Result<Vec<String>> {
+        self.lab.logs(node)
+    }
+
+    fn localise(&self, text: &str) -> String {
+        self.subnet().map_or_else(|| text.to_owned(), |own| text.replace(BOOK_SUBNET, &own))
+    }
+
+    fn generalise(&self, text: &str) -> String {
+        let text = as_usual(text, self.lab.name());
+        let text = text.replace(&*self.packages.path().to_string_lossy(), BOOK_PACKAGES);
+        match self.subnet() {
+            Some(own) => with_book_subnet(&text, &own),
+            None => text,
+        }
+    }
+}
+
+/// Replaces the cluster name `own` with the default name. Also removes the `--name` flag, because a
+/// cluster with the default name does not need it.
+fn as_usual(text: &str, own: &str) -> String {
+    let text = text.replace(&format!(" --name {own}"), "");
+    text.replace(own, BOOK_NAME)
+}
+
+/// Replaces the address prefix `own` with the prefix that the book shows.
+fn with_book_subnet(text: &str, own: &str) -> String {
+    // The help names this range. It starts with `own` if the cluster has the first subnet.
+    const ALL_SUBNETS: &str = "10.91.0.0/16";
+    let parts = text.split(ALL_SUBNETS).map(|part| replace_padded(part, own, BOOK_SUBNET));
+    parts.collect::<Vec<_>>().join(ALL_SUBNETS)
+}
+
+/// Builds a cluster name of at most 20 characters. The name contains the first 10 characters of the
+/// chapter's name, and a hash. The hash is computed from the chapter's full name and the process
+/// ID. So two chapters get different clusters even if their names begin with the same letters.
+pub(crate) fn cluster_name(chapter: &str, pid: u32) -> String {
+    let short: String = chapter.chars().take(10).collect();
+    let digest = digest(&[chapter.to_owned(), pid.to_string()]);
+    format!("book-{}-{}", short.trim_end_matches('-'), &digest[..4])
+}
+
+/// Reads a node's address prefix, such as `10.91.12.`, from its `/etc/hosts`.
+fn subnet_of(hosts: &[String]) -> Option<String> {
+    let line = hosts.iter().find(|line| line.starts_with("10.91."))?;
+    let address = line.split_whitespace().next()?;
+    address.rsplit_once('.').map(|(network, _)| format!("{network}."))
+}
+
+/// Finds a subnet such as `10.91.12.0/24` in a line, and returns its address prefix.
+fn network_in(line: &str) -> Option<String> {
+    let word = line.split_whitespace().find(|word| word.starts_with("10.91."))?;
+    word.strip_suffix("0/24").map(str::to_owned)
+}
+
+/// Replaces `from` with `to`. In a table, adds spaces after a shorter replacement, so that the next
+/// column stays aligned.
+pub(crate) fn replace_padded(text: &str, from: &str, to: &str) -> String {
+    let mut result = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(at) = rest.find(from) {
+        result.push_str(&rest[..at]);
+        result.push_str(to);
+        rest = &rest[at + from.len()..];
+        let word = rest.find([' ', '\n']).unwrap_or(rest.len());
+        if rest[word..].starts_with("  ") {
+            result.push_str(&rest[..word]);
+            result.push_str(&" ".repeat(from.len().saturating_sub(to.len())));
+            rest = &rest[word..];
+        }
+    }
+    result.push_str(rest);
+    result
+}
+
+/// Runs an xtask command against `cluster`, with `folder` as its working directory. The result
+/// holds stdout and stderr, merged into one stream.
+pub(crate) fn run_self(
+    words: &[String],
+    cluster: &str,
+    folder: &Path,
+    variables: &[(&str, OsString)],
+    timeout: Duration,
+) -> anyhow::Result<Output> {
+    let toolkit = lab::surroundings::get().toolkit.as_ref();
+    let program = toolkit.ok_or_else(|| anyhow::anyhow!("this needs `cargo xtask book`"))?;
+    let (mut reader, writer) = std::io::pipe()?;
+    let started = Instant::now();
+    let child = Command::new(program)
+        .args(words)
+        .current_dir(folder)
+        .env("QUORATE_CLUSTER", cluster)
+        .envs(variables.iter().cloned())
+        .env("NO_COLOR", "1")
+        .env("COLUMNS", "80")
+        .stdin(Stdio::null())
+        .stdout(writer.try_clone()?)
+        .stderr(writer)
+        .process_group(0)
+        .spawn()?;
+    let acting = Acting::new(child.id());
+    // The reading thread ends when the last writer closes the pipe. At the latest, this happens
+    // when the child is killed.
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || {
+        let mut bytes = Vec::new();
+        let result = reader.read_to_end(&mut bytes).map(|_| bytes);
+        // Ignore errors: after a timeout, the output is no longer needed.
+        drop(sender.send(result));
+    });
+    let received = receiver.recv_timeout(timeout);
+    let timed_out = received.is_err();
+    let exit = finish(child, timed_out)?;
+    drop(acting);
+    lab::wait_if_ending();
+    let bytes = received.unwrap_or_else(|_| Ok(Vec::new()))?;
+    let text = String::from_utf8_lossy(&bytes);
+    let lines = text.lines().map(str::to_owned).collect();
+    Ok(Output { exit, lines, timed_out, elapsed: started.elapsed() })
+}
+
+fn finish(mut child: Child, kill: bool) -> anyhow::Result<i64> {
+    if kill {
+        child.kill()?;
+    }
+    Ok(child.wait()?.code().map_or(137, i64::from))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn page_shows_commands_for_the_default_cluster() {
+        for (said, wanted) in [
+            ("next  cargo xtask cluster --name b-1 exec h1", "next  cargo xtask cluster exec h1"),
+            ("there is no cluster b-1: up --name b-1", "there is no cluster demo: up"),
+        ] {
+            assert_eq!(as_usual(said, "b-1"), wanted);
+        }
+    }
+
+    #[test]
+    fn a_cluster_name_is_short_and_plain() {
+        for (chapter, begins) in [
+            ("etcd1-uncorrected", "book-etcd1-unco-"),
+            ("three-nodes-x", "book-three-node-"),
+            ("nine-char-", "book-nine-char-"),
+        ] {
+            let name = cluster_name(chapter, 0x1_23ab);
+            assert!(name.starts_with(begins) && name.len() <= 20, "{name}");
+        }
+    }
+
+    #[test]
+    fn cluster_names_differ_by_chapter_and_process() {
+        let name = cluster_name("coming-from-mgmt", 1);
+        assert_ne!(name, cluster_name("coming-from-puppet", 1));
+        assert_ne!(name, cluster_name("coming-from-mgmt", 2));
+        assert_eq!(name, cluster_name("coming-from-mgmt", 1));
+    }
+
+    #[test]
+    fn shorter_name_does_not_move_table_columns() {
+        let table = "10.91.123.11  voter\nat 10.91.123.12.";
+        let expected = "10.91.1.11    voter\nat 10.91.1.12.";
+        assert_eq!(replace_padded(table, "10.91.123.", "10.91.1."), expected);
+    }
+
+    #[test]
+    fn range_of_all_subnets_is_not_an_address_of_the_cluster() {
+        let text = "10.91.0.0/24 is in 10.91.0.0/16; h1 has 10.91.0.11";
+        let expected = "10.91.1.0/24 is in 10.91.0.0/16; h1 has 10.91.1.11";
+        assert_eq!(with_book_subnet(text, "10.91.0."), expected);
+    }
+
+    #[test]
+    fn the_network_is_found_in_the_hosts_file() {
+        let hosts = ["127.0.0.1 localhost".to_owned(), "10.91.7.11\th1".to_owned()];
+        assert_eq!(subnet_of(&hosts), Some("10.91.7.".to_owned()));
+        assert_eq!(subnet_of(&["127.0.0.1 localhost".to_owned()]), None);
+        let line = "network   quorate-demo  10.91.12.0/24";
+        assert_eq!(network_in(line), Some("10.91.12.".to_owned()));
+    }
+}

@@ -1,0 +1,583 @@
+//! The arguments of `cargo xtask cluster`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Subcommand;
+
+use super::choose::Choice;
+use super::plan::addresses::Site;
+use super::plan::example::{Example, Examples};
+use super::plan::labels::Lease;
+use super::plan::measure::Measure;
+use super::plan::objects::{Agent, Wanted};
+use super::plan::{addresses, compose, cuts, limits, names};
+use crate::image::{self, Debian, Given, Prepared};
+use crate::ui::Ui;
+
+/// The arguments of `cargo xtask cluster`.
+#[derive(clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    pub(crate) global: Global,
+    #[command(subcommand)]
+    pub(crate) verb: Verb,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Global {
+    /// Name of the cluster
+    #[arg(
+        long,
+        global = true,
+        default_value = names::USUAL,
+        env = "QUORATE_CLUSTER",
+        hide_env_values = true
+    )]
+    #[arg(value_parser = names::parse)]
+    pub name: String,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// Print only results and errors
+    #[arg(short, long, global = true)]
+    pub quiet: bool,
+    /// Print without colours (same as setting NO_COLOR)
+    #[arg(long, global = true)]
+    pub(crate) no_color: bool,
+    /// Whether the nodes run in containers or as plain processes
+    #[arg(long, global = true, value_enum, default_value_t = Choice::Auto)]
+    #[arg(env = "QUORATE_ENGINE", hide_env_values = true)]
+    pub engine: Choice,
+}
+
+impl Global {
+    /// The printer for progress messages.
+    pub(crate) fn ui(&self) -> Ui {
+        Ui::new(self.json || self.quiet, false)
+    }
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Verb {
+    /// Start a cluster and wait until it is ready; if the cluster exists, start only its missing
+    /// nodes
+    Up(Box<Up>),
+    /// Show the state of each node. Exit code: 0 if healthy, 1 if degraded, 4 if there is no
+    /// cluster
+    Status(Status),
+    /// Show the logs of the nodes, sorted by time
+    Logs(Logs),
+    /// Run a command in a node; if the command is a single argument, it is passed to `sh -c`
+    Exec(Exec),
+    /// Open a shell in a node
+    Shell {
+        /// The node
+        #[arg(value_name = "H")]
+        node: String,
+        /// Run this command instead of a shell
+        #[arg(last = true)]
+        command: Vec<String>,
+    },
+    /// Copy files to, from or between nodes
+    Cp {
+        /// The source: a path on this machine, or H:PATH for a path in node H
+        source: String,
+        /// The target: a path on this machine, H:PATH for node H, or all:PATH for every node
+        target: String,
+    },
+    /// Copy a directory to a node, and deploy it from there to all nodes
+    Deploy(Deploy),
+    /// Kill nodes immediately, like a power failure
+    Kill(Nodes),
+    /// Shut nodes down cleanly
+    Stop(Nodes),
+    /// Start killed or stopped nodes
+    Start(Nodes),
+    /// Stop nodes and start them again
+    Restart(Nodes),
+    /// Freeze nodes until you run `unpause`
+    Pause(Nodes),
+    /// Resume paused nodes
+    Unpause(Nodes),
+    /// Add and remove nodes while the cluster runs
+    #[command(subcommand)]
+    Node(NodeVerb),
+    #[command(flatten)]
+    Cut(CutVerb),
+    /// List the current faults: network faults, and stopped or paused nodes
+    Faults,
+    /// Save the data of a cluster to a file, or start a cluster from such a file
+    #[command(subcommand)]
+    Snapshot(SnapshotVerb),
+    /// Remove a cluster. Its data is deleted too, unless you started the cluster with
+    /// `up --persist`
+    Down {
+        /// Remove all clusters that `cargo xtask` has created
+        #[arg(long)]
+        all: bool,
+        /// Also remove the data that `up --persist` kept
+        #[arg(long)]
+        volumes: bool,
+    },
+    /// List clusters
+    Ls,
+    /// Remove old images, and any clusters that were left behind when a command was killed
+    Gc {
+        /// The minimum age at which `gc` treats a cluster as abandoned
+        ///
+        /// Normally, `gc` removes a temporary or unfinished cluster if the command that created it
+        /// has ended. Sometimes `gc` cannot find out whether that command has ended. This happens
+        /// if the command was started on another machine, in a container, or before the last
+        /// reboot. In these cases, `gc` uses the cluster's age instead.
+        #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
+        older_than: Duration,
+        /// Only list what would be removed
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Print the JSON Schema of a command's --json output
+    Schema {
+        /// Print the schema for this command only [default: all commands]
+        verb: Option<String>,
+        /// Check the JSON on standard input against the schema, instead of printing the schema
+        #[arg(long, requires = "verb")]
+        check: bool,
+    },
+    /// Write the Docker Compose files for the sample clusters into the directory compose/
+    Compose {
+        /// Change nothing; fail if a file is out of date
+        #[arg(long)]
+        check: bool,
+        /// Write the Compose file of only this sample cluster. The file `.env` is written too
+        #[arg(long, value_parser = compose::presets())]
+        preset: Option<String>,
+    },
+}
+
+/// An operating system for the nodes.
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Os {
+    /// Debian 13 with systemd and a package repository
+    Debian,
+}
+
+/// The settings of a new cluster.
+#[derive(clap::Args)]
+pub(crate) struct Shape {
+    /// Number of nodes
+    #[arg(long, default_value_t = 3)]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(names::MOST_NODES)))]
+    pub nodes: u8,
+    /// Number of voters [default: 3, or all nodes if there are fewer]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(names::MOST_NODES)))]
+    pub voters: Option<u8>,
+    /// Boot this system in the nodes, and run the agent as its service [default: only the agent]
+    #[arg(long, value_enum)]
+    os: Option<Os>,
+    /// More packages for the nodes' repository, besides nginx, haproxy, curl, dbus and etcd-server
+    #[arg(long, value_name = "A,B", requires = "os", value_delimiter = ',')]
+    #[arg(value_parser = image::package_name)]
+    packages: Vec<String>,
+    /// Cut the cluster off from other networks, and publish no ports
+    #[arg(long)]
+    pub(crate) internal: bool,
+    /// Run the agents without TLS
+    #[arg(long)]
+    pub insecure: bool,
+    /// Memory limit of each node, in bytes or with the suffix k, m or g [default: 256m; 1g with
+    /// --os]
+    #[arg(long, value_name = "SIZE", value_parser = limits::memory)]
+    pub memory: Option<i64>,
+    /// Number of processors that each node may use, such as 0.5 or 2
+    #[arg(long, value_name = "N", default_value = "1", value_parser = limits::cpus)]
+    pub cpus: i64,
+    /// Private /24 subnet for the nodes [default: a free subnet in 10.91.0.0/16]
+    #[arg(long, value_name = "CIDR", value_parser = addresses::parse_subnet)]
+    pub subnet: Option<[u8; 3]>,
+    /// Publish the nodes' client ports on this machine: h1 on PORT + 1, h2 on PORT + 2, and so on
+    /// [default: a free port range]
+    #[arg(long, value_name = "PORT", value_parser = addresses::parse_ports)]
+    #[arg(conflicts_with = "internal")]
+    pub(crate) publish_base: Option<u16>,
+    #[command(flatten)]
+    pub given: Given,
+}
+
+impl Shape {
+    /// The settings of Debian, if the nodes run it.
+    pub(crate) fn debian(&self) -> Option<Debian> {
+        self.os.map(|Os::Debian| Debian { packages: self.packages.clone() })
+    }
+
+    /// Builds the settings of the requested cluster, with `image` as the nodes' image.
+    pub(crate) fn wanted(&self, cluster: &str, image: &Prepared) -> Wanted {
+        self.of_image(cluster, (&image.tag, &image.key))
+    }
+
+    /// Builds the settings of the requested cluster. `tag` is the tag of the nodes' image, and
+    /// `key` is a digest of that image's build inputs.
+    fn of_image(&self, cluster: &str, (tag, key): (&str, &str)) -> Wanted {
+        let debian = self.os.is_some();
+        let memory = if debian { limits::DEBIAN_MEMORY } else { limits::MEMORY };
+        Wanted {
+            cluster: cluster.to_owned(),
+            nodes: self.nodes,
+            voters: self.voters.unwrap_or(3).min(self.nodes),
+            lease: Lease::Keep,
+            agent: if self.insecure { Agent::Insecure } else { Agent::Running },
+            debian,
+            internal: self.internal,
+            persist: false,
+            memory: self.memory.unwrap_or(memory),
+            nano_cpus: self.cpus,
+            site: Site { subnet: self.subnet, ports: self.publish_base },
+            image: tag.to_owned(),
+            image_key: key.to_owned(),
+        }
+    }
+}
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  cargo xtask cluster up                                 three nodes
+  cargo xtask cluster up --os debian                     with systemd and apt
+  cargo xtask cluster up --deploy examples/deploy/site   deploy this directory")]
+pub(crate) struct Up {
+    #[command(flatten)]
+    pub shape: Shape,
+    /// Print the steps without running them
+    #[arg(long)]
+    pub plan: bool,
+    /// If the cluster exists with other settings, delete it and its data, and create it again
+    #[arg(long)]
+    pub(crate) recreate: bool,
+    /// How long to wait for the cluster to become ready
+    #[arg(long, default_value = "30sec", value_parser = humantime::parse_duration)]
+    pub wait: Duration,
+    /// Do not wait until the cluster is ready
+    #[arg(long, conflicts_with = "wait")]
+    pub(crate) no_wait: bool,
+    /// Keep all nodes if the command fails
+    #[arg(long)]
+    pub(crate) keep_on_failure: bool,
+    /// Keep the data of the nodes in volumes that survive `down`
+    #[arg(long)]
+    pub(crate) persist: bool,
+    /// Do not start agents in the nodes
+    #[arg(long, conflicts_with_all = ["voters", "insecure"])]
+    pub(crate) no_agents: bool,
+    /// Set up the nodes and initial files of examples/NAME, so that you can follow the example's
+    /// README
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "voters", "no_agents"])]
+    pub example: Option<String>,
+    /// Start agents without a graph file, then deploy this directory to them
+    #[arg(long, value_name = "DIR")]
+    #[arg(conflicts_with_all = ["no_agents", "insecure", "example", "no_wait"])]
+    pub deploy: Option<PathBuf>,
+    /// The settings of the example that was selected with `--example`.
+    #[arg(skip)]
+    pub described: Option<Example>,
+    /// How many nodes to start at the same time
+    #[arg(long, default_value_t = limits::PARALLEL as u8)]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(names::MOST_NODES)))]
+    pub parallel: u8,
+}
+
+impl Up {
+    /// If `--example` is given, copies the nodes' number and system from that example.
+    ///
+    /// # Errors
+    /// Fails if the example does not exist.
+    pub(crate) fn describe(&mut self, examples: Examples) -> anyhow::Result<()> {
+        let Some(name) = &self.example else { return Ok(()) };
+        let example = examples(name)?;
+        (self.shape.nodes, self.shape.voters) = (example.nodes, Some(example.voters));
+        if let Some(debian) = &example.debian {
+            self.shape.os = Some(Os::Debian);
+            self.shape.packages.extend_from_slice(&debian.packages);
+        }
+        self.described = Some(example);
+        Ok(())
+    }
+
+    /// Builds the settings of the requested cluster from the arguments of `up`. `image` is a pair:
+    /// the tag of the nodes' image, and the digest of the image's inputs.
+    pub(crate) fn wanted(&self, cluster: &str, image: (&str, &str)) -> Wanted {
+        let mut wanted = Wanted { persist: self.persist, ..self.shape.of_image(cluster, image) };
+        let example = self.described.as_ref().map(|example| example.agent);
+        wanted.agent = match example {
+            _ if self.no_agents => Agent::Manual,
+            _ if self.deploy.is_some() => Agent::Empty,
+            Some(agent @ (Agent::Manual | Agent::Empty)) => agent,
+            _ => wanted.agent,
+        };
+        wanted
+    }
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Status {
+    /// Keep updating the output until you press q or Ctrl-C
+    #[arg(long)]
+    pub watch: bool,
+    /// Only show whether the nodes are running; omit the status of their agents
+    #[arg(long, conflicts_with = "watch")]
+    pub(crate) nodes_only: bool,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Logs {
+    /// Print new lines as they appear
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Show only the logs of these nodes; separate several with commas
+    #[arg(value_name = "H")]
+    pub nodes: Vec<String>,
+    /// Show only the logs of this node; may be repeated
+    #[arg(long, value_name = "H")]
+    pub node: Vec<String>,
+    /// Show only recent lines, for example from the last 30s or 2m
+    #[arg(long, value_parser = humantime::parse_duration)]
+    pub since: Option<Duration>,
+    /// Show only lines that match this regular expression
+    #[arg(long, value_name = "RE")]
+    pub grep: Option<regex::Regex>,
+    /// Print the time before each line, in UTC
+    #[arg(long)]
+    pub(crate) utc: bool,
+}
+
+#[derive(clap::Args)]
+#[command(after_help = "Exits with the exit code of the command, or with 6 after a timeout. With \
+ several nodes, the exit code is 1 if all of them failed, and 8 if only some failed.")]
+pub(crate) struct Exec {
+    /// The nodes to run the command in; separate several with commas
+    #[arg(required_unless_present = "all")]
+    pub node: Option<String>,
+    /// Run the command in every node
+    #[arg(long, conflicts_with = "node")]
+    pub all: bool,
+    /// Kill the command after this time
+    #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
+    pub timeout: Duration,
+    /// The command
+    #[arg(last = true, required = true)]
+    pub command: Vec<String>,
+}
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  cargo xtask cluster deploy examples/deploy/site
+  cargo xtask cluster deploy examples/deploy/site --on h1 --message 'new motd'
+  cargo xtask cluster exec h1 -- quorate deploy status   which deploy runs where
+  cargo xtask cluster exec h1 -- quorate deploy --help   all flags
+
+Nodes accept deploys only if you started them with `cargo xtask cluster up --deploy DIR`.
+The exit code is that of `quorate deploy`.")]
+pub(crate) struct Deploy {
+    /// The directory or single graph file to deploy
+    #[arg(value_name = "DIR")]
+    pub directory: PathBuf,
+    /// Flags to pass to `quorate deploy`
+    #[arg(value_name = "FLAGS", trailing_var_arg = true, allow_hyphen_values = true)]
+    pub flags: Vec<String>,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Nodes {
+    /// The nodes
+    #[arg(value_name = "H", required_unless_present = "all")]
+    pub nodes: Vec<String>,
+    /// All nodes
+    #[arg(long, conflicts_with = "nodes")]
+    pub all: bool,
+}
+
+/// Commands that create and remove network faults.
+#[derive(Subcommand)]
+pub(crate) enum CutVerb {
+    /// Block the traffic between two groups of nodes
+    Partition(Partition),
+    /// Cut each given node off from all other nodes
+    Isolate(Isolate),
+    /// Connect the nodes in a ring, so that each node reaches only its two neighbours
+    Ring(CutArgs),
+    /// Split the cluster into two halves, but let one node reach both
+    Bridge {
+        /// The node that can still reach all other nodes
+        #[arg(value_name = "H")]
+        node: String,
+        #[command(flatten)]
+        manner: CutArgs,
+    },
+    /// Drop some packets that a node receives from other nodes
+    Loss {
+        /// The nodes, followed by the percentage of packets to drop, such as `h3 20%` or
+        /// `h2,h3 20%`
+        #[arg(value_name = "H", required = true)]
+        nodes: Vec<String>,
+        /// Percentage of packets to drop
+        #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=100))]
+        pct: Option<u32>,
+        /// Drop only packets from these nodes
+        #[arg(long = "from", value_name = "H", alias = "to")]
+        to: Vec<String>,
+        #[command(flatten)]
+        lasting: Lasting,
+    },
+    /// Add latency between a node and the other nodes
+    Delay {
+        /// One or more nodes and then the delay, such as `h2 50ms` or `h2,h3 50ms`
+        #[arg(value_name = "H", required = true)]
+        nodes: Vec<String>,
+        /// Delay in milliseconds
+        #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u32).range(1..=10_000))]
+        ms: Option<u32>,
+        /// Random variation of the delay in milliseconds
+        #[arg(long, value_name = "MS", default_value_t = 0)]
+        #[arg(value_parser = clap::value_parser!(u32).range(0..=5_000))]
+        jitter: u32,
+        /// Add latency only between the node and these other nodes
+        #[arg(long, value_name = "H")]
+        to: Vec<String>,
+        #[command(flatten)]
+        lasting: Lasting,
+    },
+    /// Limit how fast a node can send
+    Rate {
+        /// The nodes, followed by the rate, such as `h1 500kbit` or `h1,h2 500kbit`
+        #[arg(value_name = "H", required = true)]
+        nodes: Vec<String>,
+        /// Limit in kbit/s
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(8..=20_000))]
+        kbit: Option<u32>,
+        /// Apply the limit only to packets that are sent to these nodes
+        #[arg(long, value_name = "H")]
+        to: Vec<String>,
+        #[command(flatten)]
+        lasting: Lasting,
+    },
+    /// Remove the network faults of the given nodes, or of all nodes
+    Heal {
+        /// The nodes
+        #[arg(value_name = "H")]
+        nodes: Vec<String>,
+    },
+}
+
+impl CutVerb {
+    /// Checks that `loss`, `delay` and `rate` have a valid amount.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        let taken = match self {
+            CutVerb::Loss { nodes, pct, .. } => Measure::Loss.take(nodes, *pct),
+            CutVerb::Delay { nodes, ms, .. } => Measure::Delay.take(nodes, *ms),
+            CutVerb::Rate { nodes, kbit, .. } => Measure::Rate.take(nodes, *kbit),
+            _ => return Ok(()),
+        };
+        taken.map(drop)
+    }
+}
+
+#[derive(Subcommand)]
+pub(crate) enum NodeVerb {
+    /// Add nodes, and wait until they are ready; they become voters if the cluster has too few
+    /// voters
+    Add {
+        /// Names of the new nodes [default: the first unused names among h1, h2, ...]
+        #[arg(value_name = "H")]
+        nodes: Vec<String>,
+        /// How many nodes to add
+        #[arg(long, default_value_t = 1, conflicts_with = "nodes")]
+        #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(names::MOST_NODES)))]
+        count: u8,
+        /// Make each new node a voter, by raising the desired cluster size
+        #[arg(long)]
+        voter: bool,
+        #[command(flatten)]
+        manner: ResizeArgs,
+    },
+    /// Remove nodes from the cluster, then delete them and their data
+    Rm {
+        /// The nodes
+        #[arg(value_name = "H", required = true)]
+        nodes: Vec<String>,
+        /// Delete the nodes immediately, without waiting for them to leave the cluster
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        manner: ResizeArgs,
+    },
+}
+
+#[derive(Subcommand)]
+pub(crate) enum SnapshotVerb {
+    /// Save the data of the cluster
+    Save {
+        /// The file to write
+        file: PathBuf,
+    },
+    /// Start a new cluster from a saved file; choose an unused cluster name with --name
+    Restore {
+        /// A file that `save` wrote
+        file: PathBuf,
+        #[command(flatten)]
+        shape: Box<Shape>,
+    },
+}
+
+#[derive(clap::Args)]
+pub(crate) struct ResizeArgs {
+    /// Print the steps without running them
+    #[arg(long)]
+    pub plan: bool,
+    /// How long to wait for the cluster to become ready
+    #[arg(long, default_value = "30sec", value_parser = humantime::parse_duration)]
+    pub wait: Duration,
+    /// Do not wait until the cluster is ready
+    #[arg(long, conflicts_with = "wait")]
+    pub(crate) no_wait: bool,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Partition {
+    /// Nodes on one side of the partition; separate several with commas
+    #[arg(value_name = "A")]
+    pub one: String,
+    /// Nodes on the other side [default: all other nodes]
+    #[arg(long, value_name = "B")]
+    pub from: Option<String>,
+    /// Block only one direction: the nodes in A cannot send packets to the nodes in B
+    #[arg(long)]
+    pub(crate) one_way: bool,
+    #[command(flatten)]
+    pub manner: CutArgs,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Isolate {
+    /// The nodes; separate several with commas
+    #[arg(value_name = "H", required = true)]
+    pub nodes: Vec<String>,
+    #[command(flatten)]
+    pub manner: CutArgs,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Lasting {
+    /// Remove the fault after this time, such as 30s or 2m
+    #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    pub(crate) lasting: Option<Duration>,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct CutArgs {
+    /// How to block the traffic
+    #[arg(long, value_enum, default_value_t = cuts::Mode::Drop)]
+    pub mode: cuts::Mode,
+    /// Remove the fault after this time, such as 30s or 2m
+    #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    pub(crate) lasting: Option<Duration>,
+}

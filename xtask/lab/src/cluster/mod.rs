@@ -1,0 +1,417 @@
+//! `cargo xtask cluster`: starts nodes in containers on this machine.
+//!
+//! A cluster consists of objects: containers, networks and volumes. The toolkit stores all
+//! information about a cluster in the labels of these objects. Objects without the toolkit's label
+//! are never changed.
+//!
+//! The module `plan` compares the requested cluster with the existing objects, and lists the
+//! missing steps. The other modules run those steps.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Instant;
+
+use crate::engine::{Engine, Power};
+use crate::image::{self, Planned};
+use crate::interrupt::Stop;
+use crate::paths::Exit;
+use crate::ui::{Ui, counted, table};
+
+mod args;
+mod choose;
+pub(crate) mod find;
+pub(crate) mod inside;
+pub(crate) mod lock;
+mod network;
+pub(crate) mod nodes;
+pub(crate) mod plan;
+mod schema;
+pub mod status;
+
+pub use args::Args;
+use args::{
+    CutVerb, Deploy, Global, Isolate, NodeVerb, Nodes, Partition, Shape, SnapshotVerb, Up, Verb,
+};
+pub use plan::example::{Example, Placed};
+
+use self::inside::deploy::Sent;
+use self::network::partition::CutOptions;
+use self::nodes::resize::ResizeOptions;
+use self::nodes::up::UpOptions;
+use self::plan::measure::Measure;
+use self::plan::objects::Wanted;
+
+/// Runs a `cluster` subcommand. For `up --example NAME`, the callback `examples` looks up the named
+/// example. `panel` shows `status --watch` on a terminal; it gets the cluster's name, and whether
+/// colours are off.
+pub fn run(
+    args: Args,
+    examples: plan::example::Examples,
+    panel: impl AsyncFnOnce(&Engine, &str, bool) -> anyhow::Result<ExitCode>,
+) -> anyhow::Result<ExitCode> {
+    let Args { global, mut verb } = args;
+    match &mut verb {
+        Verb::Compose { check, preset } => {
+            return plan::compose::compose(*check, preset.as_deref());
+        }
+        Verb::Schema { verb, check } => return schema::schema(verb.as_deref(), *check),
+        Verb::Up(up) => up.describe(examples)?,
+        Verb::Cut(cut) => cut.check()?,
+        _ => {}
+    }
+    crate::interrupt::block_on(async move |stop| {
+        let ui = global.ui();
+        match verb {
+            Verb::Ls => {
+                status::list::clusters(&choose::all(global.engine).await?, global.json).await
+            }
+            Verb::Down { all: true, volumes } => {
+                nodes::down::down_all(&choose::all(global.engine).await?, volumes, &ui).await
+            }
+            Verb::Gc { older_than, dry_run } => {
+                let engines = choose::all(global.engine).await?;
+                nodes::down::collect(&engines, older_than, dry_run, &ui).await
+            }
+            verb => {
+                let makes =
+                    matches!(&verb, Verb::Up(_) | Verb::Snapshot(SnapshotVerb::Restore { .. }));
+                let engine = choose::one(global.engine, &global.name, makes).await?;
+                let screen = std::io::stdout().is_terminal() && std::io::stdin().is_terminal();
+                match verb {
+                    Verb::Status(how) if how.watch && !global.json && screen => {
+                        panel(&engine, &global.name, global.no_color).await
+                    }
+                    verb => act(&engine, &global, verb, &stop).await,
+                }
+            }
+        }
+    })
+}
+
+/// The state of a cluster, and its faults with one line for each.
+///
+/// # Errors
+/// Fails if the cluster does not exist.
+pub async fn look(engine: &Engine, cluster: &str) -> anyhow::Result<(status::View, Vec<String>)> {
+    let ours = find::cluster(engine, cluster).await?;
+    let (view, faults) = tokio::join!(
+        status::look::view(engine, cluster, &ours),
+        network::partition::lines(engine, cluster)
+    );
+    Ok((view, faults?))
+}
+
+async fn act(
+    engine: &Engine,
+    global: &Global,
+    verb: Verb,
+    stop: &Stop,
+) -> anyhow::Result<ExitCode> {
+    let ui = global.ui();
+    let cluster = global.name.as_str();
+    let power = async |nodes: Nodes, power| {
+        nodes::power::power(engine, cluster, &nodes.nodes, power, &ui).await
+    };
+    match verb {
+        Verb::Up(up) => {
+            let sent = up.deploy.as_deref().map(Sent::read).transpose()?;
+            let sent = sent.filter(|_| !up.plan);
+            let code = bring_up(engine, global, *up, stop, &ui).await?;
+            match sent {
+                Some(sent) => inside::deploy::deploy(engine, global, &sent, &[], (stop, &ui)).await,
+                None => Ok(code),
+            }
+        }
+        Verb::Deploy(Deploy { directory, flags }) => {
+            let sent = Sent::read(&directory)?;
+            inside::deploy::deploy(engine, global, &sent, &flags, (stop, &ui)).await
+        }
+        Verb::Status(status) => status::list::status(engine, global, &status).await,
+        Verb::Logs(of) => {
+            let nodes = [of.nodes, of.node].concat();
+            let what = inside::logs::What {
+                nodes: &nodes,
+                follow: of.follow,
+                since: of.since,
+                only: of.grep.as_ref(),
+                utc: of.utc,
+                plain: global.no_color,
+            };
+            inside::logs::logs(engine, cluster, &what).await
+        }
+        Verb::Exec(exec) => inside::exec::exec(engine, global, exec, stop).await,
+        Verb::Shell { node, command } => {
+            inside::shell::shell(engine, cluster, &node, &command).await
+        }
+        Verb::Cp { source, target } => {
+            for line in inside::copy::copy(engine, cluster, &source, &target).await? {
+                ui.line("copied", &line);
+            }
+            Ok(ExitCode::SUCCESS)
+        }
+        Verb::Kill(nodes) => power(nodes, Power::Kill).await,
+        Verb::Stop(nodes) => power(nodes, Power::Stop).await,
+        Verb::Start(nodes) => power(nodes, Power::Start).await,
+        Verb::Restart(nodes) => power(nodes, Power::Restart).await,
+        Verb::Pause(nodes) => power(nodes, Power::Pause).await,
+        Verb::Unpause(nodes) => power(nodes, Power::Unpause).await,
+        Verb::Node(NodeVerb::Add { nodes, count, voter, manner }) => {
+            let how = ResizeOptions { voter, ..ResizeOptions::new(&manner) };
+            nodes::resize::add(engine, cluster, (&nodes, count), &how, (stop, &ui)).await
+        }
+        Verb::Node(NodeVerb::Rm { nodes, force, manner }) => {
+            let how = ResizeOptions { force, ..ResizeOptions::new(&manner) };
+            nodes::resize::remove(engine, cluster, &nodes, &how, (stop, &ui)).await
+        }
+        Verb::Cut(verb) => cut_off(engine, global, verb, (stop, &ui)).await,
+        Verb::Faults => network::partition::faults(engine, cluster, global.json).await,
+        Verb::Snapshot(SnapshotVerb::Save { file }) => {
+            nodes::snapshot::save(engine, cluster, &file, global.json).await
+        }
+        Verb::Snapshot(SnapshotVerb::Restore { file, shape }) => {
+            bring_back(engine, global, (&file, *shape), stop, &ui).await
+        }
+        Verb::Down { volumes, .. } => nodes::down::down(engine, cluster, volumes, &ui).await,
+        Verb::Ls => status::list::clusters(std::slice::from_ref(engine), global.json).await,
+        Verb::Gc { older_than, dry_run } => {
+            nodes::down::collect(std::slice::from_ref(engine), older_than, dry_run, &ui).await
+        }
+        Verb::Compose { check, preset } => plan::compose::compose(check, preset.as_deref()),
+        Verb::Schema { verb, check } => schema::schema(verb.as_deref(), check),
+    }
+}
+
+async fn cut_off(
+    engine: &Engine,
+    global: &Global,
+    verb: CutVerb,
+    (stop, ui): (&Stop, &Ui),
+) -> anyhow::Result<ExitCode> {
+    let cluster = global.name.as_str();
+    match verb {
+        CutVerb::Partition(Partition { one, from, one_way, manner }) => {
+            let (one, from) = ([one], from.into_iter().collect::<Vec<_>>());
+            let manner = CutOptions::new(&manner, one_way);
+            let cuts =
+                network::partition::partition(engine, cluster, (&one, &from), manner, (stop, ui))
+                    .await?;
+            print_json(global, "cuts", cuts)
+        }
+        CutVerb::Isolate(Isolate { nodes, manner }) => {
+            let cuts = network::partition::isolate(
+                engine,
+                cluster,
+                &nodes,
+                CutOptions::new(&manner, false),
+                (stop, ui),
+            );
+            print_json(global, "cuts", cuts.await?)
+        }
+        CutVerb::Ring(manner) => print_json(
+            global,
+            "cuts",
+            network::partition::ring(engine, cluster, CutOptions::new(&manner, false), (stop, ui))
+                .await?,
+        ),
+        CutVerb::Bridge { node, manner } => {
+            let cuts = network::partition::bridge(
+                engine,
+                cluster,
+                &node,
+                CutOptions::new(&manner, false),
+                (stop, ui),
+            );
+            print_json(global, "cuts", cuts.await?)
+        }
+        CutVerb::Loss { nodes, pct, to, lasting } => {
+            let (nodes, pct) = Measure::Loss.take(&nodes, pct)?;
+            let what = (plan::network_faults::Kind::Loss(pct), lasting.lasting);
+            let made = network::degrade::worsen(engine, cluster, (&nodes, &to), what, (stop, ui));
+            print_json(global, "faults", made.await?)
+        }
+        CutVerb::Delay { nodes, ms, jitter, to, lasting } => {
+            let (nodes, ms) = Measure::Delay.take(&nodes, ms)?;
+            let what = (plan::network_faults::Kind::Delay(ms, jitter), lasting.lasting);
+            let made = network::degrade::worsen(engine, cluster, (&nodes, &to), what, (stop, ui));
+            print_json(global, "faults", made.await?)
+        }
+        CutVerb::Rate { nodes, kbit, to, lasting } => {
+            let (nodes, kbit) = Measure::Rate.take(&nodes, kbit)?;
+            let what = (plan::network_faults::Kind::Rate(kbit), lasting.lasting);
+            let made = network::degrade::worsen(engine, cluster, (&nodes, &to), what, (stop, ui));
+            print_json(global, "faults", made.await?)
+        }
+        CutVerb::Heal { nodes } => print_json(
+            global,
+            "healed",
+            network::partition::heal(engine, cluster, &nodes, ui).await?,
+        ),
+    }
+}
+
+/// Prints the result of a command as JSON if `--json` is set. Text output is left to the caller.
+fn print_json(
+    global: &Global,
+    what: &str,
+    done: Vec<serde_json::Value>,
+) -> anyhow::Result<ExitCode> {
+    if global.json {
+        println!("{}", serde_json::json!({"schema": 1, "cluster": global.name, what: done}));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Creates a cluster from a snapshot.
+async fn bring_back(
+    engine: &Engine,
+    global: &Global,
+    (file, shape): (&Path, Shape),
+    stop: &Stop,
+    ui: &Ui,
+) -> anyhow::Result<ExitCode> {
+    let start = Instant::now();
+    let _lock = lock::lock(&global.name)?;
+    let mut image = image::prepare(engine, &shape.given, shape.debian().as_ref(), ui).await?;
+    let wanted = shape.wanted(&global.name, &image);
+    let loaded = stop.race(image::ensure(engine, &mut image, ui)).await?;
+    image::report(ui, &image, &loaded, start);
+    nodes::snapshot::restore(engine, &wanted, file, stop, ui).await?;
+    let ours = find::cluster(engine, &global.name).await?;
+    print_made(&status::look::view(engine, &global.name, &ours).await, global, ui);
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn bring_up(
+    engine: &Engine,
+    global: &Global,
+    up: Up,
+    stop: &Stop,
+    ui: &Ui,
+) -> anyhow::Result<ExitCode> {
+    let start = Instant::now();
+    if engine.is_local() && up.shape.internal {
+        let text = "--internal needs containers; plain processes use the network of this machine";
+        return Err(Exit::error(Exit::NO_EFFECT, text));
+    }
+    if let Some(context) = engine.context() {
+        ui.line("engine", &format!("docker context {context}"));
+    }
+    if up.plan {
+        return plan(engine, global, &up, ui).await;
+    }
+    let lock = lock::lock(&global.name)?;
+    let mut image = image::prepare(engine, &up.shape.given, up.shape.debian().as_ref(), ui).await?;
+    let wanted = up.wanted(&global.name, (&image.tag, &image.key));
+    let mut listed = nodes::up::sweep(engine, &wanted.cluster).await?;
+    if up.recreate && matches!(plan::plan(&wanted, &listed), Err(plan::Conflict::Differs(_))) {
+        nodes::down::remove(engine, &listed.of(&wanted.cluster)).await?;
+        listed = find::all(engine).await?;
+    }
+    let steps = plan::plan(&wanted, &listed).map_err(|c| c.into_error(&wanted.cluster))?;
+    if steps.is_empty() {
+        let nodes = counted(wanted.nodes.into(), "node");
+        ui.line("unchanged", &format!(" {nodes} with the same image and options"));
+        if global.json {
+            println!(
+                "{}",
+                serde_json::json!({"schema": 1, "cluster": wanted.cluster, "changed": false})
+            );
+        }
+        nodes::example::put(engine, &global.name, up.described.as_ref(), ui).await?;
+        if up.described.is_some() {
+            let down = format!("cargo xtask cluster{} down", plan::names::flag(&global.name));
+            ui.line("kept", &format!("the nodes' other data; to start fresh, first run: {down}"));
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
+    let loaded = stop.race(image::ensure(engine, &mut image, ui)).await?;
+    image::report(ui, &image, &loaded, start);
+    let wait = (!up.no_wait).then_some(up.wait);
+    let manner = UpOptions {
+        wait,
+        keep_on_failure: up.keep_on_failure,
+        goal: status::Goal::All,
+        parallel: usize::from(up.parallel),
+        files: BTreeMap::new(),
+        logs: None,
+    };
+    let made = nodes::up::up(engine, &wanted, &manner, stop, ui).await?;
+    nodes::example::put(engine, &global.name, up.described.as_ref(), ui).await?;
+    drop(lock);
+    let view = match made.view {
+        Some(view) => view,
+        None => {
+            let ours = find::cluster(engine, &global.name).await?;
+            status::View::new(&global.name, &ours, lock::now())
+        }
+    };
+    print_made(&view, global, ui);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print_made(view: &status::View, global: &Global, ui: &Ui) {
+    if global.json {
+        println!("{}", view.json());
+        return;
+    }
+    for (number, line) in table(&view.table()).iter().enumerate() {
+        ui.line(if number == 0 { "ready" } else { "" }, line);
+    }
+    let next = match view.nodes.iter().any(|node| node.managed) {
+        true => "exec h1 -- quorate status",
+        false => "shell h1",
+    };
+    ui.line("next", &format!("cargo xtask cluster{} {next}", plan::names::flag(&global.name)));
+}
+
+/// Prints the steps of `up` without running them.
+async fn plan(engine: &Engine, global: &Global, up: &Up, ui: &Ui) -> anyhow::Result<ExitCode> {
+    let listed = find::all(engine).await?;
+    let planned = image::planned(engine, &up.shape.given, up.shape.debian().as_ref(), ui).await?;
+    let (wanted, first) = match planned {
+        Planned::Known(image) => (up.wanted(&global.name, (&image.tag, &image.key)), Vec::new()),
+        Planned::Unknown(mut steps) => {
+            // The new image is not built yet, so the plan cannot tell whether existing nodes are up
+            // to date.
+            let ours = listed.of(&global.name);
+            let there = ours
+                .nodes()
+                .first()
+                .map(|(_, node)| plan::labels::get(&node.labels, plan::labels::IMAGE_KEY));
+            let again = "compare the image of the existing nodes with the new one";
+            steps.extend(there.map(|_| again.to_owned()));
+            (up.wanted(&global.name, ("the new image", there.unwrap_or_default())), steps)
+        }
+    };
+    print_plan(&wanted, &listed, (up, first), global.json)
+}
+
+fn print_plan(
+    wanted: &Wanted,
+    listed: &plan::Listed,
+    (up, mut lines): (&Up, Vec<String>),
+    json: bool,
+) -> anyhow::Result<ExitCode> {
+    let steps = match plan::plan(wanted, listed) {
+        Err(plan::Conflict::Differs(_)) if up.recreate => {
+            plan::plan(wanted, &plan::Listed::default())
+        }
+        other => other,
+    };
+    let steps = steps.map_err(|c| c.into_error(&wanted.cluster))?;
+    lines.extend(steps.iter().map(|step| plan::describe(step, wanted)));
+    lines.extend(up.described.iter().flat_map(plan::example::Example::steps));
+    lines.extend(up.deploy.iter().map(|directory| format!("deploy {}", directory.display())));
+    if json {
+        println!("{}", serde_json::json!({"schema": 1, "cluster": wanted.cluster, "steps": lines}));
+    } else if lines.is_empty() {
+        let nodes = counted(wanted.nodes.into(), "node");
+        println!("unchanged  {nodes} with the same image and options");
+    }
+    if !json {
+        lines.iter().for_each(|line| println!("would {line}"));
+    }
+    Ok(ExitCode::SUCCESS)
+}

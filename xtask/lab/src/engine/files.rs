@@ -1,0 +1,72 @@
+//! Copies files into and out of a container as tar archives.
+
+use bollard::query_parameters as query;
+use futures_util::StreamExt;
+
+use super::{Answer, Backend, Engine, EngineError};
+
+/// A file or directory to put into a container.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileEntry {
+    /// Path relative to the target folder, without a leading slash. The path of a directory ends
+    /// with a slash.
+    pub path: String,
+    /// Content; empty for a directory.
+    pub bytes: Vec<u8>,
+    /// Permission bits.
+    pub mode: u32,
+}
+
+impl Engine {
+    /// Copies files into an existing folder of a container. This also works for a stopped
+    /// container.
+    pub async fn upload(&self, id: &str, folder: &str, entries: &[FileEntry]) -> Answer<()> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.upload(id, folder, entries),
+        };
+        let archive = archive(entries)
+            .map_err(|e| EngineError::other(format!("cannot pack the files to upload: {e}")))?;
+        let options = query::UploadToContainerOptionsBuilder::new().path(folder).build();
+        Ok(docker
+            .upload_to_container(id, Some(options), bollard::body_full(archive.into()))
+            .await?)
+    }
+
+    /// Downloads a file or folder of a container as a tar archive. The paths in the archive start
+    /// with the last part of `path`.
+    pub(crate) async fn download(&self, id: &str, path: &str) -> Answer<Vec<u8>> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.download(id, path),
+        };
+        let options = query::DownloadFromContainerOptionsBuilder::new().path(path).build();
+        let mut pieces = std::pin::pin!(docker.download_from_container(id, Some(options)));
+        let mut bytes = Vec::new();
+        while let Some(piece) = pieces.next().await {
+            bytes.extend_from_slice(&piece?);
+        }
+        Ok(bytes)
+    }
+}
+
+fn archive(entries: &[FileEntry]) -> std::io::Result<Vec<u8>> {
+    let mut builder = tar::Builder::new(Vec::new());
+    for entry in entries {
+        let mut header = tar::Header::new_gnu();
+        header.set_mode(entry.mode);
+        header.set_size(entry.bytes.len() as u64);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_entry_type(match entry.path.ends_with('/') {
+            true => tar::EntryType::Directory,
+            false => tar::EntryType::Regular,
+        });
+        // Use the current time, because tools detect a changed file by its modification time.
+        let now =
+            std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+        header.set_mtime(now.as_secs());
+        builder.append_data(&mut header, &entry.path, entry.bytes.as_slice())?;
+    }
+    builder.into_inner()
+}

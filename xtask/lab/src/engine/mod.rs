@@ -1,0 +1,402 @@
+//! Wraps the API of a container engine (Docker or Podman) in simple types. The submodule `local`
+//! offers the same operations for nodes that are plain processes.
+//!
+//! Only this module uses bollard, the Docker client library. This module distinguishes errors by
+//! status code, never by text.
+//!
+//! bollard 0.21 does not name an API version in its requests. Each container engine therefore uses
+//! its own newest API version. To work with older engines too, requests use only fields that exist
+//! in API version 1.41.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use bollard::Docker;
+use bollard::errors::Error as Bollard;
+use local::Local;
+
+use crate::paths::Exit;
+
+mod endpoint;
+mod exec;
+mod files;
+mod helper;
+mod images;
+pub mod local;
+mod logs;
+mod objects;
+
+pub use endpoint::Endpoint;
+pub use exec::{ExecRequest, Terminal};
+pub use files::FileEntry;
+pub use helper::HelperSpec;
+pub use logs::LogLine;
+pub use objects::Power;
+
+/// The oldest engine API that this tool is tested with.
+const OLDEST_API: (u32, u32) = (1, 41);
+
+/// Labels, sorted.
+pub type Labels = BTreeMap<String, String>;
+
+/// A connection to an engine.
+#[derive(Clone, Debug)]
+pub struct Engine {
+    backend: Backend,
+    about: About,
+    context: Option<String>,
+}
+
+/// The implementation behind an [`Engine`]: a container engine, or plain local processes.
+#[derive(Clone, Debug)]
+enum Backend {
+    Docker(Docker),
+    Local(Local),
+}
+
+/// The engine's version and platform.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct About {
+    /// The engine's version, like `20.10.24`.
+    pub version: String,
+    /// The engine's API version, like `1.41`.
+    pub api: String,
+    /// Architecture of the containers, with Go's names: `amd64`, `arm64`.
+    pub arch: String,
+    /// Kernel that the containers run on.
+    pub kernel: String,
+}
+
+/// Limits and features of the engine's machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Machine {
+    /// Number of processors.
+    pub cpus: i64,
+    /// Memory in bytes.
+    pub memory: i64,
+    /// The cgroup version: `1` or `2`.
+    pub(crate) cgroup: String,
+    /// Whether the engine runs without root.
+    pub(crate) rootless: bool,
+    /// Storage driver.
+    pub(crate) storage: String,
+    /// The init program in containers. Empty if there is none.
+    pub init: String,
+    /// Whether the engine can limit memory, CPU and the number of processes, in that order.
+    pub limits: [bool; 3],
+}
+
+/// The kinds of failure that callers need to distinguish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trouble {
+    /// 404: the object does not exist.
+    Missing,
+    /// 409: the name is taken, or the object's state forbids the operation.
+    Conflict,
+    /// 403: not allowed, for example because a subnet overlaps with another.
+    Refused,
+    /// 304: the object is already in the requested state.
+    Already,
+    /// Anything else.
+    Other,
+}
+
+/// A failed call.
+#[derive(Clone, Debug)]
+pub struct EngineError {
+    /// The kind of failure. Callers match on this field instead of the message.
+    pub trouble: Trouble,
+    message: String,
+}
+
+impl fmt::Display for EngineError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for EngineError {}
+
+impl EngineError {
+    fn other(message: impl Into<String>) -> EngineError {
+        EngineError { trouble: Trouble::Other, message: message.into() }
+    }
+}
+
+impl From<Bollard> for EngineError {
+    fn from(failure: Bollard) -> EngineError {
+        match failure {
+            Bollard::DockerResponseServerError { status_code, message } => {
+                let trouble = match status_code {
+                    304 => Trouble::Already,
+                    403 => Trouble::Refused,
+                    404 => Trouble::Missing,
+                    409 => Trouble::Conflict,
+                    _ => Trouble::Other,
+                };
+                EngineError { trouble, message }
+            }
+            other => EngineError::other(other.to_string()),
+        }
+    }
+}
+
+/// The result of a request to the engine that runs the nodes.
+pub type Answer<T> = Result<T, EngineError>;
+
+/// State of a container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// Created but never started.
+    Created,
+    /// The main process is running.
+    Running,
+    /// All processes are frozen.
+    Paused,
+    /// The main process has ended.
+    Exited,
+    /// The engine reports some other state, for example "restarting" or "removing".
+    Other,
+}
+
+/// A container that the engine lists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Container {
+    /// The id that the engine assigned.
+    pub id: String,
+    /// The container's name, without the leading slash that Docker adds.
+    pub name: String,
+    /// The name that the container's image had when the container was created.
+    pub image: String,
+    /// The container's labels.
+    pub labels: Labels,
+    /// The container's state.
+    pub state: State,
+    /// The time when the container was created, in seconds of Unix time.
+    pub created: i64,
+}
+
+/// A network that the engine lists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Network {
+    /// The id that the engine assigned. The name is not enough, because Docker 20.10 allows
+    /// duplicate network names.
+    pub id: String,
+    /// The network's name.
+    pub name: String,
+    /// The network's labels.
+    pub labels: Labels,
+    /// The network's subnets, like `10.91.12.0/24`.
+    pub(crate) subnets: Vec<String>,
+}
+
+/// A volume that the engine lists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Volume {
+    /// The volume's name.
+    pub name: String,
+    /// The volume's labels.
+    pub labels: Labels,
+}
+
+/// An image that the engine lists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Image {
+    /// The id that the engine assigned.
+    pub id: String,
+    /// The image's tags.
+    pub tags: Vec<String>,
+    /// The image's labels.
+    pub labels: Labels,
+    /// Size in bytes.
+    pub size: i64,
+}
+
+/// A network to create.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct NetworkSpec {
+    /// The network's name.
+    pub name: String,
+    /// The network's subnet, like `10.91.12.0/24`.
+    pub subnet: String,
+    /// Whether the network has no connection to the outside.
+    pub(crate) internal: bool,
+    /// The network's labels.
+    pub labels: Labels,
+}
+
+/// A container to create.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ContainerSpec {
+    /// The container's name.
+    pub name: String,
+    /// The host name inside the container. This name is also the container's alias in the network.
+    pub host: String,
+    /// Tag of the image.
+    pub image: String,
+    /// Program and arguments.
+    pub command: Vec<String>,
+    /// Name of the network.
+    pub network: String,
+    /// The container's fixed address in the network.
+    pub address: String,
+    /// The port to publish, as (container port, host port). The host port is on the loopback
+    /// address.
+    pub publish: Option<(u16, u16)>,
+    /// The name of a volume, and its mount point in the container.
+    pub state: Option<(String, String)>,
+    /// The memory limit in bytes.
+    pub memory: i64,
+    /// The CPU limit, in billionths of a processor.
+    pub(crate) nano_cpus: i64,
+    /// Whether the command boots systemd. Such a container gets the rights that systemd needs.
+    #[serde(default)]
+    pub systemd: bool,
+    /// The container's labels.
+    pub labels: Labels,
+}
+
+impl Engine {
+    /// Connects to the engine that the docker command uses, and asks for the engine's version. A
+    /// missing or outdated engine is therefore detected before any work begins.
+    pub async fn connect() -> anyhow::Result<Engine> {
+        let endpoint = Endpoint::current().map_err(|why| Exit::error(Exit::MISSING, why))?;
+        let unreachable = |why: &str| Exit::error(Exit::MISSING, silent(&endpoint, why));
+        let docker = Docker::connect_with_host(endpoint.address());
+        let docker = docker.map_err(|e| unreachable(&reason(&e)))?;
+        let version = docker.version().await.map_err(|e| unreachable(&reason(&e)))?;
+        let about = About {
+            version: version.version.unwrap_or_default(),
+            api: version.api_version.unwrap_or_default(),
+            arch: version.arch.unwrap_or_default(),
+            kernel: version.kernel_version.unwrap_or_default(),
+        };
+        if !new_enough(&about.api) {
+            return Err(Exit::error(
+                Exit::MISSING,
+                format!(
+                    "engine API {} is older than {}.{}, the oldest this tool is tested with. \
+                     Upgrade Docker to 20.10 \
+                     or later.",
+                    about.api, OLDEST_API.0, OLDEST_API.1
+                ),
+            ));
+        }
+        Ok(Engine { backend: Backend::Docker(docker), about, context: endpoint.context })
+    }
+
+    /// The engine that runs nodes as plain processes of this machine.
+    ///
+    /// # Errors
+    /// Fails on systems other than Linux.
+    pub fn local() -> anyhow::Result<Engine> {
+        let local = Local::new()?;
+        let about = local.about();
+        Ok(Engine { backend: Backend::Local(local), about, context: None })
+    }
+
+    /// Whether nodes are plain processes of this machine.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.backend, Backend::Local(_))
+    }
+
+    /// The engine's version and platform, as received when connecting.
+    pub fn about(&self) -> &About {
+        &self.about
+    }
+
+    /// The name of the docker context that supplied the engine's address. `None` for docker's
+    /// default context.
+    pub fn context(&self) -> Option<&str> {
+        self.context.as_deref()
+    }
+
+    /// Limits and features of the engine's machine.
+    pub async fn machine(&self) -> Answer<Machine> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return Ok(local.machine()),
+        };
+        let info = docker.info().await?;
+        Ok(Machine {
+            cpus: info.ncpu.unwrap_or_default(),
+            memory: info.mem_total.unwrap_or_default(),
+            cgroup: info.cgroup_version.map(|v| v.to_string()).unwrap_or_default(),
+            rootless: info.security_options.iter().flatten().any(|name| name == "name=rootless"),
+            storage: info.driver.unwrap_or_default(),
+            init: info.init_binary.unwrap_or_default(),
+            limits: [
+                info.memory_limit.unwrap_or_default(),
+                info.cpu_cfs_quota.unwrap_or_default(),
+                info.pids_limit.unwrap_or_default(),
+            ],
+        })
+    }
+}
+
+/// The error message to show if no engine answers.
+fn silent(endpoint: &Endpoint, why: &str) -> String {
+    let context = endpoint.context.as_ref();
+    let context = context.map_or_else(String::new, |name| format!(" of docker context {name}"));
+    format!(
+        "no container engine answered at {}{context} ({why}). Start Docker, or set DOCKER_HOST. \
+         Details: cargo xtask doctor",
+        endpoint.host.as_deref().unwrap_or("the default socket")
+    )
+}
+
+/// Returns the innermost cause of an error, because the outer errors only say that a request
+/// failed.
+fn reason(failure: &Bollard) -> String {
+    if let Bollard::SocketNotFoundError(path) = failure {
+        return format!("no socket at {path}");
+    }
+    let mut cause: &dyn std::error::Error = failure;
+    while let Some(inner) = cause.source() {
+        cause = inner;
+    }
+    if let Some(io) = cause.downcast_ref::<std::io::Error>() {
+        match io.kind() {
+            std::io::ErrorKind::ConnectionRefused => return "connection refused".to_owned(),
+            std::io::ErrorKind::PermissionDenied => return "permission denied".to_owned(),
+            _ => {}
+        }
+    }
+    cause.to_string()
+}
+
+fn new_enough(api: &str) -> bool {
+    let mut parts = api.split('.').map(str::parse::<u32>);
+    match (parts.next(), parts.next()) {
+        (Some(Ok(major)), Some(Ok(minor))) => (major, minor) >= OLDEST_API,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Endpoint, new_enough, silent};
+
+    #[test]
+    fn default_socket_is_used_without_settings() {
+        assert_eq!(
+            silent(&Endpoint { host: None, context: None }, "connection refused"),
+            "no container engine answered at the default socket (connection refused). Start \
+             Docker, or set DOCKER_HOST. Details: cargo xtask doctor"
+        );
+    }
+
+    #[test]
+    fn an_engine_older_than_20_10_or_without_a_version_is_refused() {
+        for (api, fine) in [
+            ("1.41", true),
+            ("1.53", true),
+            ("2.0", true),
+            ("1.40", false),
+            ("1.4", false),
+            ("", false),
+        ] {
+            assert_eq!(new_enough(api), fine, "{api}");
+        }
+    }
+}

@@ -1,0 +1,438 @@
+//! Lists, creates, changes and removes containers, networks and volumes.
+
+use std::collections::HashMap;
+
+use bollard::{Docker, models, query_parameters as query};
+use futures_util::StreamExt;
+
+use super::{
+    Answer, Backend, Container, ContainerSpec, Engine, EngineError, Labels, Network, NetworkSpec,
+    State, Trouble, Volume,
+};
+
+/// Maximum number of processes in a node. It is enough for etcd, the agent and a shell.
+const PIDS: i64 = 200;
+/// Like [`PIDS`], for a node with systemd. systemd allows each service 15 % of this number.
+const SYSTEMD_PIDS: i64 = 4096;
+/// Limits the size and number of each node's log files, so that they cannot fill the disk.
+const LOG_OPTIONS: [(&str, &str); 2] = [("max-size", "5m"), ("max-file", "2")];
+
+/// How a container ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ended {
+    /// Exit code of the main process.
+    pub code: i64,
+    /// Whether the kernel killed the container for reaching its memory limit.
+    pub(crate) out_of_memory: bool,
+}
+
+/// A change to the state of a container's processes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Power {
+    /// Send SIGKILL and wait until the container has exited.
+    Kill,
+    /// Send SIGTERM, and SIGKILL after ten seconds.
+    Stop,
+    /// Start a stopped container. It keeps its disk and address.
+    Start,
+    /// Stop, then start.
+    Restart,
+    /// Freeze all processes.
+    Pause,
+    /// Resume all processes.
+    Unpause,
+}
+
+impl Engine {
+    /// All containers, running or not.
+    pub async fn containers(&self) -> Answer<Vec<Container>> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.containers(),
+        };
+        let options = query::ListContainersOptionsBuilder::new().all(true).build();
+        let listed = docker.list_containers(Some(options)).await?;
+        Ok(listed.into_iter().map(container).collect())
+    }
+
+    /// All networks.
+    pub async fn networks(&self) -> Answer<Vec<Network>> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.networks(),
+        };
+        let listed = docker.list_networks(None::<query::ListNetworksOptions>).await?;
+        Ok(listed.into_iter().map(network).collect())
+    }
+
+    /// All volumes.
+    pub(crate) async fn volumes(&self) -> Answer<Vec<Volume>> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.volumes(),
+        };
+        let listed = docker.list_volumes(None::<query::ListVolumesOptions>).await?;
+        let volumes = listed.volumes.unwrap_or_default();
+        Ok(volumes
+            .into_iter()
+            .map(|v| Volume { name: v.name, labels: labels(Some(v.labels)) })
+            .collect())
+    }
+
+    /// Creates a network and returns its id.
+    pub(crate) async fn create_network(&self, spec: &NetworkSpec) -> Answer<String> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.create_network(spec),
+        };
+        let pool = models::IpamConfig { subnet: Some(spec.subnet.clone()), ..Default::default() };
+        let request = models::NetworkCreateRequest {
+            name: spec.name.clone(),
+            driver: Some("bridge".to_owned()),
+            internal: Some(spec.internal),
+            ipam: Some(models::Ipam { config: Some(vec![pool]), ..Default::default() }),
+            labels: Some(spec.labels.clone().into_iter().collect()),
+            ..Default::default()
+        };
+        Ok(docker.create_network(request).await?.id)
+    }
+
+    /// Creates a volume.
+    pub(crate) async fn create_volume(&self, name: &str, labels: &Labels) -> Answer<()> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.create_volume(name, labels),
+        };
+        let request = models::VolumeCreateRequest {
+            name: Some(name.to_owned()),
+            labels: Some(labels.clone().into_iter().collect()),
+            ..Default::default()
+        };
+        docker.create_volume(request).await?;
+        Ok(())
+    }
+
+    /// Creates a container and returns its id. Does not start it.
+    pub(crate) async fn create_container(&self, spec: &ContainerSpec) -> Answer<String> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.create_container(spec),
+        };
+        let options = query::CreateContainerOptionsBuilder::new().name(&spec.name).build();
+        Ok(docker.create_container(Some(options), body(spec)).await?.id)
+    }
+
+    /// Starts, stops, kills or freezes a container.
+    pub async fn power(&self, id: &str, power: Power) -> Answer<()> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.power(id, power).await,
+        };
+        let done = match power {
+            Power::Kill => kill(docker, id).await,
+            Power::Stop => docker.stop_container(id, None::<query::StopContainerOptions>).await,
+            Power::Start => docker.start_container(id, None::<query::StartContainerOptions>).await,
+            Power::Restart => {
+                docker.restart_container(id, None::<query::RestartContainerOptions>).await
+            }
+            Power::Pause => docker.pause_container(id).await,
+            Power::Unpause => docker.unpause_container(id).await,
+        };
+        match done.map_err(EngineError::from) {
+            Err(failure) if failure.trouble == Trouble::Already => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Sends SIGINT to a container's main process and waits until the container has stopped.
+    pub async fn interrupt(&self, id: &str) -> Answer<()> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.interrupt(id).await,
+        };
+        let options = query::KillContainerOptionsBuilder::new().signal("INT").build();
+        docker.kill_container(id, Some(options)).await?;
+        // Ignore the result. `wait_container` returns an error for a non-zero exit code, but the
+        // container has ended in that case too.
+        let _ended = docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;
+        Ok(())
+    }
+
+    /// How a container has ended. `None` if it is still running.
+    pub async fn ended(&self, id: &str) -> Answer<Option<Ended>> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.ended(id),
+        };
+        let seen = docker.inspect_container(id, None::<query::InspectContainerOptions>).await?;
+        let state = seen.state.unwrap_or_default();
+        if state.running == Some(true) {
+            return Ok(None);
+        }
+        Ok(Some(Ended {
+            code: state.exit_code.unwrap_or_default(),
+            out_of_memory: state.oom_killed.unwrap_or_default(),
+        }))
+    }
+
+    /// The pid of a container's main process, as the container engine reports it. Returns 0 for a
+    /// stopped container. If the engine runs on another machine, the pid is valid only on that
+    /// machine.
+    pub async fn process(&self, id: &str) -> Answer<u32> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(_) => {
+                return Err(EngineError::other(
+                    "plain processes have no root file system of their own",
+                ));
+            }
+        };
+        let seen = docker.inspect_container(id, None::<query::InspectContainerOptions>).await?;
+        let pid = seen.state.and_then(|state| state.pid).unwrap_or_default();
+        Ok(u32::try_from(pid).unwrap_or_default())
+    }
+
+    /// Force-removes a container and its anonymous volumes. A missing container is not an error.
+    pub(crate) async fn remove_container(&self, id: &str) -> Answer<()> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.remove_container(id).await,
+        };
+        let options = query::RemoveContainerOptionsBuilder::new().force(true).v(true).build();
+        match gone(docker.remove_container(id, Some(options.clone())).await) {
+            // Another program is removing the container. Wait until the container is gone.
+            Err(failure) if failure.trouble == Trouble::Conflict => {
+                removed(docker, id).await;
+                gone(docker.remove_container(id, Some(options)).await)
+            }
+            done => done,
+        }
+    }
+
+    /// Removes a network. A missing network is not an error. If the network still lists containers
+    /// that no longer exist, this function disconnects them. If an existing container uses the
+    /// network, the function returns an error that names the container.
+    pub(crate) async fn remove_network(&self, id: &str) -> Answer<()> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.remove_network(id),
+        };
+        let refused = match gone(docker.remove_network(id).await) {
+            Err(failure) if failure.trouble == Trouble::Refused => failure,
+            done => return done,
+        };
+        let inside = disconnect_dead(docker, id).await?;
+        if inside.is_empty() {
+            return gone(docker.remove_network(id).await);
+        }
+        let names = inside.join(" and ");
+        let message = format!("{refused} ({names}; remove or disconnect these containers)");
+        Err(EngineError { message, ..refused })
+    }
+
+    /// Whether a container is connected to any network.
+    pub(crate) async fn plugged(&self, id: &str) -> Answer<bool> {
+        let Backend::Docker(docker) = &self.backend else { return Ok(true) };
+        let seen = docker.inspect_container(id, None::<query::InspectContainerOptions>).await?;
+        let networks = seen.network_settings.and_then(|settings| settings.networks);
+        Ok(networks.is_some_and(|networks| !networks.is_empty()))
+    }
+
+    /// Disconnects a container from its network, as if its cable were unplugged. It stays
+    /// disconnected after a restart.
+    pub(crate) async fn unplug(&self, id: &str, network: &str) -> Answer<()> {
+        let Backend::Docker(docker) = &self.backend else {
+            let text = "the node is a process on this machine and has no network of its own";
+            return Err(EngineError::other(text));
+        };
+        let request =
+            models::NetworkDisconnectRequest { container: id.to_owned(), force: Some(false) };
+        Ok(docker.disconnect_network(network, request).await?)
+    }
+
+    /// Reconnects a container to its network, with its old address and name. The container keeps
+    /// its published port.
+    pub(crate) async fn plug_in(
+        &self,
+        id: &str,
+        network: &str,
+        (address, host): (String, String),
+    ) -> Answer<()> {
+        let Backend::Docker(docker) = &self.backend else { return Ok(()) };
+        let request = models::NetworkConnectRequest {
+            container: id.to_owned(),
+            endpoint_config: Some(endpoint(address, host)),
+        };
+        Ok(docker.connect_network(network, request).await?)
+    }
+
+    /// Removes a volume. Succeeds if it does not exist.
+    pub(crate) async fn remove_volume(&self, name: &str) -> Answer<()> {
+        let docker = match &self.backend {
+            Backend::Docker(docker) => docker,
+            Backend::Local(local) => return local.remove_volume(name),
+        };
+        let options = query::RemoveVolumeOptionsBuilder::new().force(true).build();
+        gone(docker.remove_volume(name, Some(options)).await)
+    }
+}
+
+/// Waits until a container has been removed.
+async fn removed(docker: &Docker, id: &str) {
+    let options = query::WaitContainerOptionsBuilder::new().condition("removed").build();
+    // An error means that the container no longer exists.
+    let ended = docker.wait_container(id, Some(options)).next().await;
+    drop(ended);
+}
+
+/// A network may still list containers that have been removed. This function disconnects them by
+/// force. Returns the names of the containers that remain connected.
+async fn disconnect_dead(docker: &Docker, network: &str) -> Answer<Vec<String>> {
+    let seen = docker.inspect_network(network, None::<query::InspectNetworkOptions>).await;
+    let ends = match seen.map_err(EngineError::from) {
+        Err(failure) if failure.trouble == Trouble::Missing => return Ok(Vec::new()),
+        seen => seen?.containers.unwrap_or_default(),
+    };
+    let mut inside = Vec::new();
+    for (id, end) in ends {
+        let name = end.name.unwrap_or_else(|| id.clone());
+        let there = docker.inspect_container(&id, None::<query::InspectContainerOptions>).await;
+        match there.map_err(EngineError::from) {
+            Err(failure) if failure.trouble == Trouble::Missing => {
+                // Pass the container's name, because the engine cannot disconnect a removed
+                // container by its id.
+                let request =
+                    models::NetworkDisconnectRequest { container: name, force: Some(true) };
+                gone(docker.disconnect_network(network, request).await)?;
+            }
+            _ => inside.push(name),
+        }
+    }
+    inside.sort();
+    Ok(inside)
+}
+
+async fn kill(docker: &Docker, id: &str) -> Result<(), bollard::errors::Error> {
+    let options = query::KillContainerOptionsBuilder::new().signal("KILL").build();
+    docker.kill_container(id, Some(options)).await?;
+    // Ignore the result. `wait_container` returns an error for a non-zero exit code, but the
+    // container has ended in that case too.
+    let _ended = docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;
+    Ok(())
+}
+
+/// Turns a "not found" error into success, because the object to remove is already gone.
+pub(super) fn gone(done: Result<(), bollard::errors::Error>) -> Answer<()> {
+    match done.map_err(EngineError::from) {
+        Err(failure) if failure.trouble == Trouble::Missing => Ok(()),
+        other => other,
+    }
+}
+
+/// Converts the optional label map in the engine's response to [`Labels`].
+pub(super) fn labels(listed: Option<HashMap<String, String>>) -> Labels {
+    listed.unwrap_or_default().into_iter().collect()
+}
+
+fn container(listed: models::ContainerSummary) -> Container {
+    use models::ContainerSummaryStateEnum as Listed;
+    let name = listed.names.unwrap_or_default().into_iter().next().unwrap_or_default();
+    Container {
+        id: listed.id.unwrap_or_default(),
+        name: name.trim_start_matches('/').to_owned(),
+        image: listed.image.unwrap_or_default(),
+        labels: labels(listed.labels),
+        state: match listed.state {
+            Some(Listed::CREATED) => State::Created,
+            Some(Listed::RUNNING) => State::Running,
+            Some(Listed::PAUSED) => State::Paused,
+            Some(Listed::EXITED | Listed::DEAD) => State::Exited,
+            _ => State::Other,
+        },
+        created: listed.created.unwrap_or_default(),
+    }
+}
+
+fn network(listed: models::Network) -> Network {
+    let pools = listed.ipam.and_then(|ipam| ipam.config).unwrap_or_default();
+    Network {
+        id: listed.id.unwrap_or_default(),
+        name: listed.name.unwrap_or_default(),
+        labels: labels(listed.labels),
+        subnets: pools.into_iter().filter_map(|pool| pool.subnet).collect(),
+    }
+}
+
+/// A container's connection to its network.
+fn endpoint(address: String, host: String) -> models::EndpointSettings {
+    models::EndpointSettings {
+        aliases: Some(vec![host]),
+        ipam_config: Some(models::EndpointIpamConfig {
+            ipv4_address: Some(address),
+            ..Default::default()
+        }),
+        ..Default::default()
+    }
+}
+
+fn body(spec: &ContainerSpec) -> models::ContainerCreateBody {
+    let endpoint = endpoint(spec.address.clone(), spec.host.clone());
+    models::ContainerCreateBody {
+        hostname: Some(spec.host.clone()),
+        image: Some(spec.image.clone()),
+        cmd: Some(spec.command.clone()),
+        labels: Some(spec.labels.clone().into_iter().collect()),
+        exposed_ports: spec.publish.map(|(inside, _)| vec![format!("{inside}/tcp")]),
+        host_config: Some(host_config(spec)),
+        networking_config: Some(models::NetworkingConfig {
+            endpoints_config: Some(HashMap::from([(spec.network.clone(), endpoint)])),
+        }),
+        ..Default::default()
+    }
+}
+
+fn host_config(spec: &ContainerSpec) -> models::HostConfig {
+    let ports = spec.publish.map(|(inside, outside)| {
+        let binding = models::PortBinding {
+            host_ip: Some("127.0.0.1".to_owned()),
+            host_port: Some(outside.to_string()),
+        };
+        HashMap::from([(format!("{inside}/tcp"), Some(vec![binding]))])
+    });
+    let log_options = LOG_OPTIONS.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let plain = models::HostConfig {
+        memory: Some(spec.memory),
+        nano_cpus: Some(spec.nano_cpus),
+        pids_limit: Some(PIDS),
+        init: Some(true),
+        network_mode: Some(spec.network.clone()),
+        binds: spec.state.as_ref().map(|(volume, folder)| vec![format!("{volume}:{folder}")]),
+        port_bindings: ports,
+        cap_drop: Some(vec!["ALL".to_owned()]),
+        security_opt: Some(vec!["no-new-privileges".to_owned()]),
+        log_config: Some(models::HostConfigLogConfig {
+            typ: Some("json-file".to_owned()),
+            config: Some(HashMap::from(log_options)),
+        }),
+        ..Default::default()
+    };
+    if spec.systemd { with_systemd(plain) } else { plain }
+}
+
+/// Changes the settings of a container, so that systemd can be its first process.
+fn with_systemd(plain: models::HostConfig) -> models::HostConfig {
+    let tmpfs = [("/run", "exec,mode=755"), ("/run/lock", "mode=1777")];
+    models::HostConfig {
+        init: Some(false),
+        pids_limit: Some(SYSTEMD_PIDS),
+        // The container sees only its own cgroups, with both versions of cgroups.
+        cgroupns_mode: Some(models::HostConfigCgroupnsModeEnum::PRIVATE),
+        tmpfs: Some(tmpfs.map(|(path, options)| (path.to_owned(), options.to_owned())).into()),
+        cap_drop: None,
+        // systemd mounts file systems. Without `SYS_PTRACE`, `usermod` overlooks running processes.
+        cap_add: Some(vec!["SYS_ADMIN".to_owned(), "SYS_PTRACE".to_owned()]),
+        // The engine's AppArmor profile forbids all mounts.
+        security_opt: Some(vec!["apparmor=unconfined".to_owned()]),
+        ..plain
+    }
+}

@@ -1,0 +1,214 @@
+//! Builds the image of the nodes that run Debian with systemd.
+//!
+//! The image has three layers: Debian itself, a package repository, and the agent with its service.
+//! The first two come from a Debian mirror, and the target folder keeps them.
+
+mod downloads;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+
+use super::archive::{self, Runtime};
+use super::layer::{self, Entries, Entry, with_parents};
+use super::{Given, Prepared, elf, fetch, plain};
+use crate::engine::Engine;
+use crate::paths::Exit;
+use crate::project::{self, DEBIAN_IMAGE, from_root};
+use crate::ui::Ui;
+
+pub(crate) use downloads::missing_tool;
+
+/// The packages that every repository offers.
+const OFFERED: [&str; 5] = ["curl", "dbus", "etcd-server", "haproxy", "nginx"];
+/// The files of the top layer that this repository holds, as path, mode and content.
+const FILES: [(&str, u32, &str); 7] = [
+    (from_root(project::NODE_INIT), 0o755, include_str!("../../../debian/node-init")),
+    ("usr/local/bin/repo-add", 0o755, downloads::REPO_ADD),
+    (
+        "usr/lib/systemd/system/node-log.service",
+        0o644,
+        include_str!("../../../debian/node-log.service"),
+    ),
+    (
+        "usr/lib/systemd/system/quorate.service",
+        0o644,
+        include_str!("../../../../../packaging/quorate.service"),
+    ),
+    ("etc/default/quorate", 0o644, include_str!("../../../../../packaging/default")),
+    (from_root(project::GRAPH), 0o644, project::EMPTY_GRAPH),
+    // With `file:`, apt would link to the index, and so see new packages without an update.
+    ("etc/apt/sources.list", 0o644, "deb [trusted=yes] copy:/srv/repo ./\n"),
+];
+/// Units that a node must not run. They would act on the engine's machine, or hide the files that
+/// `cluster cp` puts into `/tmp`.
+const MASKED: [&str; 6] = [
+    "getty.target",
+    "proc-sys-fs-binfmt_misc.automount",
+    "sys-kernel-config.mount",
+    "systemd-binfmt.service",
+    "systemd-modules-load.service",
+    "tmp.mount",
+];
+/// Commands that a minimal Debian lacks. Partitions need some of them, and users expect the others.
+const APPLETS: [&str; 6] = ["ip", "less", "nc", "ping", "vi", "wget"];
+/// The folder of [`APPLETS`]. It comes last in `PATH`, so that installed packages win.
+const BUSYBOX: &str = "usr/local/lib/busybox";
+const RUNTIME: Runtime = Runtime {
+    environment: &[
+        "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/usr/local/lib/busybox",
+        "container=docker",
+    ],
+    // systemd shuts down on this signal.
+    stop_signal: "SIGRTMIN+3",
+};
+
+/// The settings of a Debian image.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Debian {
+    /// The packages that the repository offers in addition to the usual ones.
+    pub packages: Vec<String>,
+}
+
+impl Debian {
+    /// A digest of all that the image is made from, except for the programs.
+    pub fn recipe(&self) -> String {
+        let layers = downloads::repository_key(&self.offered());
+        archive::key(format!("{layers}{:?}{RUNTIME:?}", configuration()).as_bytes())
+    }
+
+    fn offered(&self) -> BTreeSet<&str> {
+        self.packages.iter().map(String::as_str).chain(OFFERED).collect()
+    }
+}
+
+/// Checks the name of a Debian package.
+///
+/// # Errors
+/// Fails if Debian does not allow the name, or if apt would read it as a request for removal.
+pub fn package_name(text: &str) -> Result<String, String> {
+    let name = text.trim();
+    let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    let is_valid = name.starts_with(is_plain)
+        && !name.ends_with('-')
+        && name.chars().all(|letter| is_plain(letter) || "+-.".contains(letter));
+    if is_valid {
+        Ok(name.to_owned())
+    } else {
+        Err(format!("{text:?} is not the name of a Debian package; write it like postgresql-17"))
+    }
+}
+
+/// Fails if `engine` cannot run Debian nodes.
+pub(super) fn check(engine: &Engine) -> anyhow::Result<()> {
+    let problem = if engine.is_local() {
+        "--os debian needs containers; start Docker, and leave out --engine local"
+    } else if engine.about().arch != fetch::arch() {
+        "--os debian needs a container engine with this machine's architecture; use a local one"
+    } else {
+        return Ok(());
+    };
+    Err(Exit::error(Exit::MISSING, problem))
+}
+
+/// Computes the key of the image. Downloads nothing.
+pub(super) fn prepare(debian: &Debian, given: Given) -> anyhow::Result<Prepared> {
+    let programs = plain::key(&given)?;
+    let key = archive::key(format!("{programs}{}", debian.recipe()).as_bytes());
+    let tag = format!("{DEBIAN_IMAGE}:{key}");
+    Ok(Prepared { key, tag, given, archive: None, debian: Some(debian.clone()) })
+}
+
+/// Builds the image and loads it into the engine.
+pub(super) async fn load(
+    engine: &Engine,
+    debian: &Debian,
+    image: &Prepared,
+    ui: &Ui,
+) -> anyhow::Result<()> {
+    // Tests start at the same time and need the same image. Only the first of them builds it.
+    let _lock = downloads::lock().await?;
+    if engine.image_size(&image.tag).await?.is_some() {
+        return Ok(());
+    }
+    let system = downloads::system(ui).await?;
+    let repository = downloads::repository(&system, &debian.offered(), ui).await?;
+    let given = image.given.clone();
+    let key = image.key.clone();
+    let tags = [image.tag.clone()];
+    let archive = tokio::task::spawn_blocking(move || {
+        let layers = vec![read(&system)?, read(&repository)?, layer::tar(&top_layer(&given)?)?];
+        archive::pack_layers(layers, &RUNTIME, fetch::arch(), &key, &tags)
+    });
+    engine.load_image(archive.await??).await?;
+    Ok(engine.tag_image(&image.tag, DEBIAN_IMAGE, &image.key).await?)
+}
+
+/// The entries of the top layer, without the programs.
+fn configuration() -> Entries {
+    let mut entries = Entries::new();
+    for (path, mode, text) in FILES {
+        entries.insert(path.to_owned(), Entry::File(mode, text.into()));
+    }
+    for unit in MASKED {
+        entries.insert(format!("etc/systemd/system/{unit}"), Entry::Link("/dev/null".into()));
+    }
+    for applet in APPLETS {
+        entries.insert(format!("{BUSYBOX}/{applet}"), Entry::Link("busybox".into()));
+    }
+    entries.insert(
+        "usr/lib/systemd/system/multi-user.target.wants/node-log.service".into(),
+        Entry::Link("../node-log.service".into()),
+    );
+    entries
+}
+
+fn top_layer(given: &Given) -> anyhow::Result<Entries> {
+    let mut entries = configuration();
+    // etcd is not in `/usr/bin`, so that Debian's package of it can be installed and removed.
+    let programs: [(&Option<PathBuf>, &str); 3] = [
+        (&given.etcd, "usr/local/bin/etcd"),
+        (&given.etcdctl, "usr/local/bin/etcdctl"),
+        (&given.busybox, &format!("{BUSYBOX}/busybox")),
+    ];
+    for (source, place) in programs {
+        if let Some(source) = source {
+            entries.insert(place.to_owned(), Entry::File(0o755, read(source)?));
+        }
+    }
+    if let Some(agent) = &given.agent {
+        let bytes = read(agent)?;
+        elf::needs(agent, &bytes, fetch::arch()).map_err(|why| Exit::error(Exit::MISSING, why))?;
+        entries.insert(from_root(project::AGENT_PATH).into(), Entry::File(0o755, elf::cut(bytes)));
+    }
+    Ok(with_parents(entries))
+}
+
+fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
+    std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recipe_depends_on_the_set_of_packages() {
+        let recipe = |names: &[&str]| {
+            Debian { packages: names.iter().map(|name| (*name).to_owned()).collect() }.recipe()
+        };
+        assert_eq!(recipe(&["dnf", "cron"]), recipe(&["cron", "nginx", "dnf", "cron"]));
+        assert_ne!(recipe(&["cron"]), recipe(&[]));
+    }
+
+    #[test]
+    fn package_name_cannot_be_an_option_or_a_pattern() {
+        for name in ["g++", "postgresql-17", "libssl3t64", "python3.13", " cron "] {
+            assert_eq!(package_name(name).as_deref(), Ok(name.trim()));
+        }
+        for name in ["", "-o", "nginx-", "Nginx", "a b", "a\nb", "a=1", "a/sid", "ng*", "~i"] {
+            assert!(package_name(name).is_err(), "{name:?}");
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Finds the programs that a test node needs. Each comes from a flag, an environment variable,
+//! `PATH`, or an earlier download.
+
+use std::path::{Path, PathBuf};
+
+use super::{elf, files, stamp};
+use crate::paths::{self, Exit};
+
+/// Paths of programs that the user specified. The other programs are found automatically.
+#[derive(clap::Args, Debug, Clone, Default, PartialEq, Eq)]
+pub struct Given {
+    /// The etcd binary for the nodes (Linux, version 3.4 or newer)
+    #[arg(long, value_name = "PATH", env = "QUORATE_ETCD", hide_env_values = true)]
+    pub etcd: Option<PathBuf>,
+    /// The etcdctl binary for the nodes (Linux)
+    #[arg(long, value_name = "PATH", env = "QUORATE_ETCDCTL", hide_env_values = true)]
+    pub(crate) etcdctl: Option<PathBuf>,
+    /// The busybox binary for the nodes (Linux, statically linked)
+    #[arg(long, value_name = "PATH", env = "QUORATE_BUSYBOX", hide_env_values = true)]
+    pub busybox: Option<PathBuf>,
+    /// Use this quorate binary in the nodes instead of building one
+    #[arg(long, value_name = "PATH", env = "QUORATE_AGENT", hide_env_values = true)]
+    pub agent: Option<PathBuf>,
+}
+
+impl Given {
+    /// Reads the paths from the environment, for callers without a command line.
+    pub(crate) fn from_environment() -> Given {
+        let path = |name: &str| std::env::var_os(name).map(PathBuf::from);
+        Given {
+            etcd: path("QUORATE_ETCD"),
+            etcdctl: path("QUORATE_ETCDCTL"),
+            busybox: path("QUORATE_BUSYBOX"),
+            agent: path("QUORATE_AGENT"),
+        }
+    }
+}
+
+/// A cache file. It records which busybox binary last passed the checks in [`usable`]. With this
+/// cache, `cluster up` need not read the two megabytes of busybox each time.
+const BUSYBOX: &str = "busybox.json";
+
+/// The programs that were found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Found {
+    /// The path of etcd.
+    pub etcd: Option<PathBuf>,
+    /// The path of etcdctl. Nodes can run without it.
+    pub(crate) etcdctl: Option<PathBuf>,
+    /// The path of busybox.
+    pub busybox: Option<PathBuf>,
+}
+
+impl Found {
+    /// Whether etcd, etcdctl and busybox were all found.
+    pub(crate) fn complete(&self) -> bool {
+        self.etcd.is_some() && self.etcdctl.is_some() && self.busybox.is_some()
+    }
+
+    /// Fails if a required program is still missing after the download.
+    pub(crate) fn checked(self, arch: &str) -> anyhow::Result<Found> {
+        let missing = match (&self.etcd, &self.busybox) {
+            (None, _) => "etcd",
+            (_, None) => "busybox",
+            _ => return Ok(self),
+        };
+        Err(missing_program(missing, arch, "missing from the package"))
+    }
+}
+
+/// The error for a program that was neither found nor downloaded. The message says how to install
+/// the program.
+pub(crate) fn missing_program(program: &str, arch: &str, why: &str) -> anyhow::Error {
+    let package = if program == "etcd" { "etcd-server" } else { "busybox-static" };
+    Exit::error(
+        Exit::MISSING,
+        format!(
+            "no Linux {program} found for {arch} ({why}). Debian/Ubuntu: apt install {package}. \
+             Fedora: dnf install \
+             {program}. Mac: pass a Linux binary with `image build --{program} PATH`, or \
+             build from compose/Dockerfile."
+        ),
+    )
+}
+
+/// The folder for downloaded programs.
+pub(crate) fn fetched() -> PathBuf {
+    paths::target().join("tools/node")
+}
+
+/// Looks for etcd, etcdctl and busybox: first in `given`, then in `PATH`, then among earlier
+/// downloads. Skips programs in `PATH` that nodes cannot run.
+///
+/// # Errors
+/// Fails if `given` names a program that nodes cannot run.
+pub(crate) fn find(given: &Given, arch: &str) -> anyhow::Result<Found> {
+    let look = |named: &Option<PathBuf>, program: &str| -> anyhow::Result<Option<PathBuf>> {
+        if let Some(path) = named {
+            let usable = usable(path, program, arch);
+            return usable.map(|()| Some(path.clone())).map_err(|e| Exit::error(Exit::MISSING, e));
+        }
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let folders = std::env::split_paths(&path)
+            .chain([fetched().join("usr/bin"), fetched().join("bin")])
+            .map(|folder| folder.join(program));
+        Ok(folders.into_iter().find(|p| p.is_file() && usable(p, program, arch).is_ok()))
+    };
+    Ok(Found {
+        etcd: look(&given.etcd, "etcd")?,
+        etcdctl: look(&given.etcdctl, "etcdctl")?,
+        busybox: look(&given.busybox, "busybox")?,
+    })
+}
+
+/// Checks whether nodes can run this file as `program`. For etcd and etcdctl, reads only the first
+/// bytes, because these files are large and every `cluster up` checks them.
+fn usable(path: &Path, program: &str, arch: &str) -> Result<(), String> {
+    use std::io::Read;
+    let cannot = |e: std::io::Error| format!("{}: {e}", path.display());
+    let mut file = std::fs::File::open(path).map_err(cannot)?;
+    let mut bytes = Vec::new();
+    if program != "busybox" {
+        // Use a `Vec`, because the ELF parser needs an aligned buffer. The allocator aligns a
+        // `Vec`, but a byte array on the stack could start at any address.
+        let mut head = vec![0; 64];
+        let length = file.read(&mut head).map_err(cannot)?;
+        return elf::machine(path, &head[..length], arch);
+    }
+    let seen = stamp::look(path).map(|seen| vec![seen]);
+    if seen.is_some() && stamp::read::<Vec<stamp::Seen>>(BUSYBOX) == seen {
+        return Ok(());
+    }
+    file.read_to_end(&mut bytes).map_err(cannot)?;
+    let needs = elf::needs(path, &bytes, arch)?;
+    let applets = files::applets(&bytes);
+    let able = ["sh", "timeout", "mkdir", "mv", "sleep"];
+    if needs.loader.is_some() || !able.iter().all(|name| applets.iter().any(|a| a == name)) {
+        return Err(format!(
+            "{} is not a static busybox with {}; install Debian's busybox-static.",
+            path.display(),
+            able.join(", ")
+        ));
+    }
+    if let Some(seen) = seen {
+        stamp::write(BUSYBOX, &seen);
+    }
+    Ok(())
+}

@@ -1,0 +1,531 @@
+//! A lab is a temporary cluster for a test, an example or a chapter of the book. Dropping the
+//! [`Lab`] removes the cluster.
+//!
+//! This module's functions are synchronous, because their callers run one step after another.
+//! Several threads can call these functions at the same time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{LazyLock, Mutex, Once, OnceLock, PoisonError};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use tokio::runtime::Runtime;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+pub use crate::cluster::inside::command::Output;
+use crate::cluster::inside::{command, copy, logs};
+use crate::cluster::nodes::up::UpOptions;
+use crate::cluster::nodes::{down, up};
+use crate::cluster::plan::addresses::Site;
+pub use crate::cluster::plan::labels::Lease;
+pub use crate::cluster::plan::objects::Agent;
+use crate::cluster::plan::objects::Wanted;
+use crate::cluster::plan::{Conflict, limits, names};
+use crate::cluster::status::Goal;
+use crate::cluster::{find, lock, plan};
+use crate::engine::{Container, Engine, ExecRequest};
+use crate::image::{self, Given};
+pub use crate::image::{Debian, package_name};
+use crate::interrupt::{Hangup, Stop};
+use crate::paths::Exit;
+use crate::ui::Ui;
+
+/// How long to wait for the agents of a new cluster to reach a quorum.
+const READY: Duration = Duration::from_secs(120);
+
+/// A file to put into a node before its agent starts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeFile {
+    /// Host name of the node, like `h1`.
+    pub node: String,
+    /// Absolute path in the node. Missing parent folders are created with mode 0755.
+    pub path: String,
+    /// The content of the file.
+    pub bytes: Vec<u8>,
+}
+
+/// The settings for the cluster of a [`Lab`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LabSpec {
+    /// Name of the cluster: `[a-z][a-z0-9-]{0,19}`.
+    pub name: String,
+    /// Number of nodes, from 1 to 30. They are called `h1`, `h2` and so on.
+    pub nodes: u8,
+    /// Number of voters (`--ideal-cluster-size`).
+    pub voters: u8,
+    /// Whether the cluster belongs to a user or is temporary.
+    pub lease: Lease,
+    /// Whether each node runs an agent, and in which mode.
+    pub agent: Agent,
+    /// The settings of Debian, if the nodes run it.
+    pub debian: Option<Debian>,
+    /// Files to copy into the nodes before any node starts.
+    pub files: Vec<NodeFile>,
+    /// The folder in which the nodes' logs are saved if the cluster does not become ready.
+    pub logs: Option<PathBuf>,
+}
+
+/// A running cluster. Dropping this value removes the cluster, even after a panic. SIGINT, SIGTERM
+/// and SIGHUP also remove it before the process ends.
+#[derive(Debug)]
+pub struct Lab {
+    spec: LabSpec,
+    engine: Engine,
+    gone: bool,
+}
+
+impl Lab {
+    /// Builds the image if needed, creates the cluster and waits up to 30 s for a quorum. With
+    /// [`Agent::Manual`], no agents run yet, so the function waits only for the containers. If an
+    /// abandoned cluster has the same name, that cluster is removed first.
+    ///
+    /// # Errors
+    /// The same errors as `cluster up`. After an error, everything that this call created is
+    /// removed. If a cluster of this name is still in use, the function fails with a conflict.
+    pub fn up(spec: LabSpec) -> anyhow::Result<Lab> {
+        watch_signals();
+        names::parse(&spec.name).map_err(|e| Exit::error(2, e))?;
+        remember(&spec.name);
+        let runtime = runtime()?;
+        MAKING.fetch_add(1, Ordering::SeqCst);
+        let made = runtime.block_on(make(&spec));
+        MAKING.fetch_sub(1, Ordering::SeqCst);
+        match made {
+            Ok(engine) => Ok(Lab { spec, engine, gone: false }),
+            Err(failure) => {
+                wait_if_ending();
+                forget(&spec.name);
+                Err(failure)
+            }
+        }
+    }
+
+    /// Builds the image and returns a [`Lab`], but does not create its cluster. The caller creates
+    /// a cluster called `name` later. Dropping the `Lab` still removes that cluster.
+    ///
+    /// # Errors
+    /// Fails if no container engine responds, or if the image cannot be built.
+    pub fn promised(name: &str, nodes: u8, debian: Option<&Debian>) -> anyhow::Result<Lab> {
+        watch_signals();
+        remember(name);
+        let spec = LabSpec {
+            name: name.to_owned(),
+            nodes,
+            voters: nodes,
+            lease: Lease::Book,
+            agent: Agent::Running,
+            debian: debian.cloned(),
+            files: Vec::new(),
+            logs: None,
+        };
+        let prepare = async {
+            let engine = Engine::connect().await?;
+            let given = Given::from_environment();
+            let ui = Ui::new(true, true);
+            let mut image = image::prepare(&engine, &given, debian, &ui).await?;
+            image::ensure(&engine, &mut image, &ui).await?;
+            anyhow::Ok(engine)
+        };
+        match runtime()?.block_on(prepare) {
+            Ok(engine) => Ok(Lab { spec, engine, gone: false }),
+            Err(failure) => {
+                wait_if_ending();
+                forget(name);
+                Err(failure)
+            }
+        }
+    }
+
+    /// The cluster's name. To run a `cargo xtask` command on this cluster, pass the name in
+    /// `QUORATE_CLUSTER`.
+    pub fn name(&self) -> &str {
+        &self.spec.name
+    }
+
+    /// The host names of the nodes, sorted by number.
+    pub fn nodes(&self) -> Vec<String> {
+        (1..=self.spec.nodes).map(names::node).collect()
+    }
+
+    /// Runs a shell command in a node with `COLUMNS=80`, and merges stdout and stderr. When
+    /// `timeout` expires, this function kills the command and all processes that the command
+    /// started.
+    pub fn exec(&self, node: &str, command: &str, timeout: Duration) -> anyhow::Result<Output> {
+        runtime()?.block_on(async {
+            // Use the container's name instead of asking the engine for its id. This saves one
+            // request for each of the many commands in an example.
+            let id = self.container(node)?;
+            Ok(command::shell(&self.engine, &id, command, timeout).await?)
+        })
+    }
+
+    /// Runs a shell command in a node, on a terminal of this width and height. Returns the exit
+    /// code and the output of the terminal. If the command times out, the exit code is 137.
+    pub fn exec_on_terminal(
+        &self,
+        node: &str,
+        command: &str,
+        (width, height): (u16, u16),
+        timeout: Duration,
+    ) -> anyhow::Result<(i64, String)> {
+        runtime()?.block_on(async {
+            let id = self.container(node)?;
+            let seconds = timeout.as_secs().max(1).to_string();
+            // Set the terminal size before the command starts, because the command might read the
+            // size only once.
+            let script = format!("stty cols {width} rows {height}; {command}");
+            let words = ["timeout", "-s", "KILL", &seconds, "sh", "-c", &script];
+            let request = ExecRequest {
+                argv: words.map(str::to_owned).to_vec(),
+                env: vec!["TERM=xterm-256color".to_owned()],
+            };
+            let mut terminal = self.engine.terminal(&id, request).await?;
+            let mut bytes = Vec::new();
+            while let Some(piece) = terminal.shown.next().await {
+                bytes.extend(piece?);
+            }
+            let code = self.engine.ended_terminal(&terminal.exec).await?;
+            Ok((code, String::from_utf8_lossy(&bytes).into_owned()))
+        })
+    }
+
+    /// Writes a file in a node and creates missing parent folders. A program that watches the file
+    /// never sees it half-written.
+    pub fn upload(&self, node: &str, path: &str, bytes: &[u8], mode: u32) -> anyhow::Result<()> {
+        runtime()?.block_on(async {
+            let container = self.listed(node).await?;
+            copy::put(&self.engine, &container, path, bytes, mode).await
+        })
+    }
+
+    /// Returns the lines that the node's main process has printed. Standard output and standard
+    /// error are mixed in the order in which the container engine received them.
+    pub fn logs(&self, node: &str) -> anyhow::Result<Vec<String>> {
+        runtime()?.block_on(async {
+            let lines = logs::all(&self.engine, &self.container(node)?).await?;
+            Ok(lines.into_iter().map(|line| line.text).collect())
+        })
+    }
+
+    /// The pid of a node's main process, as seen on the machine that runs the container engine.
+    pub fn process(&self, node: &str) -> anyhow::Result<u32> {
+        let container = self.container(node)?;
+        Ok(runtime()?.block_on(self.engine.process(&container))?)
+    }
+
+    /// Removes the cluster, and reports objects that could not be removed.
+    pub fn down(mut self) -> anyhow::Result<()> {
+        self.gone = true;
+        self.remove()
+    }
+
+    fn remove(&self) -> anyhow::Result<()> {
+        runtime()?.block_on(remove(&self.engine, &self.spec.name))?;
+        forget(&self.spec.name);
+        Ok(())
+    }
+
+    fn container(&self, node: &str) -> anyhow::Result<String> {
+        match self.nodes().iter().any(|there| there == node) {
+            true => Ok(names::container(&self.spec.name, node)),
+            false => Err(names::no_node(&self.spec.name, node, &self.nodes())),
+        }
+    }
+
+    async fn listed(&self, node: &str) -> anyhow::Result<Container> {
+        let nodes = find::nodes(&self.engine, &self.spec.name, &[node.to_owned()]).await?;
+        let found = nodes.into_iter().next().map(|(_, container)| container);
+        found.ok_or_else(|| names::no_node(&self.spec.name, node, &self.nodes()))
+    }
+}
+
+impl Drop for Lab {
+    fn drop(&mut self) {
+        if !self.gone
+            && let Err(failure) = self.remove()
+        {
+            eprintln!("cluster {} was not removed: {failure:#}", self.spec.name);
+        }
+    }
+}
+
+async fn make(spec: &LabSpec) -> anyhow::Result<Engine> {
+    let engine = Engine::connect().await?;
+    let ui = Ui::new(true, true);
+    let given = Given::from_environment();
+    let _lock = lock::lock(&spec.name)?;
+    let stop = &ENDING.1;
+    let debian = spec.debian.as_ref();
+    let mut image = stop.race(image::prepare(&engine, &given, debian, &ui)).await?;
+    let wanted = Wanted {
+        cluster: spec.name.clone(),
+        nodes: spec.nodes,
+        voters: spec.voters,
+        lease: spec.lease,
+        agent: spec.agent,
+        debian: debian.is_some(),
+        internal: false,
+        persist: false,
+        memory: debian.map_or(limits::MEMORY, |_| limits::DEBIAN_MEMORY),
+        nano_cpus: limits::NANO_CPUS,
+        site: Site::default(),
+        image: image.tag.clone(),
+        image_key: image.key.clone(),
+    };
+    stop.race(image::ensure(&engine, &mut image, &ui)).await?;
+    let mut files: BTreeMap<String, Vec<crate::engine::FileEntry>> = BTreeMap::new();
+    for file in &spec.files {
+        let entries = copy::entries(&file.path, &file.bytes, 0o644);
+        files.entry(file.node.clone()).or_default().extend(entries);
+    }
+    let manner = UpOptions {
+        wait: Some(READY),
+        keep_on_failure: false,
+        goal: Goal::All,
+        parallel: limits::PARALLEL,
+        files,
+        logs: spec.logs.clone(),
+    };
+    let made = up::up(&engine, &wanted, &manner, stop, &ui).await?;
+    if made.nodes == 0 {
+        let text = format!("cluster {} already exists and is in use", spec.name);
+        return Err(Conflict::Foreign(text).into_error(&spec.name));
+    }
+    Ok(engine)
+}
+
+async fn remove(engine: &Engine, cluster: &str) -> anyhow::Result<()> {
+    let ours: plan::Listed = find::all(engine).await?.of(cluster);
+    down::remove(engine, &ours).await.map(|_| ())
+}
+
+/// The digest of the current node image.
+///
+/// # Errors
+/// Fails if no container engine responds, or if the image cannot be built.
+pub fn image_key() -> anyhow::Result<String> {
+    runtime()?.block_on(async {
+        let engine = Engine::connect().await?;
+        let given = Given::from_environment();
+        Ok(image::prepare(&engine, &given, None, &Ui::new(true, true)).await?.key)
+    })
+}
+
+/// The path of the agent that the nodes run. Builds the agent first if needed.
+///
+/// # Errors
+/// Fails if the agent cannot be built.
+pub fn agent_program() -> anyhow::Result<PathBuf> {
+    runtime()?.block_on(image::agent_program(&Given::from_environment()))
+}
+
+/// Runs the agent directly on this machine and returns its output. Uses the same binary as the
+/// nodes, and builds that binary first if needed.
+///
+/// # Errors
+/// Fails if the agent cannot be built, or if it ends with an error.
+pub fn agent(words: &[&str]) -> anyhow::Result<String> {
+    let output = std::process::Command::new(agent_program()?).args(words).output()?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    anyhow::ensure!(output.status.success(), "quorate {}: {}", words.join(" "), said.trim());
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// The Tokio runtime that all labs in this process share.
+fn runtime() -> anyhow::Result<&'static Runtime> {
+    static RUNTIME: OnceLock<std::io::Result<Runtime>> = OnceLock::new();
+    let made = RUNTIME.get_or_init(|| {
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()
+    });
+    made.as_ref().map_err(|e| anyhow::anyhow!("cannot start the async runtime: {e}"))
+}
+
+/// The names of this process's temporary clusters, including those that are being created.
+static LIVE: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// Registers a cluster, so that the signal handler removes it before the process ends.
+///
+/// If a stop signal has already arrived, this function never returns. This keeps the caller from
+/// creating a cluster that the handler does not know about.
+fn remember(name: &str) {
+    let mut live = LIVE.lock().unwrap_or_else(PoisonError::into_inner);
+    // Check `ENDING` while holding the lock. The signal handler first sets `ENDING` and then reads
+    // `LIVE`. So the handler sees every name that is inserted here.
+    if !ENDING.1.requested() {
+        live.insert(name.to_owned());
+    }
+    drop(live);
+    wait_if_ending();
+}
+
+fn forget(name: &str) {
+    LIVE.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+}
+
+/// The pids of the child commands that are currently working on the cluster of a [`Lab`].
+static ACTING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
+/// Time limit for an interrupted command to undo its changes.
+const UNDO: Duration = Duration::from_secs(15);
+/// How often to check whether an interrupted command has ended. Only the thread that started the
+/// command can call `wait` on the process, so the signal handler must poll.
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+
+/// Registers a child process that works on a cluster. Its pid stays in [`ACTING`] until this guard
+/// is dropped. On a stop signal such as Ctrl-C, the signal handler first interrupts the child and
+/// lets it undo its changes. Then the handler removes the cluster.
+pub struct Acting(u32);
+
+impl Acting {
+    /// Adds the pid of a child process to [`ACTING`]. The child must have its own process group.
+    pub fn new(pid: u32) -> Acting {
+        ACTING.lock().unwrap_or_else(PoisonError::into_inner).insert(pid);
+        Acting(pid)
+    }
+}
+
+impl Drop for Acting {
+    fn drop(&mut self) {
+        ACTING.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.0);
+    }
+}
+
+/// Number of [`Lab::up`] calls that are creating a cluster. After a signal, each call removes its
+/// own unfinished cluster. The signal handler waits until this number is 0.
+static MAKING: AtomicUsize = AtomicUsize::new(0);
+
+/// Set when a stop signal arrives. The signal handler then removes the clusters, and no other
+/// thread may exit the process in the meantime.
+static ENDING: LazyLock<(watch::Sender<u8>, Stop)> = LazyLock::new(Stop::new);
+
+/// Blocks for ever if a signal has arrived. The signal handler ends the process after it has
+/// removed the clusters.
+pub fn wait_if_ending() {
+    while ENDING.1.requested() {
+        std::thread::park();
+    }
+}
+
+/// Sends SIGINT to the child commands in [`ACTING`]. Then waits for these commands and for all
+/// running [`Lab::up`] calls to end. Gives up after [`UNDO`].
+async fn interrupt_acting() {
+    let acting = || ACTING.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    for pid in acting().iter().filter_map(|pid| i32::try_from(*pid).ok()) {
+        // Ignore errors: a command that has already ended needs no signal.
+        let _ended = nix::sys::signal::kill(Pid::from_raw(pid), Signal::SIGINT);
+    }
+    let ended = async {
+        while !acting().is_empty() || MAKING.load(Ordering::SeqCst) > 0 {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    };
+    // A timeout is not an error here. A command might not have finished its clean-up, but the
+    // caller is about to remove the clusters anyway.
+    drop(tokio::time::timeout(UNDO, ended).await);
+}
+
+/// Removes all labs on SIGINT, SIGTERM and SIGHUP before the process ends. The handler is installed
+/// when the first lab is created.
+fn watch_signals() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        if let Ok(runtime) = runtime() {
+            runtime.spawn(on_signal());
+        }
+    });
+}
+
+async fn on_signal() {
+    let (Ok(mut interrupt), Ok(mut terminate), Ok(mut hangup)) =
+        (signal(SignalKind::interrupt()), signal(SignalKind::terminate()), Hangup::new())
+    else {
+        return;
+    };
+    let code = tokio::select! {
+        _ = interrupt.recv() => 130,
+        _ = terminate.recv() => 143,
+        () = hangup.recv() => 129,
+    };
+    ENDING.0.send_replace(code);
+    let names: Vec<String> =
+        LIVE.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect();
+    eprintln!("interrupted; removing {}", names.join(", "));
+    let clean = async {
+        interrupt_acting().await;
+        let engine = Engine::connect().await?;
+        // If one lab cannot be removed, still remove the others.
+        let mut left = Ok(());
+        for name in &names {
+            left = left.and(remove(&engine, name).await);
+        }
+        left
+    };
+    tokio::select! {
+        _ = interrupt.recv() => eprintln!("stopped without cleaning up. To clean up: cargo xtask \
+                                           cluster gc"),
+        done = clean => if let Err(failure) = done {
+            eprintln!("not everything was removed: {failure:#}. Try: cargo xtask cluster gc");
+        },
+    }
+    std::process::exit(code.into());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn left(name: &str) -> bool {
+        let listed = runtime().unwrap().block_on(async {
+            let engine = Engine::connect().await.unwrap();
+            find::all(&engine).await.unwrap()
+        });
+        !listed.of(name).is_empty()
+    }
+
+    #[test]
+    fn engine_lab_has_files_runs_commands_and_is_removed() {
+        runtime().unwrap().block_on(Engine::connect()).expect("a container engine");
+        let name = format!("t-lab-{:04x}", std::process::id() & 0xffff);
+        let file = |node: &str, path: &str, text: &str| NodeFile {
+            node: node.to_owned(),
+            path: path.to_owned(),
+            bytes: text.as_bytes().to_vec(),
+        };
+        let lab = Lab::up(LabSpec {
+            name: name.clone(),
+            nodes: 2,
+            voters: 1,
+            lease: Lease::Book,
+            agent: Agent::Manual,
+            debian: None,
+            files: vec![file("h2", "/srv/deep/x", "two\n")],
+            logs: None,
+        })
+        .unwrap();
+        assert_eq!(lab.nodes(), ["h1", "h2"]);
+        let second = Duration::from_secs(1);
+        let seen = lab.exec("h2", "cat /srv/deep/x; echo $COLUMNS >&2; exit 3", 9 * second);
+        let seen = seen.unwrap();
+        assert_eq!((seen.exit, seen.timed_out), (3, false));
+        assert_eq!(seen.lines, ["two", "80"]);
+
+        lab.upload("h1", "/new/y", b"y", 0o600).unwrap();
+        let mode = lab.exec("h1", "stat -c %a /new/y; ls -A /new", 9 * second).unwrap();
+        assert_eq!(mode.lines, ["600", "y"]);
+        assert!(lab.exec("h1", "sleep 60", second).unwrap().timed_out);
+
+        lab.upload("h1", "/new/y", b"z\n", 0o644).unwrap();
+        let again = lab.exec("h1", "cat /new/y; stat -c %a /new/y", 9 * second).unwrap();
+        assert_eq!(again.lines, ["z", "644"]);
+        assert_eq!(lab.logs("h1").unwrap(), Vec::<String>::new());
+        let unknown = lab.exec("h3", "true", second).unwrap_err().to_string();
+        assert_eq!(unknown, format!("cluster {name} has no node h3. It has h1, h2"));
+        assert!(left(&name));
+        drop(lab);
+        assert!(!left(&name));
+    }
+}

@@ -1,9 +1,0 @@
-//! Checks of a book's text and of its built pages.
-
-pub(crate) mod browser;
-mod devtools;
-pub(crate) mod links;
-pub(crate) mod prose;
-pub(crate) mod shown;
-pub(crate) mod size;
-pub(crate) mod verbs;
