@@ -1,0 +1,20 @@
+graph: rewrite
+resources:
+  file:
+  - name: /tmp/web/
+    state: exists
+  - name: /tmp/rest/
+    state: exists
+collect:
+- rule: web
+  kind: file
+  where: {label: {of: db}}
+  take: [content]
+  as: {name: "{{ host }}-{{ name }}"}
+  set:
+    path: "/tmp/web/{{ host }}-{{ name }}"
+    mode: "0640"
+- rule: rest
+  kind: file
+  where: {if: "kind == 'file' and 'content' in feilds"}
+  into: srv
