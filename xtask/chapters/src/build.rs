@@ -11,15 +11,15 @@ use super::progress::Progress;
 use super::provenance;
 use lab::paths::Exit;
 
-/// The options of `cargo xtask book build`.
+/// The options of `build`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Build {
-    /// Fail if there are uncommitted changes, or if the book has not passed `book verify` on this
+    /// Fail if there are uncommitted changes, or if the whole book has not passed a check on this
     /// commit
     #[arg(long)]
     require_provenance: bool,
-    /// Write the pages to this directory [default: target/book/html]. With --book, the default is a
-    /// directory under target/books
+    /// Write the pages to this directory [default: a directory in the cache; for quorate's own
+    /// book, target/book/html]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Check the layout and content of every page in Chromium
@@ -55,26 +55,12 @@ pub type Texts = BTreeMap<String, String>;
 /// Builds the pages and checks them.
 pub fn run(library: &Library, args: &Build, mdbook: MdBook) -> anyhow::Result<ExitCode> {
     let stamp = provenance::current(library);
-    if args.require_provenance {
-        let changed = provenance::dirty(library);
-        if let Some(why) = provenance::lacking(stamp.as_ref(), changed) {
-            return Err(Exit::error(Exit::FAILED, library.hint(&why)));
-        }
+    if let Some(why) = args.require_provenance.then(|| unchecked(library)).transpose()?.flatten() {
+        return Err(Exit::error(Exit::FAILED, library.hint(&why)));
     }
-    let out = args.folder(library)?;
-    // The build deletes the contents of `out`, so reject a folder that may hold the user's files.
-    // Skip this check for the default folder, because only xtask writes there. The check could
-    // wrongly reject the default folder if an interrupted build has left files in it.
-    if out != library.work().join("html") && !replaceable(&out) {
-        let text = format!(
-            "{} contains files other than built pages, and the build would delete them. Choose a \
-             new directory with --out",
-            out.display()
-        );
-        return Err(Exit::error(Exit::CONFLICT, text));
-    }
+    let out = output(library, args)?;
     let progress = Progress::begin("building the pages from the records", 0);
-    mdbook(library, Some(super::pages::render_all(library)?), &out)?;
+    mdbook(library, Some(super::pages::render_all(library, false)?), &out)?;
     drop(progress);
     let mut wrong = if args.plain { plain(library, &out, mdbook)? } else { Vec::new() };
     if stamp.is_some() {
@@ -90,6 +76,40 @@ pub fn run(library: &Library, args: &Build, mdbook: MdBook) -> anyhow::Result<Ex
     }
     println!("built   {}", out.join("index.html").display());
     Ok(ExitCode::SUCCESS)
+}
+
+/// Builds the pages for an author who is still writing. Blocks without a record say so.
+pub fn draft(library: &Library, args: &Build, mdbook: MdBook) -> anyhow::Result<()> {
+    mdbook(library, Some(super::pages::render_all(library, true)?), &output(library, args)?)
+}
+
+/// Says why the book must be checked before it is published. `None` if it was checked.
+fn unchecked(library: &Library) -> anyhow::Result<Option<String>> {
+    if library.commit().is_some() {
+        let stamp = provenance::current(library);
+        return Ok(provenance::lacking(stamp.as_ref(), provenance::dirty(library)));
+    }
+    // Without a commit, each chapter speaks for itself.
+    let pages = library.pages()?;
+    let page = pages.iter().find(|page| !crate::checked::has_passed(library, &page.chapter));
+    let check = lab::surroundings::Hint::Check;
+    Ok(page.map(|page| format!("{} has not passed as it is; run {check} --no-cache", page.path)))
+}
+
+/// The directory for the pages. The build deletes its contents, so this function rejects one that
+/// may hold the user's files.
+fn output(library: &Library, args: &Build) -> anyhow::Result<PathBuf> {
+    let out = args.folder(library)?;
+    // Only this tool writes to the default folder, and an interrupted build may have left files.
+    if out != library.work().join("html") && !replaceable(&out) {
+        let text = format!(
+            "{} contains files other than built pages, and the build would delete them. Choose a \
+             new directory with --out",
+            out.display()
+        );
+        return Err(Exit::error(Exit::CONFLICT, text));
+    }
+    Ok(out)
 }
 
 /// Whether mdBook may safely empty this folder before it builds. That is safe if the folder is

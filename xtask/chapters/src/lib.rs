@@ -10,6 +10,7 @@ extern crate lab;
 
 pub mod build;
 pub mod chapter;
+mod checked;
 mod checks;
 pub mod library;
 pub mod list;
@@ -21,4 +22,6 @@ pub mod progress;
 mod provenance;
 mod records;
 mod runner;
+mod settings;
+pub mod shell;
 pub mod verify;

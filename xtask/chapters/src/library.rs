@@ -7,25 +7,38 @@ use std::{fs, io};
 use anyhow::Context as _;
 use pulldown_cmark::{Event, Parser, Tag};
 
-use super::chapter::block::{Action, Chapter};
-use super::chapter::source;
+use super::chapter::block::{Action, Block, Chapter};
+use super::chapter::header::Language;
+use super::chapter::source::{self, Source};
 use super::problem::{self, Problem};
 use super::records::compare::Drift;
 use super::records::{ChapterRecord, FileRecord};
 use super::runner::redact::Rules;
+use super::settings::{self, Settings};
 use super::{chapter, records};
 use lab::paths::{self, Exit};
-use lab::project::REDACTIONS;
+use lab::project::CHAPTER_HEADER;
+use lab::surroundings::{self, Hint};
 
 /// The locations of a book's sources and generated files.
 #[derive(Debug)]
 pub struct Library {
-    /// The parent of the book's folder. Paths in chapters are relative to this parent.
+    /// The paths in messages are relative to this directory. So are those in chapters, except in a
+    /// chapter of version 2 in a book of version 1.
     root: PathBuf,
-    /// The name of the book's folder.
+    /// The book's directory, relative to `root`. It is empty or ends with a slash.
     folder: String,
     /// The folder for generated files: built pages, `provenance.json`, cache and logs.
     work: PathBuf,
+    /// No file of a chapter of version 2 may lie outside this directory.
+    limit: PathBuf,
+    settings: Settings,
+    /// Whether this is quorate's own book.
+    is_own: bool,
+    /// Whether commands find this book only with `--book`.
+    needs_flag: bool,
+    /// Whether the user trusts the book with nodes that run systemd.
+    pub allows_systemd: bool,
 }
 
 /// The files shown in chapters, keyed by their path relative to [`Library::root`].
@@ -56,8 +69,19 @@ impl Page {
 impl Library {
     /// The book of this repository.
     pub fn own() -> anyhow::Result<Library> {
-        let (root, work) = (paths::root().to_owned(), paths::target().join("book"));
-        Ok(Library { root, folder: "book".to_owned(), work })
+        Library::at(&paths::root().join("book"))
+    }
+
+    /// Opens the book whose `book.toml` is in the current directory or above it.
+    pub fn find() -> anyhow::Result<Library> {
+        let here = std::env::current_dir().context("cannot read the current directory")?;
+        let Some(folder) = here.ancestors().find(|folder| folder.join("book.toml").is_file())
+        else {
+            let text = "there is no book.toml in this directory or above it; name the book with \
+                        --book DIR, or create one with `quorate-book new DIR`";
+            return Err(Exit::error(Exit::ABSENT, text));
+        };
+        Ok(Library { needs_flag: false, ..Library::at(folder)? })
     }
 
     /// Opens the book in `folder`, which must contain `src/SUMMARY.md`.
@@ -70,39 +94,61 @@ impl Library {
             Exit::error(Exit::ABSENT, text)
         };
         let full = fs::canonicalize(folder).map_err(|_| absent("does not exist"))?;
-        if fs::canonicalize(paths::root().join("book")).is_ok_and(|own| own == full) {
-            return Library::own();
-        }
         let parts = full.parent().zip(full.file_name().and_then(|name| name.to_str()));
-        let (root, name) = parts.ok_or_else(|| absent("has no parent folder or no valid name"))?;
-        if !full.join("src/SUMMARY.md").is_file() {
-            return Err(absent("has no src/SUMMARY.md"));
+        let (parent, name) =
+            parts.ok_or_else(|| absent("has no parent folder or no valid name"))?;
+        let file = folder.join("book.toml");
+        let text = match fs::read_to_string(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            read => read.with_context(|| format!("cannot read {}", file.display()))?,
+        };
+        let settings = settings::parse(&text, &file.to_string_lossy()).map_err(problem::error)?;
+        if !full.join(&settings.src).join("SUMMARY.md").is_file() {
+            return Err(absent(&format!("has no {}/SUMMARY.md", settings.src)));
         }
-        // Each book needs its own folder for generated files. Two books can be in folders of the
-        // same name, so append a digest of the book's full path to the name.
+        let root = match (&settings.root, settings.language) {
+            (Some(root), _) => fs::canonicalize(full.join(root)).unwrap_or_default(),
+            (None, Language::Two) => full.clone(),
+            (None, Language::One) => parent.to_owned(),
+        };
+        let inner = full.strip_prefix(&root).ok().filter(|_| root.is_absolute());
+        let inner = inner.ok_or_else(|| absent("is not below the `root` of its book.toml"))?;
+        let repository = full.ancestors().find(|folder| folder.join(".git").exists());
+        let surroundings = surroundings::get();
+        let own =
+            surroundings.toolkit.as_ref().and(fs::canonicalize(paths::root().join("book")).ok());
+        let is_own = own.as_ref() == Some(&full);
+        // Two books can be in folders of the same name, so the name gets a digest of the path.
         let digest = chapter::digest(&[full.display().to_string()]);
-        let work = paths::target().join("books").join(format!("{name}-{}", &digest[..8]));
-        Ok(Library { root: root.to_owned(), folder: name.to_owned(), work })
+        let work =
+            if is_own { "book".to_owned() } else { format!("books/{name}-{}", &digest[..8]) };
+        Ok(Library {
+            folder: inner.iter().map(|part| format!("{}/", part.to_string_lossy())).collect(),
+            work: std::path::absolute(surroundings.cache.join(work))?,
+            limit: repository.unwrap_or(parent).to_owned(),
+            allows_systemd: own.is_some_and(|own| full.starts_with(own)),
+            needs_flag: !is_own,
+            root,
+            settings,
+            is_own,
+        })
     }
 
     /// Whether this is the book of this repository.
     pub fn is_own(&self) -> bool {
-        self.root == paths::root() && self.folder == "book"
+        self.is_own
     }
 
-    /// Inserts `--book FOLDER` into each `cargo xtask book` command in a message, so that the user
-    /// can copy the command. The book of this repository is the default, and needs no such flag.
+    /// Inserts `--book FOLDER` into each command that a message suggests, if the command would not
+    /// find this book otherwise.
     pub(crate) fn hint(&self, text: &str) -> String {
-        if self.is_own() {
+        if !self.needs_flag {
             return text.to_owned();
         }
         let folder = self.folder().display().to_string();
         let plain = |c: char| c.is_alphanumeric() || "/._-+@".contains(c);
-        let folder = match folder.chars().all(plain) {
-            true => folder,
-            false => format!("'{}'", folder.replace('\'', r"'\''")),
-        };
-        text.replace("cargo xtask book", &format!("cargo xtask book --book {folder}"))
+        let folder = if folder.chars().all(plain) { folder } else { lab::quoted(&folder) };
+        text.replace(&format!("{} ", Hint::Book), &format!("{} --book {folder} ", Hint::Book))
     }
 
     /// Formats a [`Drift`] for the terminal. Adds `--book` to the suggested command if needed.
@@ -117,7 +163,12 @@ impl Library {
 
     /// The book's own folder.
     pub fn folder(&self) -> PathBuf {
-        self.root.join(&self.folder)
+        self.root.join(&self.folder).components().collect()
+    }
+
+    /// The directory of the chapters.
+    pub(crate) fn sources(&self) -> PathBuf {
+        self.folder().join(&self.settings.src)
     }
 
     /// The folder for generated files: built pages, `provenance.json`, cache and logs.
@@ -127,7 +178,7 @@ impl Library {
 
     /// Converts a path in the book's folder to a path relative to [`Self::root`].
     pub(crate) fn inside(&self, path: &str) -> String {
-        format!("{}/{path}", self.folder)
+        format!("{}{path}", self.folder)
     }
 
     /// The path of a chapter's record, the file that holds its recorded output.
@@ -161,12 +212,12 @@ impl Library {
     /// All pages of the book in the order of `SUMMARY.md`. If pages are invalid, the error lists
     /// all their mistakes.
     pub fn pages(&self) -> anyhow::Result<Vec<Page>> {
-        let path = self.inside("src/SUMMARY.md");
-        let summary = self.read(&path).with_context(|| format!("cannot read {path}"))?;
+        let listing = self.inside(&format!("{}/SUMMARY.md", self.settings.src));
+        let summary = self.read(&listing).with_context(|| format!("cannot read {listing}"))?;
         let mut pages = Vec::new();
         let mut problems = Vec::new();
-        for path in linked(&summary) {
-            match self.load(&self.inside(&format!("src/{path}"))) {
+        for path in linked(summary.trim_start_matches('\u{feff}')) {
+            match self.load(&source::beside(&listing, &path), &path) {
                 Ok(chapter) => pages.push(Page { path, chapter }),
                 Err(more) => problems.extend(more),
             }
@@ -193,43 +244,99 @@ impl Library {
     /// Loads `examples/NAME/README.md` as a page of the book.
     pub fn example(&self, name: &str) -> anyhow::Result<Page> {
         let path = format!("examples/{name}/README.md");
-        match self.load(&path) {
-            Ok(chapter) => Ok(Page { path, chapter }),
-            Err(problems) => {
-                problem::refuse(&problems)?;
-                Err(Exit::error(Exit::FAILED, format!("cannot read {path}")))
+        let chapter = self.load(&path, &path).map_err(problem::error)?;
+        Ok(Page { path, chapter })
+    }
+
+    /// Reads the chapter in the file `path`, which `SUMMARY.md` calls `page`.
+    fn load(&self, path: &str, page: &str) -> Result<Chapter, Vec<Problem>> {
+        let source = match source::load(path, &|path| self.read(path)) {
+            Ok(source) => source,
+            Err(problem) => self.ordinary_page(path).ok_or_else(|| vec![problem])?,
+        };
+        let name = name_of(page, &source.at(0).file);
+        let chapter = chapter::chapter(&name, source, &self.settings.defaults)?;
+        let problems = self.check_files(&chapter);
+        if problems.is_empty() { Ok(chapter) } else { Err(problems) }
+    }
+
+    /// Stands for a page of a book of version 2 that has no header, and that only mdBook can read.
+    /// It may be empty, or include a part of a file.
+    fn ordinary_page(&self, path: &str) -> Option<Source> {
+        let text = self.read(path).ok().filter(|_| self.settings.language == Language::Two)?;
+        let first = text.lines().next().unwrap_or_default();
+        let may_have_header = text.contains(CHAPTER_HEADER) || first.contains(".md}}");
+        source::load(path, &|_| Ok("\n".to_owned())).ok().filter(|_| !may_have_header)
+    }
+
+    /// Reports the files of a chapter that lie outside the repository, or that a page cannot show.
+    fn check_files(&self, chapter: &Chapter) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut check = |at: &problem::At, name: &str, file: PathBuf| {
+            let is_outside =
+                fs::canonicalize(file).is_ok_and(|full| !full.starts_with(&self.limit));
+            if is_outside && chapter.header.language == Language::Two {
+                let text =
+                    format!("{name} leads out of {}; copy the file there", self.limit.display());
+                problems.push(Problem::new(at.clone(), text));
+            }
+            !is_outside
+        };
+        for at in chapter.source.origins.iter().filter(|at| at.line == 1) {
+            check(at, &at.file, self.root.join(&*at.file));
+        }
+        for path in chapter.header.machines.iter().flat_map(|machines| &machines.package_files) {
+            check(&chapter.source.at(0), path, self.input(chapter, path));
+        }
+        let mut binary = Vec::new();
+        for (block, path) in file_blocks(chapter) {
+            let file = self.input(chapter, path);
+            let is_text = || regular_file(&file).map_or(true, |bytes| records::is_text(&bytes));
+            if check(&block.at, path, file.clone()) && !block.hide && !is_text() {
+                let text = format!("{path} is not text in UTF-8; to copy it unseen, add `hide`");
+                binary.push(Problem::new(block.at.clone(), text));
             }
         }
+        [problems, binary].concat()
     }
 
-    fn load(&self, path: &str) -> Result<Chapter, Vec<Problem>> {
-        let source = source::load(path, &|path| self.read(path)).map_err(|one| vec![one])?;
-        let name = name_of(path, &source.at(0).file);
-        chapter::chapter(&name, source)
+    /// The file that a chapter means by `path`.
+    pub(crate) fn input(&self, chapter: &Chapter, path: &str) -> PathBuf {
+        let is_in_book = chapter.header.language == Language::Two && self.settings.root.is_none();
+        if is_in_book { self.folder().join(path) } else { self.root.join(path) }
     }
 
-    /// The book's redaction rules. A book without `redactions.toml` uses the rules of quorate's
-    /// book.
-    pub fn rules(&self) -> anyhow::Result<Rules> {
+    /// Reads the file that a chapter means by `path`.
+    pub(crate) fn read_input(&self, chapter: &Chapter, path: &str) -> io::Result<Vec<u8>> {
+        regular_file(&self.input(chapter, path))
+    }
+
+    /// The rules that replace values in the output of a chapter of this version.
+    pub(crate) fn rules(&self, language: Language) -> anyhow::Result<Rules> {
         let path = self.inside("redactions.toml");
-        let text = self.rules_text()?;
-        Rules::parse(&text).map_err(|why| Exit::error(Exit::FAILED, format!("{path}: {why}")))
+        Rules::of_book(self.rules_text()?.as_deref(), language)
+            .map_err(|why| Exit::error(Exit::FAILED, format!("{path}: {why}")))
     }
 
-    /// The text of the redaction rules.
-    pub(crate) fn rules_text(&self) -> anyhow::Result<String> {
+    /// The text of the book's own rules, if it has any.
+    pub(crate) fn rules_text(&self) -> anyhow::Result<Option<String>> {
         let path = self.inside("redactions.toml");
         match self.read(&path) {
-            Ok(text) => Ok(text),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(REDACTIONS.to_owned()),
+            Ok(text) => Ok(Some(text)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error).with_context(|| format!("cannot read {path}")),
         }
     }
 
-    /// Whether the book has its own redaction rules. A book without its own rules uses the rules of
-    /// quorate's book. `book verify` reports unused rules only if they are the book's own.
-    pub(crate) fn has_rules(&self) -> bool {
-        self.root.join(self.inside("redactions.toml")).is_file()
+    /// The version of the chapters that name none.
+    pub(crate) fn language(&self) -> Language {
+        self.settings.language
+    }
+
+    /// The keys of a header that `book.toml` sets.
+    #[cfg(test)]
+    pub(crate) fn defaults(&self) -> &toml::Table {
+        &self.settings.defaults
     }
 
     /// Reads the recorded output of a chapter. The result is empty if nothing has been recorded
@@ -246,13 +353,15 @@ impl Library {
 
     /// The current texts of all files that a chapter shows or uploads. Missing files are skipped.
     pub fn files(&self, chapter: &Chapter) -> Files {
-        let shown = chapter.blocks.iter().filter_map(|block| match &block.action {
-            Action::File(shown) => Some(shown.path.clone()),
-            _ => None,
-        });
-        shown
-            .filter_map(|path| Some((path.clone(), FileRecord::of(&self.read(&path).ok()?))))
-            .collect()
+        let is_shown = |path: &String| {
+            chapter.header.language == Language::One
+                || file_blocks(chapter).any(|(block, other)| other == path && !block.hide)
+        };
+        let file = |(_, path): (&Block, &String)| {
+            let bytes = self.read_input(chapter, path).ok()?;
+            Some((path.clone(), FileRecord::of_bytes(&bytes, is_shown(path))))
+        };
+        file_blocks(chapter).filter_map(file).collect()
     }
 
     /// The names of all chapters that have a file with recorded output, sorted alphabetically.
@@ -273,6 +382,22 @@ impl Library {
         names.retain(|name| pages.iter().all(|page| page.chapter.name != *name));
         names
     }
+}
+
+/// The blocks that show or copy a file, each with its path.
+pub(crate) fn file_blocks(chapter: &Chapter) -> impl Iterator<Item = (&Block, &String)> {
+    chapter.blocks.iter().filter_map(|block| match &block.action {
+        Action::File(shown) => Some((block, &shown.path)),
+        _ => None,
+    })
+}
+
+/// Reads a file. Rejects a pipe or a device, because reading it might never end.
+fn regular_file(path: &Path) -> io::Result<Vec<u8>> {
+    if !fs::metadata(path)?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    fs::read(path)
 }
 
 /// The commit that is checked out. Reads the files in `.git` directly, so that building the book
@@ -302,12 +427,11 @@ fn head(root: &Path) -> Option<String> {
 /// If the page starts with an `{{#include}}` of `examples/NAME/README.md`, the name is `NAME`. The
 /// page and the example then share one recording.
 ///
-/// If the page starts with an include, the parameter `first` is the path of the included file.
-/// Otherwise, `first` equals `path`.
-fn name_of(path: &str, first: &str) -> String {
+/// `first` is the path of the file that holds the page's first line.
+fn name_of(page: &str, first: &str) -> String {
     let example = first.strip_prefix("examples/").and_then(|rest| rest.strip_suffix("/README.md"));
-    let own = path.split_once("/src/").map_or(path, |(_, own)| own);
-    example.map_or_else(|| own.strip_suffix(".md").unwrap_or(own).replace('/', "-"), str::to_owned)
+    example
+        .map_or_else(|| page.strip_suffix(".md").unwrap_or(page).replace('/', "-"), str::to_owned)
 }
 
 /// Returns the paths of the pages listed in `SUMMARY.md`, in order.
@@ -330,9 +454,9 @@ mod tests {
 
     #[test]
     fn page_that_starts_with_an_example_has_its_name() {
-        assert_eq!(name_of("book/src/examples/a.md", "examples/etcd1/README.md"), "etcd1");
-        assert_eq!(name_of("book/src/backup.md", "book/src/backup.md"), "backup");
-        assert_eq!(name_of("guide/src/a/intro.md", "guide/src/a/intro.md"), "a-intro");
+        assert_eq!(name_of("examples/a.md", "examples/etcd1/README.md"), "etcd1");
+        assert_eq!(name_of("backup.md", "book/src/backup.md"), "backup");
+        assert_eq!(name_of("a/intro.md", "guide/src/a/intro.md"), "a-intro");
     }
 
     #[test]
@@ -376,7 +500,7 @@ mod tests {
         assert_eq!(&*pages[0].chapter.source.at(0).file, "docs/src/a.md");
         assert_eq!(&*pages[0].chapter.source.at(2).file, "b.md");
         assert_eq!(library.record_path("a"), "docs/verified/a.json");
-        assert!(!library.is_own() && !library.has_rules() && library.rules().is_ok());
+        assert!(!library.is_own() && library.rules(Language::One).is_ok());
         assert!(Library::at(&paths::root().join("book")).is_ok_and(|own| own.is_own()));
         assert_ne!(library.work(), Library::own().unwrap().work());
     }

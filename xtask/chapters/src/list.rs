@@ -20,7 +20,8 @@ pub fn run(library: &Library, json: bool) -> anyhow::Result<ExitCode> {
                 Action::Console(console) if console.eventually.is_some() => "eventually",
                 Action::Console(_) => "console",
                 Action::File(_) => "file",
-                Action::Topology { .. } | Action::Timeline { .. } => "picture",
+                Action::Event { .. } => "event",
+                Action::Topology { .. } | Action::Timeline { .. } | Action::Picture(_) => "picture",
                 Action::Made { .. } => "made",
                 Action::Provenance => "provenance",
             };

@@ -1,14 +1,15 @@
-//! Implements `book serve --live`. While an author writes a chapter, this command runs the edited
-//! blocks and shows their output.
+//! Implements `write`. While an author writes a chapter, this command runs the saved blocks and
+//! shows their output.
 //!
 //! Suppose the author edits block 5. The chapter then runs from block 5, on a cluster where only
 //! blocks 1 to 4 have run. The next edit is usually in block 5 again. So after the run, this
-//! command creates a new cluster and runs blocks 1 to 4 in advance.
+//! command creates a new cluster and runs blocks 1 to 4 in advance. After a new block, the next one
+//! usually follows it, so the cluster stays.
 //!
-//! The chapter's text contains the expected output of each block. If the actual output matches, it
-//! is recorded and shown on the page. Otherwise, the difference is printed on the terminal.
+//! A new block gets its output written into the chapter. The output of another block is recorded if
+//! it matches the chapter. Otherwise, the difference is printed on the terminal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -17,32 +18,48 @@ use std::time::Instant;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 
 use crate::chapter::block::{Action, Block, Chapter};
-use crate::chapter::header::Making;
-use crate::library::{Files, Library, Page};
-use crate::records::{ChapterRecord, FileRecord, compare};
+use crate::chapter::header::{Language, Making};
+use crate::library::{self, Files, Library, Page};
+use crate::records::{ChapterRecord, FileRecord, bless, compare};
 use crate::runner::stage::Real;
-use crate::runner::{Left, Outcome, Run};
+use crate::runner::{Left, Outcome, Run, Stop};
 use crate::verify::Played;
 use crate::{runner, verify};
 
-/// Reruns edited blocks until the process ends. `show` builds the pages again.
+/// Runs saved blocks until the process ends. `show` builds the pages again.
 pub fn run(library: &Library, show: &dyn Fn() -> anyhow::Result<()>) -> anyhow::Result<ExitCode> {
-    let changes = watch(library)?;
-    let known = texts(library, library.pages()?);
+    let changes = Inotify::init(InitFlags::IN_CLOEXEC)?;
     let mut author = Author { library, show, ready: None, owed: BTreeMap::default() };
-    let Err(failure) = follow(&mut author, &changes, known);
-    Err(failure)
+    let mut known: Option<Vec<Text>> = None;
+    loop {
+        // The watches come first, so that no save is lost while the chapters are read.
+        watch(library, &changes, known.as_deref().unwrap_or_default());
+        match library.pages() {
+            Ok(pages) => {
+                let texts = texts(library, pages);
+                watch(library, &changes, &texts);
+                known = Some(author.catch_up(texts, known.as_deref()));
+            }
+            Err(failure) => eprintln!("error: {failure:#}"),
+        }
+        // An editor causes several events per save, and this call reads all pending events at once.
+        changes.read_events()?;
+    }
 }
 
-/// Watches for writes to any file in the chapter and example folders.
-fn watch(library: &Library) -> anyhow::Result<Inotify> {
-    let changes = Inotify::init(InitFlags::IN_CLOEXEC)?;
-    let roots = [library.folder().join("src"), library.root().join("examples")];
-    for folder in folders(&roots) {
-        let what = AddWatchFlags::IN_CLOSE_WRITE | AddWatchFlags::IN_MOVED_TO;
-        changes.add_watch(&folder, what)?;
+/// Watches the directories of the chapters and of their files. A missing one is skipped.
+fn watch(library: &Library, changes: &Inotify, texts: &[Text]) {
+    let mut all: BTreeSet<PathBuf> = folders(&[library.sources()]).into_iter().collect();
+    for (Page { chapter, .. }, _) in texts {
+        let starts = chapter.source.origins.iter().filter(|at| at.line == 1);
+        let included = starts.map(|at| library.root().join(&*at.file));
+        let copied = library::file_blocks(chapter).map(|(_, path)| library.input(chapter, path));
+        all.extend(included.chain(copied).filter_map(|file| Some(file.parent()?.to_owned())));
     }
-    Ok(changes)
+    for folder in all {
+        let what = AddWatchFlags::IN_CLOSE_WRITE | AddWatchFlags::IN_MOVED_TO;
+        let _missing = changes.add_watch(&folder, what);
+    }
 }
 
 /// A copy of a page and of the files shown on it. The copy is made before the chapter runs.
@@ -54,52 +71,6 @@ fn texts(library: &Library, pages: Vec<Page>) -> Vec<Text> {
         (page, files)
     };
     pages.into_iter().map(text).collect()
-}
-
-fn follow(
-    author: &mut Author<'_>,
-    changes: &Inotify,
-    mut known: Vec<Text>,
-) -> anyhow::Result<std::convert::Infallible> {
-    loop {
-        // Wait for file events. An editor causes several events per save, and this call reads all
-        // pending events at once.
-        changes.read_events()?;
-        let pages = match author.library.pages() {
-            Ok(pages) => texts(author.library, pages),
-            Err(failure) => {
-                eprintln!("error: {failure:#}");
-                continue;
-            }
-        };
-        // `known` holds the chapters as they were before the last run. Compare them with the
-        // current chapters to find all edits, including edits made during that run.
-        let before = std::mem::take(&mut known);
-        for text in pages {
-            let name = &text.0.chapter.name;
-            let old = before.iter().find(|(page, _)| page.chapter.name == *name);
-            let same = old.is_some_and(|(page, files)| {
-                page.chapter.source.lines == text.0.chapter.source.lines && *files == text.1
-            });
-            // Skip unchanged chapters, so that no cluster is created for them.
-            let done = same
-                || author.edited(&text, old).unwrap_or_else(|failure| {
-                    eprintln!("error: {failure:#}");
-                    true
-                });
-            known.push(if done { text } else { unread(text) });
-        }
-    }
-}
-
-/// Makes [`follow`] run a chapter again. Use this when the chapter's output was not recorded, for
-/// example because the author saved the chapter while it was running.
-///
-/// [`follow`] detects edits by comparing each chapter with a copy in memory. This function empties
-/// that copy, so the next comparison finds a difference.
-fn unread((mut page, files): Text) -> Text {
-    page.chapter.source.lines.clear();
-    (page, files)
 }
 
 /// The state of an editing session. It includes the cluster that was prepared for the next run.
@@ -138,47 +109,109 @@ impl Ready {
 }
 
 impl Author<'_> {
+    /// Handles each chapter that differs from its text in `known`. At the start, `known` is `None`,
+    /// and only blocks without a record run. Returns the texts as they are afterwards.
+    fn catch_up(&mut self, mut texts: Vec<Text>, known: Option<&[Text]>) -> Vec<Text> {
+        for text in &mut texts {
+            let (page, files) = &*text;
+            let old = known.unwrap_or_default().iter().find(|it| it.0.path == page.path);
+            let is_same = match old {
+                Some((old, old_files)) => {
+                    old.chapter.source == page.chapter.source && files == old_files
+                }
+                None => known.is_none() && self.is_recorded(text),
+            };
+            let has_new_nodes = old.is_some_and(|old| old.0.chapter.header != page.chapter.header);
+            if !is_same && let Err(failure) = self.edited(text, has_new_nodes) {
+                eprintln!("error: {failure:#}");
+            }
+        }
+        if known.is_none()
+            && let Err(failure) = self.warm_up(&texts)
+        {
+            eprintln!("error: {failure:#}");
+        }
+        texts
+    }
+
+    fn is_recorded(&self, (page, files): &Text) -> bool {
+        let record = self.library.record(&page.chapter.name);
+        record.is_ok_and(|record| compare::records(&page.chapter, &record, files).is_empty())
+    }
+
+    /// Runs the chapter that was saved last, because the author will probably add to it.
+    fn warm_up(&mut self, texts: &[Text]) -> anyhow::Result<()> {
+        let saved = |(page, _): &&Text| {
+            self.library
+                .root()
+                .join(&*page.chapter.source.at(0).file)
+                .metadata()
+                .ok()?
+                .modified()
+                .ok()
+        };
+        let last =
+            texts.iter().filter(|text| text.0.chapter.header.machines.is_some()).max_by_key(saved);
+        if let Some(text) = last.filter(|_| self.ready.is_none()) {
+            self.ready = Some(self.prepare(text, text.0.chapter.blocks.len())?);
+            eprintln!("{}  ready for the next edit", text.0.chapter.name);
+        }
+        Ok(())
+    }
+
     /// Runs a chapter from its first edited block, and rebuilds the pages with the new output. Then
-    /// prepares a new cluster, to be ready for the next edit. Returns `false` if the output could
-    /// not be recorded, for example because the chapter was edited again during the run.
-    fn edited(&mut self, text: &Text, old: Option<&Text>) -> anyhow::Result<bool> {
-        let (start, chapter) = (Instant::now(), &text.0.chapter);
-        let (blocks, first) = (chapter.blocks.len(), self.first(text, old)?);
+    /// prepares a cluster for the next edit. Updates `text` with the output that it writes.
+    fn edited(&mut self, text: &mut Text, has_new_nodes: bool) -> anyhow::Result<()> {
+        let start = Instant::now();
+        let chapter = &text.0.chapter.clone();
+        let record = self.library.record(&chapter.name)?;
+        let blocks = chapter.blocks.len();
+        let first = if has_new_nodes { 0 } else { self.first(text, &record) };
         if chapter.header.making == Making::Nothing || first == blocks {
-            let whole = self.accept(text, Outcome::default());
+            self.accept(text, Outcome::default())?;
             self.show(chapter, start);
-            return Ok(whole);
+            return Ok(());
         }
         self.owe(chapter, first);
+        let new = bless::new_blocks(chapter, &record);
         let mut ready = match self.ready.take().filter(|ready| ready.serves(text, first)) {
             Some(ready) => ready,
             None => self.prepare(text, first)?,
         };
         // Pause after the edited block. The page can then show that block's output without waiting
         // for the later blocks.
-        let mut whole = true;
-        let mut differed = self.play(text, &mut ready, first + 1, &mut whole)?;
-        let before = self.library.record(&chapter.name)?;
-        if first_edited(chapter, &before, &text.1) == blocks {
-            self.show(chapter, start);
-        }
-        if differed.is_none() {
-            differed = self.play(text, &mut ready, blocks, &mut whole)?;
-            if self.library.record(&chapter.name)? != before {
+        let mut unfinished = None;
+        for part in [first..first + 1, first + 1..blocks] {
+            if unfinished.is_some() || part.is_empty() {
+                break;
+            }
+            let before = self.library.record(&chapter.name)?;
+            let mut outcome = self.run(&text.0.chapter, &mut ready, part.clone(), &new)?;
+            if !outcome.drifts.is_empty() {
+                unfinished = outcome.seen.pop_last().map(|(at, _)| at);
+            }
+            if !self.accept(text, outcome)? {
+                // The author has saved again meanwhile. That save is handled next.
+                return Ok(());
+            }
+            if part.start == first || self.library.record(&chapter.name)? != before {
                 self.show(chapter, start);
             }
         }
-        if let Some(at) = differed {
-            self.owe(chapter, at);
-        } else if whole {
-            self.owed.remove(&chapter.name);
+        match unfinished {
+            Some(at) => self.owe(&text.0.chapter, at),
+            None => drop(self.owed.remove(&chapter.name)),
         }
-        // Remove the old cluster first, because two clusters of one chapter would have the same
-        // name.
-        drop(ready);
-        self.ready = Some(self.prepare(text, differed.unwrap_or(first))?);
+        let is_added = chapter.header.language == Language::Two
+            && (new.contains(&(blocks - 1)) || record.fences.len() < chapter.fences.len());
+        self.ready = Some(if unfinished.is_none() && is_added {
+            Ready { chapter: text.0.chapter.clone(), files: text.1.clone(), ..ready }
+        } else {
+            drop(ready);
+            self.prepare(text, unfinished.unwrap_or(first))?
+        });
         eprintln!("{}  ready for the next edit", chapter.name);
-        Ok(whole)
+        Ok(())
     }
 
     fn owe(&mut self, chapter: &Chapter, at: usize) {
@@ -187,86 +220,74 @@ impl Author<'_> {
 
     /// Returns the index of the block at which the run must start. Normally, this is the first
     /// edited block. The run starts earlier if the last run printed unexpected output at an earlier
-    /// block, or started there and did not finish. It starts at block 0 if there is no `old` text,
-    /// or if the chapter's header has changed.
-    fn first(&self, (page, files): &Text, old: Option<&Text>) -> anyhow::Result<usize> {
+    /// block, or started there and did not finish.
+    fn first(&self, (page, files): &Text, record: &ChapterRecord) -> usize {
         let chapter = &page.chapter;
-        if old.is_none_or(|(old, _)| old.chapter.header != chapter.header) {
-            return Ok(0);
-        }
-        let edited = first_edited(chapter, &self.library.record(&chapter.name)?, files);
+        let edited = first_edited(chapter, record, files);
         let owed = self.owed.get(&chapter.name);
         let owed = owed.and_then(|owed| chapter.blocks.iter().position(|b| b.digest == *owed));
-        Ok(owed.map_or(edited, |owed| owed.min(edited)))
+        owed.map_or(edited, |owed| owed.min(edited))
     }
 
     /// Creates a cluster and runs the chapter's blocks `0..first`, without comparing their output.
     fn prepare(&self, (page, files): &Text, first: usize) -> anyhow::Result<Ready> {
         let chapter = &page.chapter;
         eprintln!("{}  starting a new cluster and running {first} blocks on it", chapter.name);
-        let logs = verify::failed(self.library, &chapter.name);
         let mut ready = Ready {
             chapter: chapter.clone(),
             files: files.clone(),
-            stage: Real::up(chapter, self.library.root(), logs)?,
+            stage: Real::up(self.library, chapter)?,
             left: Vec::new(),
         };
-        self.run(chapter, &mut ready, first..first)?;
+        self.run(chapter, &mut ready, first..first, &BTreeSet::new())?;
         Ok(ready)
     }
 
-    /// Runs the chapter's next blocks, and stops before the block at index `end`. If a block's
-    /// output matches the expected output in the chapter, the output is recorded. If the output
-    /// differs, this function stops early and returns the index of that block.
-    fn play(
-        &self,
-        text: &Text,
-        on: &mut Ready,
-        end: usize,
-        whole: &mut bool,
-    ) -> anyhow::Result<Option<usize>> {
-        let mut outcome = self.run(&text.0.chapter, on, 0..end)?;
-        outcome.drifts.iter().for_each(|drift| eprint!("{}", self.library.report(drift)));
-        let differed = if outcome.drifts.is_empty() { None } else { outcome.seen.pop_last() };
-        *whole &= self.accept(text, outcome);
-        Ok(differed.map(|(at, _)| at))
-    }
-
+    /// Runs the chapter up to the end of `blocks`, and prints the first difference in them.
     fn run(
         &self,
         chapter: &Chapter,
         on: &mut Ready,
         blocks: Range<usize>,
+        new: &BTreeSet<usize>,
     ) -> anyhow::Result<Outcome> {
-        let rules = self.library.rules()?;
+        let rules = self.library.rules(chapter.header.language)?;
         let judged = !blocks.is_empty();
         let progress = |block: &Block| {
             if judged {
                 eprintln!("  {:<28} {}", block.label(), block.place_name());
             }
         };
-        let read = |path: &str| self.library.read(path);
-        let run =
-            Run { rules: &rules, read: &read, keep_going: false, blocks, progress: &progress };
+        let run = Run {
+            rules: &rules,
+            read: &|path| self.library.read_input(chapter, path),
+            stop: Stop::AtDifference,
+            new: new.clone(),
+            blocks,
+            progress: &progress,
+        };
         let outcome = runner::resume(chapter, &on.stage, &run, &mut on.left);
         // After a signal such as Ctrl-C, another thread removes the nodes, so the output may be
         // wrong. In that case, block here until the process exits, so that nothing is recorded.
         lab::wait_if_ending();
+        for drift in &outcome.drifts {
+            eprintln!("{}", self.library.report(drift).trim_end());
+        }
         Ok(outcome)
     }
 
-    fn accept(&self, (page, files): &Text, outcome: Outcome) -> bool {
+    /// Writes and records the output. Returns `false` if the chapter was edited during the run.
+    fn accept(&self, (page, files): &mut Text, outcome: Outcome) -> anyhow::Result<bool> {
         let manner = verify::Manner { yes: true, fresh: false };
-        let mut played = Played { outcome, ..Played::idle(page) };
-        let reload = || self.library.pages();
-        let done = verify::accept(self.library, &mut played, files, &reload, manner);
-        // If recording fails, print the error and continue. The cause may be a half-finished edit
-        // in another chapter. Returning `false` makes the server look at this chapter again after
-        // the next edit.
-        done.unwrap_or_else(|failure| {
-            eprintln!("error: {failure:#}");
-            false
-        })
+        let played = Played { outcome, ..Played::idle(page) };
+        let accepted = verify::accept(self.library, played, files, manner);
+        let Ok(Some(accepted)) = accepted else {
+            // The next look at the chapter must find a difference, even if the edit is undone.
+            page.chapter.source.lines.clear();
+            return accepted.map(|_| false);
+        };
+        *page = accepted.page;
+        Ok(true)
     }
 
     /// Builds the pages again. A failure is printed and otherwise ignored.

@@ -62,9 +62,11 @@ pub fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
 
 /// Combines `problems` into one error. Returns `Ok` if the list is empty.
 pub fn refuse(problems: &[Problem]) -> anyhow::Result<()> {
-    if problems.is_empty() {
-        return Ok(());
-    }
+    if problems.is_empty() { Ok(()) } else { Err(error(problems.to_vec())) }
+}
+
+/// Combines `problems` into one error.
+pub(crate) fn error(problems: Vec<Problem>) -> anyhow::Error {
     let lines: Vec<String> = problems.iter().map(Problem::to_string).collect();
-    Err(lab::paths::Exit::error(lab::paths::Exit::FAILED, lines.join("\n       ")))
+    lab::paths::Exit::error(lab::paths::Exit::FAILED, lines.join("\n       "))
 }

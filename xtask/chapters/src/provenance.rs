@@ -119,10 +119,13 @@ pub(crate) fn finish<'a>(
     all: impl Iterator<Item = (&'a Chapter, &'a Outcome)>,
 ) -> anyhow::Result<()> {
     stamp.ended = now();
-    let machine = requirements::ask()?;
-    stamp.versions.extend(machine.engine().map(|text| ("engine".to_owned(), text.to_owned())));
-    stamp.faults = machine.faults();
-    stamp.image = lab::image_key()?;
+    let all: Vec<(&Chapter, &Outcome)> = all.collect();
+    if all.iter().any(|(chapter, _)| chapter.header.needs_toolkit()) {
+        let machine = requirements::ask()?;
+        stamp.versions.extend(machine.engine().map(|text| ("engine".to_owned(), text.to_owned())));
+        stamp.faults = machine.faults();
+        stamp.image = lab::image_key()?;
+    }
     for (chapter, outcome) in all {
         for (index, seen) in &outcome.seen {
             let label = chapter.blocks[*index].label();
@@ -163,7 +166,7 @@ pub(crate) fn current(library: &Library) -> Option<Stamp> {
 /// Explains why the book needs a new full verification, or returns `None` if it does not. `changed`
 /// is true if git reports uncommitted changes.
 pub(crate) fn lacking(stamp: Option<&Stamp>, changed: bool) -> Option<String> {
-    let again = "run cargo xtask book verify --no-cache";
+    let again = format!("run {} --no-cache", lab::surroundings::Hint::Check);
     match stamp {
         None => Some(format!("the book has not been fully verified at this commit; {again}")),
         Some(stamp) if stamp.dirty => {

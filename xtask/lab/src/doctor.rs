@@ -47,10 +47,43 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
             }),
         );
         findings.push(age(crate::image::is_installed("age")));
-        print(&findings, args.json);
-        let broken = findings.iter().any(|finding| finding.needed && !finding.fine);
-        Ok(ExitCode::from(if broken { Exit::MISSING } else { 0 }))
+        Ok(conclude(&findings, args.json))
     })
+}
+
+/// Like [`run`], for a machine that runs books without the agent. Starts no container.
+pub fn for_books(args: Args) -> anyhow::Result<ExitCode> {
+    crate::interrupt::block_on(async move |_| {
+        let finding = |what, needed, result: Result<String, String>| Finding {
+            what,
+            fine: result.is_ok(),
+            needed,
+            text: result.unwrap_or_else(|problem| problem),
+        };
+        let engine = Engine::connect().await;
+        let version = engine.as_ref().map(|engine| format!("version {}", engine.about().version));
+        let mut findings = vec![finding("engine", true, version.map_err(ToString::to_string))];
+        let packages = match crate::image::missing_debian_tool() {
+            Some(problem) => Err(format!("{problem}; or use only chapters with `image`")),
+            None => Ok("apt and mmdebstrap can build nodes with Debian 13".to_owned()),
+        };
+        findings.push(finding("packages", true, packages));
+        if let Ok(engine) = engine {
+            let machine = engine.machine().await?;
+            let systemd = debian(None, &machine.cgroup, machine.rootless);
+            let text =
+                if systemd.fine { "works with --allow-systemd".into() } else { systemd.text };
+            findings.push(Finding { what: "systemd", text, ..systemd });
+        }
+        Ok(conclude(&findings, args.json))
+    })
+}
+
+/// Prints the findings, and returns the exit code.
+fn conclude(findings: &[Finding], as_json: bool) -> ExitCode {
+    print(findings, as_json);
+    let broken = findings.iter().any(|finding| finding.needed && !finding.fine);
+    ExitCode::from(if broken { Exit::MISSING } else { 0 })
 }
 
 /// Checks whether nodes can run as plain processes, without containers.

@@ -18,7 +18,7 @@ impl Exit {
     /// A check failed. For example, an output was not as expected, or a cluster is degraded.
     pub const FAILED: u8 = 1;
     /// The request is not valid.
-    pub(crate) const USAGE: u8 = 2;
+    pub const USAGE: u8 = 2;
     /// The container engine does not answer, or a program is missing.
     pub const MISSING: u8 = 3;
     /// The cluster or node does not exist.

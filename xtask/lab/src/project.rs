@@ -33,6 +33,8 @@ pub(crate) const SOCKET: &str = "/var/lib/quorate/agent.sock";
 pub(crate) const NODE_IMAGE: &str = "localhost/quorate-node";
 /// The name of the container image for nodes with Debian and systemd.
 pub(crate) const DEBIAN_IMAGE: &str = "localhost/quorate-debian";
+/// The name of the container images for nodes that run other software than the agent.
+pub(crate) const BOOK_IMAGE: &str = "localhost/quorate-book";
 /// The name of the image with the network tools. Helper containers use these tools to inject faults
 /// such as packet loss.
 pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";
@@ -43,9 +45,6 @@ pub(crate) const LOCAL_IMAGE: &str = "local/quorate-node";
 
 /// In the book, the header of a chapter begins with this text.
 pub const CHAPTER_HEADER: &str = "<!-- quorate:";
-/// The default redaction rules, used if a book defines none.
-pub const REDACTIONS: &str = include_str!("../../../book/redactions.toml");
-
 /// Removes the leading `/` from an absolute path: `/etc/quorate` becomes `etc/quorate`.
 pub(crate) const fn from_root(path: &'static str) -> &'static str {
     path.split_at(1).1

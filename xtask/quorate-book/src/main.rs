@@ -1,9 +1,13 @@
 //! `quorate-book` runs the commands of a tutorial on several machines, and builds its pages.
+//!
+//! The crate `chapters` does the work. This program adds the command line, mdBook and a preview
+//! server. `cargo xtask book` starts it too, for the commands that need mdBook.
 
 #[macro_use]
 extern crate lab;
 
 mod mdbook;
+mod new;
 mod serve;
 
 use std::path::PathBuf;
@@ -11,42 +15,90 @@ use std::process::ExitCode;
 
 use chapters::build::{self, Build};
 use chapters::library::Library;
-use chapters::live;
+use chapters::verify::{self, Manner, Options};
+use chapters::{list, live, shell};
 use clap::{Parser, Subcommand};
-use lab::paths;
+use lab::paths::{self, Exit};
 use lab::surroundings::{self, Surroundings};
 
 use self::serve::Server;
 
-/// Builds the pages of a book.
+/// Tested tutorials: runs the commands of a book on several machines, and checks their output.
 #[derive(Parser)]
+#[command(
+    version,
+    after_help = "Examples:
+  quorate-book new tutorials      create a book with one chapter
+  quorate-book write              run each block as you save it, and show the pages
+  quorate-book check              run all chapters on new nodes, as in CI
+  quorate-book accept             record output that has changed
+  quorate-book build --out site   make the pages
+
+The nodes are containers, so you need Docker. The manual is in
+/usr/share/doc/quorate-book/manual, and in book/authors of quorate's repository."
+)]
 struct Cli {
-    /// Use the book in this directory
+    /// Use the book in this directory [default: the nearest directory with a book.toml]
     #[arg(long, global = true, value_name = "DIR")]
     book: Option<PathBuf>,
+    /// Run chapters with `systemd = true`. Their commands could control this machine
+    #[arg(long, global = true)]
+    allow_systemd: bool,
     /// The toolkit that has started this program
     #[arg(long, hide = true)]
-    toolkit: PathBuf,
+    toolkit: Option<PathBuf>,
     #[command(subcommand)]
     verb: Verb,
 }
 
 #[derive(Subcommand)]
 enum Verb {
+    /// Create a book with one chapter that passes
+    New {
+        /// The directory of the new book
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+    },
+    /// Serve the pages, run each saved block, and write the output of new blocks into the chapter
+    Write(Serve),
+    /// Run the chapters on new nodes, and compare their output with the text
+    #[command(alias = "verify")]
+    Check(Options),
+    /// Run the chapters, show the differences, and record them after a question
+    #[command(alias = "bless")]
+    Accept {
+        #[command(flatten)]
+        options: Options,
+        #[command(flatten)]
+        manner: Manner,
+    },
     /// Make the pages from the records, and run nothing
     Build(Build),
-    /// Build the pages and serve them to a browser on this machine
+    /// Make the pages, and serve them to a browser on this machine
     Serve {
         #[command(flatten)]
-        build: Build,
-        /// Address to listen on
-        #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3000")]
-        addr: String,
-        /// Run each saved block
-        #[arg(long)]
+        serve: Serve,
+        /// Do the same as `write`
+        #[arg(long, hide = true)]
         live: bool,
     },
-    /// Run as an mdBook preprocessor
+    /// Run a chapter, and open a terminal on one of its nodes
+    Shell(shell::Args),
+    /// List the blocks of all chapters
+    List {
+        /// Print one line of JSON for each block
+        #[arg(long)]
+        json: bool,
+    },
+    /// List what this machine lacks
+    Doctor(lab::doctor::Args),
+    /// Remove leftover containers, and images that no chapter has used for a week
+    Clean {
+        /// Remove all images and downloads. The next run installs the packages again
+        #[arg(long)]
+        all: bool,
+    },
+    /// Run as a preprocessor of mdBook
     Preprocess {
         /// mdBook's question whether this preprocessor works with a renderer
         #[arg(num_args = 0..=2, value_names = ["supports", "RENDERER"])]
@@ -54,27 +106,73 @@ enum Verb {
     },
 }
 
+#[derive(clap::Args)]
+struct Serve {
+    #[command(flatten)]
+    build: Build,
+    /// Address to listen on
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3000")]
+    addr: String,
+}
+
 fn main() -> ExitCode {
     paths::exit_code(run(Cli::parse()))
 }
 
 fn run(cli: Cli) -> anyhow::Result<ExitCode> {
-    surroundings::set(Surroundings { cache: paths::target(), toolkit: Some(cli.toolkit) });
-    let library = cli.book.as_deref().map_or_else(Library::own, Library::at)?;
+    let cache = if cli.toolkit.is_some() { paths::target() } else { user_cache()? };
+    surroundings::set(Surroundings { cache, toolkit: cli.toolkit.clone() });
+    let library = || {
+        let mut library = match (&cli.book, &cli.toolkit) {
+            (Some(folder), _) => Library::at(folder),
+            (None, Some(_)) => Library::own(),
+            (None, None) => Library::find(),
+        }?;
+        library.allows_systemd |= cli.allow_systemd;
+        anyhow::Ok(library)
+    };
     match cli.verb {
-        Verb::Build(args) => build::run(&library, &args, mdbook::build),
-        Verb::Serve { build, addr, live } => {
-            build::run(&library, &build, mdbook::build)?;
-            let news = tokio::sync::watch::Sender::new(());
-            let server = Server::new(&addr, &build.folder(&library)?, live.then(|| news.clone()))?;
-            if !live {
-                return server.run().map(|()| ExitCode::SUCCESS);
-            }
-            std::thread::spawn(|| server.run());
-            let show =
-                || build::run(&library, &build, mdbook::build).map(|_| news.send_replace(()));
-            live::run(&library, &show)
+        Verb::New { directory } => new::run(&directory),
+        Verb::Write(serve) | Verb::Serve { serve, live: true } => write(&library()?, &serve),
+        Verb::Check(options) => {
+            let library = library()?;
+            let chosen = verify::chosen(&library.pages()?, &options)?;
+            verify::verify(&library, &chosen, &options, options.chapter.is_empty())
         }
+        Verb::Accept { options, manner } => verify::bless(&library()?, &options, manner),
+        Verb::Build(args) => build::run(&library()?, &args, mdbook::build),
+        Verb::Serve { serve: Serve { build, addr }, live: false } => {
+            let library = library()?;
+            build::run(&library, &build, mdbook::build)?;
+            Server::new(&addr, &build.folder(&library)?, None)?.run().map(|()| ExitCode::SUCCESS)
+        }
+        Verb::Shell(args) => shell::run(&library()?, &args),
+        Verb::List { json } => list::run(&library()?, json),
+        Verb::Doctor(args) => lab::doctor::for_books(args),
+        Verb::Clean { all } => lab::clean(all),
         Verb::Preprocess { words } => mdbook::preprocess(words.get(1).map(String::as_str)),
     }
+}
+
+/// Serves the pages, and builds them again after each save.
+fn write(library: &Library, Serve { build, addr }: &Serve) -> anyhow::Result<ExitCode> {
+    let news = tokio::sync::watch::Sender::new(());
+    let show = || build::draft(library, build, mdbook::build).map(|()| news.send_replace(()));
+    // `live::run` reports a mistake in a chapter, and waits for its correction.
+    if library.pages().is_ok() {
+        show()?;
+    }
+    let server = Server::new(addr, &build.folder(library)?, Some(news.clone()))?;
+    std::thread::spawn(|| server.run());
+    eprintln!("save a chapter to run its changed blocks; Ctrl-C ends");
+    live::run(library, &show)
+}
+
+/// The directory for downloads and generated files, as the XDG specification names it.
+fn user_cache() -> anyhow::Result<PathBuf> {
+    let path = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let cache = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache")));
+    let missing =
+        || Exit::error(Exit::MISSING, "there is no cache directory; set HOME or XDG_CACHE_HOME");
+    Ok(cache.ok_or_else(missing)?.join("quorate-book"))
 }

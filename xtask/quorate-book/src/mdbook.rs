@@ -27,7 +27,7 @@ pub(crate) fn preprocess(supports: Option<&str>) -> anyhow::Result<ExitCode> {
         return Ok(if renderer == "html" { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
     let (context, book) = mdbook_preprocessor::parse_input(std::io::stdin())?;
-    let texts = pages::render_all(&Library::at(&context.root)?)?;
+    let texts = pages::render_all(&Library::at(&context.root)?, false)?;
     serde_json::to_writer(std::io::stdout(), &Recorded { texts }.run(&context, book)?)?;
     Ok(ExitCode::SUCCESS)
 }

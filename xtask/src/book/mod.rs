@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use chapters::library::{Library, Page};
 use chapters::progress::Progress;
 use chapters::verify::{self, Manner, Options};
-use chapters::{build, list, problem};
+use chapters::{build, list, problem, shell};
 use clap::Subcommand;
 use lab::paths::{self, Exit};
 
@@ -25,6 +25,9 @@ pub(crate) struct Args {
     /// book]
     #[arg(long, global = true, value_name = "DIR")]
     book: Option<PathBuf>,
+    /// Run another book's chapters with systemd. Their commands could control this machine
+    #[arg(long, global = true)]
+    allow_systemd: bool,
     #[command(subcommand)]
     verb: Verb,
 }
@@ -56,6 +59,16 @@ enum Verb {
         #[arg(long)]
         live: bool,
     },
+    /// The same as `serve --live`
+    Write {
+        #[command(flatten)]
+        build: build::Build,
+        /// Address to listen on
+        #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3000")]
+        addr: String,
+    },
+    /// Run a chapter, and open a terminal on one of its nodes
+    Shell(shell::Args),
     /// List the code blocks of all chapters
     List {
         /// Print one line of JSON for each block
@@ -73,7 +86,11 @@ enum Verb {
 
 /// Runs a command.
 pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCode> {
-    let library = || args.book.as_deref().map_or_else(Library::own, Library::at);
+    let library = || {
+        let mut library = args.book.as_deref().map_or_else(Library::own, Library::at)?;
+        library.allows_systemd |= args.allow_systemd;
+        anyhow::Ok(library)
+    };
     match args.verb {
         Verb::Verify(options) => {
             let library = library()?;
@@ -86,7 +103,8 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
         }
         Verb::Bless { options, manner } => verify::bless(&library()?, &options, manner),
         Verb::List { json } => list::run(&library()?, json),
-        Verb::Build(_) | Verb::Serve { .. } | Verb::Preprocess { .. } => {
+        Verb::Shell(args) => shell::run(&library()?, &args),
+        Verb::Build(_) | Verb::Serve { .. } | Verb::Write { .. } | Verb::Preprocess { .. } => {
             let mut command = Command::new(build_program()?);
             command.arg("--toolkit").arg(paths::program()?).args(std::env::args_os().skip(2));
             Err(command.exec()).context("cannot start quorate-book")

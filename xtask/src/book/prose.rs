@@ -161,7 +161,7 @@ mod tests {
     fn chapter(text: &str) -> Result<Chapter, Vec<Problem>> {
         let read = |_: &str| Ok(format!("<!-- quorate: nodes = 3 -->\n{text}"));
         let source = chapters::chapter::source::load("c.md", &read).unwrap();
-        chapters::chapter::chapter("c", source)
+        chapters::chapter::chapter("c", source, &toml::Table::new())
     }
 
     const COMPLETIONS: &str = r#"

@@ -58,7 +58,9 @@ impl Verbs {
             self.flags.extend(names);
         }
         for verb in command.get_subcommands() {
-            self.below.entry(verb.get_name().to_owned()).or_default().add(verb, &global);
+            for name in verb.get_name_and_visible_aliases() {
+                self.below.entry(name.to_owned()).or_default().add(verb, &global);
+            }
         }
     }
 

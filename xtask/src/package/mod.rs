@@ -1,6 +1,7 @@
 //! `cargo xtask package`: creates a Debian package and a tarball. They hold the agent, its service,
-//! shell completions, manual pages and an example.
+//! shell completions, manual pages and an example. A second pair holds `quorate-book`.
 
+mod book;
 mod deb;
 mod files;
 
@@ -19,8 +20,10 @@ use lab::ui::Ui;
   cargo xtask package
   cargo xtask package --out /tmp/packages
   sudo apt install ./target/package/quorate_*.deb
+  sudo apt install ./target/package/book/quorate-book_*.deb
 
-The agent is built with all optimisations, which takes 5 to 10 minutes. The package's version \
+The agent and quorate-book are built with all optimisations, which takes 5 to 10 minutes for each. \
+With --agent, only the given programs are packaged. The package's version \
 number includes the time of the last commit. So apt treats a package from newer code as an \
 upgrade.")]
 pub(crate) struct Args {
@@ -30,6 +33,9 @@ pub(crate) struct Args {
     /// Package this quorate binary instead of building one
     #[arg(long, value_name = "PATH", env = "QUORATE_AGENT", hide_env_values = true)]
     agent: Option<PathBuf>,
+    /// Package this quorate-book binary instead of building one
+    #[arg(long, value_name = "PATH")]
+    book_program: Option<PathBuf>,
     /// Print the paths of the packages as JSON
     #[arg(long)]
     json: bool,
@@ -38,6 +44,7 @@ pub(crate) struct Args {
 /// Runs the command.
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let ui = Ui::new(args.json, false);
+    let builds_all = args.agent.is_none();
     let agent = match args.agent {
         Some(agent) => agent,
         None => {
@@ -62,7 +69,10 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let tarball = tarball(&tree, &folder)?;
     ui.line("tarball", &tarball.display().to_string());
     let deb = match deb::possible() {
-        true => Some(deb::build(&agent, &tree, &version, &folder)?),
+        true => {
+            deb::add_service(&tree)?;
+            Some(deb::build(&deb::AGENT, &agent, &tree, &version, &folder)?)
+        }
         false => None,
     };
     match &deb {
@@ -72,8 +82,17 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         None => ui.line("deb", "not built: this machine has no dpkg-deb"),
     }
+    let mut paths = serde_json::json!({"version": version, "deb": deb, "tarball": tarball});
+    let program = match args.book_program {
+        None if builds_all => Some(book::optimised(ui)?),
+        given => given,
+    };
+    if let Some(program) = program {
+        // A directory of its own keeps `*.deb` in `folder` a pattern for the agent's package.
+        paths["book"] = book::pack(&program, &version, &folder.join("book"), ui)?;
+    }
     if args.json {
-        println!("{}", serde_json::json!({"version": version, "deb": deb, "tarball": tarball}));
+        println!("{paths}");
     }
     Ok(ExitCode::SUCCESS)
 }

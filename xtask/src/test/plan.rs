@@ -183,7 +183,7 @@ impl Job {
         self.load != Load::Light
     }
 
-    /// Whether the job may build `netshim` or the toolkit with mdBook, if they are missing.
+    /// Whether the job may build `netshim` or `quorate-book`, if they are missing.
     pub(super) fn builds_tools(&self) -> bool {
         self.needs_engine && self.runner != Runner::Toolkit
     }
@@ -262,7 +262,10 @@ fn book_jobs(selection: &Selection) -> Vec<Job> {
     } else {
         ("examples", "examples run")
     };
-    vec![job(group, &format!("{command} --again{skip}"), CHAPTERS_AT_ONCE)]
+    vec![
+        job(group, &format!("{command} --again{skip}"), CHAPTERS_AT_ONCE),
+        job("book", "book --book book/authors verify", 1),
+    ]
 }
 
 /// Returns the jobs that `--long` adds.

@@ -54,6 +54,9 @@ impl Paths {
     }
 }
 
+/// The paths in the manual for authors are those of the reader's own book.
+const AUTHORS: &str = "book/authors/";
+
 /// Reports broken relative links, and backticked paths that do not exist.
 pub(super) fn check_paths(path: &str, text: &str, paths: &Paths) -> Vec<Finding> {
     let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
@@ -64,7 +67,7 @@ pub(super) fn check_paths(path: &str, text: &str, paths: &Paths) -> Vec<Finding>
     };
     for (event, place) in Parser::new(text).into_offset_iter() {
         match event {
-            Event::Code(word) if paths.means_a_path(&word) => {
+            Event::Code(word) if !path.starts_with(AUTHORS) && paths.means_a_path(&word) => {
                 let beside = resolve(folder, &word);
                 if !paths.has(&word) && !beside.is_some_and(|beside| paths.has(&beside)) {
                     dead(&word, place);

@@ -3,7 +3,7 @@
 use crate::problem::{At, Problem};
 
 /// Every attribute, for hints in error messages.
-pub(crate) const KNOWN: [&str; 26] = [
+pub(crate) const KNOWN: [&str; 30] = [
     "node",
     "host",
     "id",
@@ -30,6 +30,10 @@ pub(crate) const KNOWN: [&str; 26] = [
     "capture",
     "tty",
     "caption",
+    "mode",
+    "owner",
+    "event",
+    "picture",
 ];
 
 /// One attribute of a code block, such as `node=h1`. Some attributes, such as `hide`, have no

@@ -6,6 +6,7 @@ use super::header::Header;
 use super::pattern::Match;
 use super::source::Source;
 use crate::output::generated::Made;
+use crate::output::picture::Picture;
 use crate::problem::At;
 
 /// A chapter, ready to run.
@@ -97,6 +98,15 @@ pub enum Action {
     Console(Console),
     /// Shows a file of the repository and optionally copies it to nodes.
     File(Shown),
+    /// Makes something happen to nodes, such as a loss of power.
+    Event {
+        /// What happens.
+        event: lab::Event,
+        /// The event as the chapter writes it.
+        words: String,
+    },
+    /// Draws the state of the nodes, with roles and arrows that the author names.
+    Picture(Picture),
     /// Draws the cluster from its live status.
     Topology {
         /// Text under the picture.
@@ -222,6 +232,20 @@ pub struct Shown {
     pub to: Option<String>,
     /// First and last line shown, counted from 1. `None` shows the whole file.
     pub lines: Option<(usize, usize)>,
+    /// The mode of the copy, in octal digits.
+    pub(crate) mode: Option<String>,
+    /// The owner of the copy, as `USER` or `USER:GROUP`.
+    pub(crate) owner: Option<String>,
+}
+
+impl Action {
+    /// Whether running the action gives something to record.
+    pub(crate) fn has_output(&self) -> bool {
+        !matches!(
+            self,
+            Action::File(_) | Action::Event { .. } | Action::NotRun(_) | Action::Provenance
+        )
+    }
 }
 
 impl Block {
@@ -229,8 +253,14 @@ impl Block {
     pub fn label(&self) -> String {
         self.id.clone().unwrap_or_else(|| match &self.action {
             Action::File(file) => file.path.clone(),
+            Action::Event { words, .. } => format!("{words} (line {})", self.at.line),
             _ => format!("at line {}", self.at.line),
         })
+    }
+
+    /// Whether the page shows a result of the block, which therefore needs an ID and a record.
+    pub(crate) fn has_result(&self) -> bool {
+        !self.hide && self.action.has_output()
     }
 
     /// Describes where the block runs, for example `h1, h2`.

@@ -7,22 +7,53 @@ use lab::project::CHAPTER_HEADER;
 use lab::{Agent, Debian};
 
 /// The keys of a header.
-pub(crate) const KEYS: [&str; 11] = [
+pub(crate) const KEYS: [&str; 14] = [
     "language",
     "nodes",
-    "voters",
-    "agent",
-    "os",
     "packages",
-    "cluster",
-    "isolation",
-    "needs",
+    "image",
+    "systemd",
+    "internet",
     "timeout",
     "title",
+    "needs",
+    "agent",
+    "voters",
+    "os",
+    "cluster",
+    "isolation",
 ];
+
+/// The keys that ask for quorate's own nodes.
+const AGENT_KEYS: [&str; 5] = ["agent", "voters", "os", "cluster", "isolation"];
+/// The keys that only nodes without an agent have.
+const MACHINE_KEYS: [&str; 3] = ["image", "systemd", "internet"];
+
 /// The version of the syntax for chapter headers and block attributes. Adding a keyword does not
 /// need a new version.
-pub(crate) const LANGUAGE: u8 = 1;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Language {
+    /// Each command has its own shell, and a page shows all output, with placeholders.
+    One,
+    /// Each block has one shell, and a page shows the checked output, with real values.
+    Two,
+}
+
+/// The settings of nodes without an agent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Machines {
+    /// Names of Debian's packages.
+    pub(crate) packages: Vec<String>,
+    /// Paths of the project's own packages.
+    pub(crate) package_files: Vec<String>,
+    /// The image to use instead of Debian.
+    pub(crate) image: Option<String>,
+    /// Whether systemd is the first process.
+    pub(crate) systemd: bool,
+    /// Whether the nodes can reach other networks.
+    pub(crate) internet: bool,
+}
+
 /// The valid values for `agent` in a chapter's header. Each value is paired with its meaning.
 const AGENTS: [(&str, Agents); 3] =
     [("auto", Agents::Running), ("empty", Agents::Empty), ("manual", Agents::Manual)];
@@ -98,8 +129,14 @@ impl Need {
 /// The requirements of a chapter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
+    /// The version of the chapter format.
+    pub(crate) language: Language,
     /// Number of nodes.
     pub nodes: u8,
+    /// The host name of each node.
+    pub(crate) names: Vec<String>,
+    /// The settings of the nodes, if they have no agent.
+    pub(crate) machines: Option<Machines>,
     /// Number of voters.
     pub voters: u8,
     /// How the agents are started.
@@ -114,41 +151,97 @@ pub struct Header {
     pub(crate) timeout: Duration,
 }
 
-/// Reads the first line of a chapter. A chapter without a header has nothing to run.
-pub fn parse(line: &str, at: &At) -> Result<Header, Vec<Problem>> {
-    let mut header = Header {
+impl Header {
+    /// Whether the chapter needs nodes that only `cargo xtask book` can start.
+    pub(crate) fn needs_toolkit(&self) -> bool {
+        self.making != Making::Nothing && self.machines.is_none()
+    }
+
+    /// Whether the nodes get the right `SYS_ADMIN`, with which they could control the machine.
+    pub(crate) fn has_systemd(&self) -> bool {
+        self.machines.as_ref().map_or(self.debian.is_some(), |machines| machines.systemd)
+    }
+}
+
+/// Reads the first line of a chapter. A chapter without a header has nothing to run. `defaults`
+/// holds the keys from `book.toml`; they apply only to version 2.
+pub(crate) fn parse(line: &str, at: &At, defaults: &toml::Table) -> Result<Header, Vec<Problem>> {
+    let Some(rest) = line.trim_start().strip_prefix(CHAPTER_HEADER) else {
+        let language = defaults.get("language").and_then(|value| language(value).ok());
+        return Ok(idle(language.unwrap_or(Language::One)));
+    };
+    let one = |message: String| vec![Problem::new(at.clone(), message)];
+    let Some(body) = rest.trim_end().strip_suffix("-->") else {
+        return Err(one("the chapter header does not end with `-->` on its line".into()));
+    };
+    let table = inline_table(body).map_err(|error| one(format!("chapter header: {error}")))?;
+    of_table(&with_defaults(table, defaults), at)
+}
+
+fn idle(language: Language) -> Header {
+    Header {
+        language,
         nodes: 1,
+        names: numbered(1),
+        machines: None,
         voters: 1,
         agents: Agents::Running,
         debian: None,
         making: Making::Nothing,
         needs: Vec::new(),
         timeout: DEFAULT_TIMEOUT,
-    };
-    let Some(rest) = line.trim_start().strip_prefix(CHAPTER_HEADER) else { return Ok(header) };
-    let one = |message: String| vec![Problem::new(at.clone(), message)];
-    let Some(body) = rest.trim_end().strip_suffix("-->") else {
-        return Err(one("the chapter header does not end with `-->` on its line".into()));
-    };
-    let table = inline_table(body).map_err(|error| one(format!("chapter header: {error}")))?;
-    header.making = Making::Fresh;
+    }
+}
+
+/// Adds the defaults to the keys of a chapter. Leaves out those that contradict its nodes.
+fn with_defaults(mut own: toml::Table, defaults: &toml::Table) -> toml::Table {
+    let version = own.get("language").or(defaults.get("language"));
+    if version.and_then(|value| language(value).ok()) != Some(Language::Two) {
+        return own;
+    }
+    let has_any = |keys: &[&str]| keys.iter().any(|key| own.contains_key(*key));
+    let mut excluded = Vec::new();
+    if has_any(&AGENT_KEYS) {
+        excluded.extend(MACHINE_KEYS.into_iter().chain(["packages"]));
+    }
+    if has_any(&MACHINE_KEYS) {
+        excluded.extend(AGENT_KEYS);
+    }
+    if has_any(&["image"]) {
+        excluded.extend(["packages", "systemd"]);
+    }
+    if has_any(&["packages", "systemd"]) {
+        excluded.push("image");
+    }
+    for (key, value) in defaults.iter().filter(|(key, _)| !excluded.contains(&key.as_str())) {
+        own.entry(key).or_insert_with(|| value.clone());
+    }
+    own
+}
+
+/// Reads the keys of a header, or the defaults for them.
+pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Problem>> {
+    let mut header = Header { making: Making::Fresh, ..idle(Language::One) };
+    let mut machines = Machines::default();
     let mut problems = Vec::new();
     let mut voters = None;
-    let mut offered = Vec::new();
-    for (key, value) in &table {
+    for (key, value) in table {
         let wrong = match key.as_str() {
-            "nodes" => count(value).map(|n| header.nodes = n),
+            "nodes" => names(value).map(|names| header.names = names),
             "voters" => count(value).map(|n| voters = Some(n)),
             "agent" => word(value, &AGENTS).map(|agents| header.agents = agents),
             "os" => word(value, &[("debian", ())]),
-            "packages" => packages(value).map(|names| offered = names),
+            "packages" => packages(value, &mut machines),
+            "image" => image(value).map(|name| machines.image = Some(name)),
+            "systemd" => switch(value).map(|on| machines.systemd = on),
+            "internet" => switch(value).map(|on| machines.internet = on),
             // `cluster` and `isolation` are two names for the same setting.
             "cluster" | "isolation" => {
                 word(value, &[("fresh", Making::Fresh), ("page", Making::Page)])
                     .map(|making| header.making = making)
             }
             "needs" => needs(value).map(|needs| header.needs = needs),
-            "language" => language(value),
+            "language" => language(value).map(|language| header.language = language),
             "timeout" => duration(value).map(|timeout| header.timeout = timeout),
             "title" => Ok(()),
             other => {
@@ -160,21 +253,96 @@ pub fn parse(line: &str, at: &At) -> Result<Header, Vec<Problem>> {
             problems.push(Problem::new(at.clone(), format!("header key `{key}`: {why}")));
         }
     }
-    if table.contains_key("cluster") && table.contains_key("isolation") {
-        let text = "header keys `cluster` and `isolation` mean the same; remove one";
-        problems.push(Problem::new(at.clone(), text));
-    }
-    if table.contains_key("os") {
-        header.debian = Some(Debian { packages: offered });
-    } else if table.contains_key("packages") {
-        problems.push(Problem::new(at.clone(), "header key `packages` needs `os = \"debian\"`"));
-    }
+    header.nodes = u8::try_from(header.names.len()).unwrap_or(u8::MAX);
     header.voters = voters.unwrap_or(header.nodes.min(5));
-    if header.voters > header.nodes {
-        let text = format!("`voters` ({}) exceeds `nodes` ({})", header.voters, header.nodes);
-        problems.push(Problem::new(at.clone(), text));
+    let conflicts = conflicts(table, &header, &machines);
+    problems.extend(conflicts.into_iter().map(|text| Problem::new(at.clone(), text)));
+    if !has_agent(table, &header) {
+        header.machines = Some(machines);
+    } else if table.contains_key("os") {
+        header.debian = Some(Debian { packages: machines.packages });
     }
     if problems.is_empty() { Ok(header) } else { Err(problems) }
+}
+
+fn has_agent(table: &toml::Table, header: &Header) -> bool {
+    header.language == Language::One || AGENT_KEYS.iter().any(|key| table.contains_key(*key))
+}
+
+/// Describes the keys that contradict each other.
+fn conflicts(table: &toml::Table, header: &Header, machines: &Machines) -> Vec<String> {
+    let has = |key: &str| table.contains_key(key);
+    let mut found = Vec::new();
+    if has("cluster") && has("isolation") {
+        found.push("header keys `cluster` and `isolation` mean the same; remove one".into());
+    }
+    if header.voters > header.nodes {
+        found.push(format!("`voters` ({}) exceeds `nodes` ({})", header.voters, header.nodes));
+    }
+    if !has_agent(table, header) {
+        if has("image") && (has("packages") || machines.systemd) {
+            found.push("header key `image` excludes `packages` and `systemd`; remove one".into());
+        }
+        return found;
+    }
+    let cause = match header.language {
+        Language::One => "needs `language = 2`",
+        Language::Two => "does not work on nodes with quorate's `agent`",
+    };
+    let keys = MACHINE_KEYS.into_iter().filter(|key| has(key));
+    found.extend(keys.map(|key| format!("header key `{key}` {cause}")));
+    if header.names != numbered(header.nodes) {
+        found.push(format!("a list of `nodes` {cause}"));
+    }
+    if !machines.package_files.is_empty() {
+        found.push(format!("a file in `packages` {cause}"));
+    } else if has("packages") && !has("os") {
+        found.push("header key `packages` needs `os = \"debian\"`".into());
+    }
+    found
+}
+
+fn numbered(count: u8) -> Vec<String> {
+    (1..=count).map(|number| format!("h{number}")).collect()
+}
+
+fn names(value: &toml::Value) -> Result<Vec<String>, String> {
+    let Some(list) = value.as_array() else { return count(value).map(numbered) };
+    let mut names: Vec<String> = Vec::new();
+    for name in list {
+        let name = name.as_str().ok_or("expected names in quotes, like [\"web\", \"db\"]")?;
+        let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+        let is_valid = name.starts_with(|c: char| c.is_ascii_lowercase())
+            && name.chars().all(is_plain)
+            && !name.ends_with('-')
+            && name.len() <= 20;
+        if !is_valid || ["all", "localhost"].contains(&name) {
+            return Err(format!(
+                "{name:?} cannot name a node; use up to 20 of a-z, 0-9 and -, and start with a \
+                 letter"
+            ));
+        }
+        if names.iter().any(|other| other == name) {
+            return Err(format!("`{name}` appears twice"));
+        }
+        names.push(name.to_owned());
+    }
+    if (1..=30).contains(&names.len()) { Ok(names) } else { Err("expected 1 to 30 names".into()) }
+}
+
+fn switch(value: &toml::Value) -> Result<bool, String> {
+    value.as_bool().ok_or_else(|| "expected true or false, without quotes".into())
+}
+
+fn image(value: &toml::Value) -> Result<String, String> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/:@".contains(c);
+    let is_name = |name: &&str| {
+        name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name.chars().all(is_plain)
+            && !name.contains("..")
+    };
+    let name = value.as_str().filter(is_name).ok_or("expected a name like \"app:dev\"")?;
+    Ok(name.to_owned())
 }
 
 fn inline_table(body: &str) -> Result<toml::Table, String> {
@@ -203,16 +371,22 @@ fn needs(value: &toml::Value) -> Result<Vec<Need>, String> {
     list.iter().map(|one| word(one, &Need::ALL)).collect()
 }
 
-fn packages(value: &toml::Value) -> Result<Vec<String>, String> {
+fn packages(value: &toml::Value, machines: &mut Machines) -> Result<(), String> {
     const EXPECTED: &str = "expected a list, like [\"postgresql\"]";
-    let list = value.as_array().ok_or(EXPECTED)?;
-    list.iter().map(|name| lab::package_name(name.as_str().ok_or(EXPECTED)?)).collect()
+    for name in value.as_array().ok_or(EXPECTED)? {
+        match name.as_str().ok_or(EXPECTED)? {
+            path if path.ends_with(".deb") => machines.package_files.push(path.to_owned()),
+            name => machines.packages.push(lab::package_name(name)?),
+        }
+    }
+    Ok(())
 }
 
-fn language(value: &toml::Value) -> Result<(), String> {
+fn language(value: &toml::Value) -> Result<Language, String> {
     match value.as_integer() {
-        Some(version) if version == i64::from(LANGUAGE) => Ok(()),
-        _ => Err(format!("only chapter format {LANGUAGE} is supported")),
+        Some(1) => Ok(Language::One),
+        Some(2) => Ok(Language::Two),
+        _ => Err("only the chapter formats 1 and 2 are supported".into()),
     }
 }
 
@@ -229,7 +403,8 @@ mod tests {
 
     fn read(line: &str) -> Result<Header, Vec<String>> {
         let at = At { file: Arc::from("book/src/a.md"), line: 1 };
-        parse(line, &at).map_err(|problems| problems.iter().map(Problem::to_string).collect())
+        parse(line, &at, &toml::Table::new())
+            .map_err(|problems| problems.iter().map(Problem::to_string).collect())
     }
 
     #[test]
@@ -279,7 +454,11 @@ mod tests {
             ("<!-- quorate: packages = [\"cron\"] -->", "`packages` needs `os = \"debian\"`"),
             ("<!-- quorate: os = \"debian\", packages = \"cron\" -->", "expected a list"),
             ("<!-- quorate: os = \"debian\", packages = [\"-o\"] -->", "not the name of a"),
-            ("<!-- quorate: language = 2 -->", "only chapter format 1 is supported"),
+            ("<!-- quorate: language = 3 -->", "only the chapter formats 1 and 2 are supported"),
+            ("<!-- quorate: systemd = true -->", "`systemd` needs `language = 2`"),
+            ("<!-- quorate: language = 2, nodes = ['a', 'a'] -->", "`a` appears twice"),
+            ("<!-- quorate: language = 2, nodes = ['all'] -->", "cannot name a node"),
+            ("<!-- quorate: language = 2, image = 'a', packages = [] -->", "`image` excludes"),
             (
                 "<!-- quorate: cluster = \"page\", isolation = \"page\" -->",
                 "`cluster` and `isolation` mean the same; remove one",

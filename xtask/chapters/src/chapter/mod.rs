@@ -4,6 +4,7 @@ pub(crate) mod attributes;
 pub mod block;
 pub mod header;
 pub(crate) mod pattern;
+mod sequence;
 pub mod source;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -19,10 +20,11 @@ use self::attributes::Attribute;
 use self::block::{
     Action, Block, Capture, Chapter, Console, Fence, Frame, Mode, Place, Shown, Stderr, Step,
 };
-use self::header::Making;
+use self::header::{Header, Language, Making, Need};
 use self::pattern::{Match, Pattern};
 use self::source::Source;
 use super::output::generated::Made;
+use super::output::picture::Picture;
 use super::problem::{At, Problem};
 use lab::project::CHAPTER_HEADER;
 
@@ -31,10 +33,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two attempts of an `eventually` block.
 const EVERY: Duration = Duration::from_millis(200);
 
-/// Reads a chapter.
-pub fn chapter(name: &str, source: Source) -> Result<Chapter, Vec<Problem>> {
+/// Reads a chapter. `defaults` holds the keys of the header that `book.toml` sets.
+pub fn chapter(
+    name: &str,
+    source: Source,
+    defaults: &toml::Table,
+) -> Result<Chapter, Vec<Problem>> {
     let first = source.lines.first().map_or("", String::as_str);
-    let header = header::parse(first, &source.at(0))?;
+    let mut header = header::parse(first, &source.at(0), defaults)?;
     let text = source.text();
     let starts = line_starts(&text);
     let (mut blocks, mut fences) = (Vec::new(), Vec::new());
@@ -52,13 +58,22 @@ pub fn chapter(name: &str, source: Source) -> Result<Chapter, Vec<Problem>> {
         let close = line_of(&starts, range.end.saturating_sub(1).max(range.start));
         fences.push(Fence { at: source.at(open), digest: digest(&source.lines[open..=close]) });
         spans.push((open, close));
-        match block(&source, &info, open, close) {
+        match block(&source, &header, &info, open, close) {
             Ok(block) => blocks.extend(block),
             Err(more) => problems.extend(more),
         }
     }
-    problems.extend(unseen::problems(&source, &spans));
-    problems.extend(whole(&header, &blocks));
+    if !is_ordinary_page(&header) {
+        problems.extend(unseen::problems(&source, &spans));
+    }
+    problems.extend(sequence::resolve(&header, &mut blocks));
+    let cuts = |block: &Block| {
+        matches!(&block.action, Action::Event { event, .. }
+            if !matches!(event.kind, lab::EventKind::Power(_)))
+    };
+    if blocks.iter().any(cuts) && !header.needs.contains(&Need::Partition) {
+        header.needs.push(Need::Partition);
+    }
     let name = name.to_owned();
     if problems.is_empty() {
         Ok(Chapter { name, header, source, blocks, fences })
@@ -68,49 +83,10 @@ pub fn chapter(name: &str, source: Source) -> Result<Chapter, Vec<Problem>> {
     }
 }
 
-/// Checks that the blocks are consistent with the chapter's header and with each other.
-fn whole(header: &header::Header, blocks: &[Block]) -> Vec<Problem> {
-    let mut problems = Vec::new();
-    let mut running: BTreeMap<&str, &At> = BTreeMap::new();
-    for block in blocks {
-        let mut wrong = |message: String| problems.push(Problem::new(block.at.clone(), message));
-        let idle = matches!(block.action, Action::NotRun(_) | Action::Provenance);
-        if header.making == Making::Nothing && !idle {
-            wrong(
-                "the chapter has no header `<!-- quorate: nodes = N -->` in its first line".into(),
-            );
-        }
-        if let Place::Nodes(nodes) = &block.place {
-            for node in nodes {
-                let number = node.strip_prefix('h').and_then(|n| n.parse::<u8>().ok());
-                if !number.is_some_and(|n| (1..=header.nodes).contains(&n)) {
-                    wrong(format!("no node `{node}`: the chapter has h1 to h{}", header.nodes));
-                }
-            }
-        }
-        if header.making == Making::Page && matches!(block.place, Place::Nodes(_) | Place::All) {
-            wrong("a chapter with cluster = \"page\" may run only `host` blocks".into());
-        }
-        let Action::Console(console) = &block.action else { continue };
-        match &console.mode {
-            Mode::Run => {}
-            Mode::Start(name) => {
-                if let Some(before) = running.insert(name, &block.at) {
-                    wrong(format!(
-                        "background command `{name}`, started at {before}, is still \
-                         running; stop it first or use another name"
-                    ));
-                }
-            }
-            Mode::Stop { name, .. } => {
-                if running.remove(name.as_str()).is_none() {
-                    let names: Vec<&str> = running.keys().copied().collect();
-                    problems.push(Problem::unknown(block.at.clone(), "bg name", name, &names));
-                }
-            }
-        }
-    }
-    problems
+/// Whether a page has no header in a book of version 2. Such a book may have been written without
+/// this tool, so its `console` blocks are only text.
+fn is_ordinary_page(header: &Header) -> bool {
+    header.language == Language::Two && header.making == Making::Nothing
 }
 
 /// Reports block IDs that occur more than once in the book. Each ID must identify the recorded
@@ -139,18 +115,22 @@ fn line_of(starts: &[usize], offset: usize) -> usize {
 /// Parses one code block. Returns `None` if the block has no attributes.
 fn block(
     source: &Source,
+    header: &Header,
     info: &str,
     open: usize,
     close: usize,
 ) -> Result<Option<Block>, Vec<Problem>> {
     let at = source.at(open);
     let language = info.split([' ', '{']).next().unwrap_or_default().to_owned();
-    let Some(attributes) = attributes::parse(info, &at)? else {
-        if unseen::is_for_toolkit(info) {
+    let is_console = info.trim().eq_ignore_ascii_case("console");
+    let attributes = match attributes::parse(info, &at)? {
+        Some(attributes) => attributes,
+        None if is_ordinary_page(header) || !unseen::is_for_toolkit(info) => return Ok(None),
+        None if header.language == Language::Two && is_console => Vec::new(),
+        None => {
             let text = "a console block needs `{node=h1 id=name}`, or `{norun reason=\"...\"}`";
             return Err(vec![Problem::new(at, text)]);
         }
-        return Ok(None);
     };
     let one = |message: &str| Err(vec![Problem::new(at.clone(), message)]);
     let (prefix, mark, _) = unseen::fence(&source.lines[open]).unwrap_or_default();
@@ -169,7 +149,7 @@ fn block(
     };
     let body = source.lines[open + 1..close].iter().map(unindented).collect();
     let frame = Frame { prefix: prefix.to_owned(), mark: mark.to_owned(), body };
-    Reader { source, at: &at, attributes, open, close, frame, problems: Vec::new() }
+    Reader { source, header, at: &at, attributes, open, close, frame, problems: Vec::new() }
         .read(language)
         .map(Some)
 }
@@ -177,6 +157,7 @@ fn block(
 /// Parses a code block and collects every mistake in it.
 struct Reader<'a> {
     source: &'a Source,
+    header: &'a Header,
     at: &'a At,
     attributes: Vec<Attribute>,
     open: usize,
@@ -189,9 +170,22 @@ impl Reader<'_> {
     fn read(mut self, language: String) -> Result<Block, Vec<Problem>> {
         let hide = self.flag("hide");
         let id = self.id();
-        let place = self.place();
+        let mut place = self.place();
+        let is_two = self.header.language == Language::Two;
+        for key in ["event", "picture", "mode", "owner"] {
+            if !is_two && self.take(key).is_some() {
+                self.wrong(&format!("attribute `{key}` needs `language = 2` in the header"));
+            }
+        }
+        if is_two && place == Place::Nowhere {
+            place = self.default_place();
+        }
         let action = if self.has("file") {
             self.file(&place)
+        } else if self.has("event") {
+            self.event(&place, id.is_some())
+        } else if self.flag("picture") {
+            self.picture()
         } else if self.flag("topology") {
             Action::Topology { caption: self.text("caption").unwrap_or_default() }
         } else if self.flag("timeline") {
@@ -205,13 +199,23 @@ impl Reader<'_> {
         } else {
             self.console()
         };
-        let runs = !matches!(action, Action::File(_) | Action::NotRun(_) | Action::Provenance);
-        let needs_id = !hide && runs;
-        if needs_id && id.is_none() {
+        let runs = action.has_output();
+        // In version 2, `accept` adds the ID.
+        if !hide && runs && id.is_none() && !is_two {
             self.wrong("the block has no id; give it `id=some-name`");
         }
-        if place == Place::Nowhere && runs {
+        let stops = matches!(&action, Action::Console(Console { mode: Mode::Stop { .. }, .. }));
+        if place == Place::Nowhere && runs && !(is_two && stops) {
             self.wrong("the block has neither `host` nor `node=`");
+        }
+        let asks_agent = matches!(
+            action,
+            Action::Topology { .. } | Action::Timeline { .. } | Action::Made { .. }
+        );
+        if self.header.machines.is_some() && (place == Place::Host || asks_agent) {
+            self.wrong(
+                "this block works only under `cargo xtask book`, with `agent` in the header",
+            );
         }
         if matches!(action, Action::Provenance) && !self.body().is_empty() {
             self.wrong("the body of a `provenance` block must be empty: the build writes it");
@@ -313,6 +317,46 @@ impl Reader<'_> {
         }
     }
 
+    /// Where a block of version 2 runs if it does not say so. A block with `stop` gets the node of
+    /// its background command later.
+    fn default_place(&self) -> Place {
+        let runs_nowhere = ["event", "norun", "provenance", "stop"].iter().any(|key| self.has(key))
+            || (self.has("file") && !self.has("to"));
+        if runs_nowhere || self.header.making == Making::Page {
+            Place::Nowhere
+        } else if self.has("picture") {
+            Place::All
+        } else {
+            Place::Nodes(self.header.names.iter().take(1).cloned().collect())
+        }
+    }
+
+    fn event(&mut self, place: &Place, has_id: bool) -> Action {
+        if *place != Place::Nowhere || has_id {
+            self.wrong("an event names its nodes itself, and has no `node`, `host` or `id`");
+        }
+        let words = self.text("event").unwrap_or_default();
+        match lab::Event::parse(&attributes::split(&words).unwrap_or_default()) {
+            Ok(event) => Action::Event { event, words },
+            Err(why) => {
+                self.wrong(&format!(
+                    "attribute `event`: {why}; write it like event=\"kill web\", with kill, stop, \
+                     start, restart, pause, unpause, isolate, partition or heal"
+                ));
+                Action::NotRun(String::new())
+            }
+        }
+    }
+
+    fn picture(&mut self) -> Action {
+        let caption = self.text("caption").unwrap_or_default();
+        let (picture, mistakes) = Picture::parse(self.body(), caption, &self.header.names);
+        for (line, why) in mistakes {
+            self.problems.push(Problem::new(self.source.at(self.open + 1 + line), why));
+        }
+        Action::Picture(picture)
+    }
+
     fn body(&self) -> &[String] {
         &self.frame.body
     }
@@ -322,7 +366,11 @@ impl Reader<'_> {
         if !self.body().is_empty() {
             self.wrong("the body of a `file` block must be empty: the build copies the file");
         }
-        if path.starts_with('/') || path.split('/').any(|part| part == "..") {
+        if self.header.language == Language::Two {
+            if path.starts_with('/') {
+                self.wrong("`file` must be relative to the book's directory");
+            }
+        } else if path.starts_with('/') || path.split('/').any(|part| part == "..") {
             self.wrong("`file` must be relative to the repository's root, without `..`");
         }
         let lines = self.text("lines").and_then(|text| {
@@ -339,7 +387,16 @@ impl Reader<'_> {
         if to.is_some() && *place == Place::Nowhere {
             self.wrong("`to` needs `node=`");
         }
-        Action::File(Shown { path, to, lines })
+        // Without `to`, these two remain, and are reported as meaningless.
+        let mode = to.as_ref().and_then(|_| self.text("mode"));
+        let is_mode = |mode: &String| {
+            (3..=4).contains(&mode.len()) && mode.chars().all(|digit| digit.is_digit(8))
+        };
+        if mode.as_ref().is_some_and(|mode| !is_mode(mode)) {
+            self.wrong("`mode` must be three or four octal digits, like 755");
+        }
+        let owner = to.as_ref().and_then(|_| self.text("owner"));
+        Action::File(Shown { path, to, lines, mode, owner })
     }
 
     /// Reads the attributes `schema` and `graph`. With `schema`, the block shows a table of fields.
@@ -405,7 +462,11 @@ impl Reader<'_> {
             self.wrong("`stderr` cannot be combined with `bg`, `stop` or `tty`");
         }
         let steps = self.steps(&mode, exit.unwrap_or(Some(0)));
-        if steps.len() != 1 && (eventually.is_some() || mode != Mode::Run) {
+        if self.header.language == Language::Two {
+            if steps.len() > 1 && mode != Mode::Run {
+                self.wrong("`bg` needs exactly one command; join several with `&&`");
+            }
+        } else if steps.len() != 1 && (eventually.is_some() || mode != Mode::Run) {
             self.wrong("`eventually`, `bg` and `stop` need exactly one command");
         }
         Action::Console(Console {
@@ -487,7 +548,9 @@ impl Reader<'_> {
                 let (command, expected) = (command.trim_end().to_owned(), Vec::new());
                 steps.push(Step { command, line, expected, first: line + 1, exit: Some(0) });
             } else if let Some(step) = steps.last_mut() {
-                match text.strip_prefix("> ") {
+                // Editors remove the space from an empty line of a here-document.
+                let is_bare = text == ">" && self.header.language == Language::Two;
+                match text.strip_prefix("> ").or(is_bare.then_some("")) {
                     Some(more) if step.expected.is_empty() => {
                         step.command.push('\n');
                         step.command.push_str(more);

@@ -61,7 +61,7 @@ fn append(
     let text = read(path)
         .map_err(|error| Problem::new(asked.clone(), format!("cannot read {path}: {error}")))?;
     let file: Arc<str> = Arc::from(path);
-    for (index, line) in text.lines().enumerate() {
+    for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
         let at = At { file: file.clone(), line: index + 1 };
         match included(line) {
             Some(target) => append(source, &beside(path, target), &at, depth + 1, read)?,
@@ -86,7 +86,7 @@ pub fn beside(path: &str, target: &str) -> String {
     for part in target.split('/') {
         match part {
             "" | "." => {}
-            ".." => {
+            ".." if parts.last().is_some_and(|last| *last != "..") => {
                 parts.pop();
             }
             name => parts.push(name),

@@ -17,10 +17,19 @@ const HEAD: &str = "<!-- quorate: nodes = 3 -->";
 
 /// Parses `text` as a chapter. A valid header is prepended, so `text` starts at line 2.
 pub(crate) fn chapter(text: &str) -> Result<Chapter, Vec<String>> {
-    let lines: Vec<String> = [HEAD].into_iter().chain(text.lines()).map(str::to_owned).collect();
+    with_header(HEAD, text)
+}
+
+/// Like [`chapter`], for version 2 on the nodes `web` and `db`.
+pub(crate) fn second_version(text: &str) -> Result<Chapter, Vec<String>> {
+    with_header("<!-- quorate: language = 2, nodes = ['web', 'db'] -->", text)
+}
+
+fn with_header(head: &str, text: &str) -> Result<Chapter, Vec<String>> {
+    let lines: Vec<String> = [head].into_iter().chain(text.lines()).map(str::to_owned).collect();
     let file: Arc<str> = Arc::from("c.md");
     let origins = (1..=lines.len()).map(|line| At { file: file.clone(), line }).collect();
-    chapter::chapter("c", Source { lines, origins })
+    chapter::chapter("c", Source { lines, origins }, &toml::Table::new())
         .map_err(|problems| problems.iter().map(Problem::to_string).collect())
 }
 
@@ -51,7 +60,7 @@ fn block_in_a_list_is_read_and_blessed_with_its_indentation() {
     let lines = ["hi", "", "```"].map(str::to_owned).to_vec();
     let step = records::StepRecord { command: "echo hi".into(), lines, ..Default::default() };
     let seen = records::compare::Seen { steps: vec![step], ..Default::default() };
-    let edits = records::bless::edits(&chapter, &[(0, seen)].into());
+    let edits = records::bless::edits(&chapter, &[(0, seen)].into(), &[].into());
     assert_eq!(edits[0].lines, ["   hi", "", "   {{re: ```}}"]);
 }
 
@@ -188,7 +197,7 @@ proptest! {
 
 #[test]
 fn reference_page_has_every_word_of_the_language() {
-    let page = std::fs::read_to_string(paths::root().join("book/src/writing.md"));
+    let page = std::fs::read_to_string(paths::root().join("book/authors/src/reference.md"));
     let page = page.expect("the page is there");
     let mut first = page.lines().filter_map(|line| line.strip_prefix("| "));
     let named: Vec<&str> = first.by_ref().filter_map(|row| row.split(" | ").next()).collect();
@@ -206,10 +215,27 @@ fn reference_page_has_every_word_of_the_language() {
         attributes::KNOWN.contains(&word) || header::KEYS.contains(&word)
     };
     assert!(named.iter().filter(known).count() >= 35, "{named:?}");
-    let versions = format!(
-        "version {} of the chapter format and version {} of the stored records",
-        header::LANGUAGE,
-        records::SCHEMA
-    );
-    assert!(page.contains(&versions), "{versions}");
+}
+
+#[test]
+fn mistakes_of_version_2_are_found_before_anything_runs() {
+    const KILL: &str = "```text {event=\"kill web\"}\n```\n";
+    for (text, expected) in [
+        (format!("{KILL}```console\n$ ls\n```"), "c.md:4: `web` is off since c.md:2; use another"),
+        (KILL.replace("web", "wbe"), "no node `wbe`: the chapter has web, db"),
+        (KILL.replace("kill", "explode"), "attribute `event`: "),
+        ("```console {host}\n$ cargo xtask doctor\n```".into(), "only under `cargo xtask book`"),
+        ("```text {file=a to=/a mode=9}\n```".into(), "`mode` must be three or four octal"),
+        ("```diagram {picture}\nweb -> wbe\n```".into(), "c.md:3: "),
+    ] {
+        let problems = second_version(&text).expect_err(&text);
+        assert!(problems[0].contains(expected), "{text}: {problems:?}");
+    }
+    assert!(chapter(KILL).unwrap_err()[0].contains("`event` needs `language = 2`"));
+}
+
+#[test]
+fn block_for_all_nodes_leaves_out_those_that_are_off() {
+    let text = "```text {event=\"kill web\"}\n```\n```console {node=all}\n$ ls\n```\n";
+    assert_eq!(second_version(text).unwrap().blocks[1].place, Place::Nodes(vec!["db".into()]));
 }

@@ -107,6 +107,7 @@ fn wanted(
         Action::File(shown) if block.hide => {
             format!("copy {} to {}", shown.path, shown.to.as_deref().unwrap_or_default())
         }
+        Action::Event { words, .. } if block.hide => words.clone(),
         _ if block.hide => String::new(),
         Action::Console(_) => {
             let all =
@@ -118,7 +119,9 @@ fn wanted(
             return Some(Text { id: None, place, text });
         }
         Action::NotRun(_) => block.frame.body.join("\n"),
-        Action::Topology { .. }
+        Action::Event { .. }
+        | Action::Picture(_)
+        | Action::Topology { .. }
         | Action::Timeline { .. }
         | Action::Made { .. }
         | Action::Provenance => return None,
@@ -172,7 +175,7 @@ fn drawn(block: &Block, steps: &[StepRecord], html: &str) -> bool {
         })
     };
     match &block.action {
-        Action::Topology { .. } => marks("data-node", "node "),
+        Action::Topology { .. } | Action::Picture(_) => marks("data-node", "node "),
         Action::Timeline { .. } => marks("data-lane", "lane "),
         Action::Made { made: Made::Fields(_), .. } => inside("</table>").is_some_and(|table| {
             let row = |row: &str| {
@@ -187,7 +190,7 @@ fn drawn(block: &Block, steps: &[StepRecord], html: &str) -> bool {
             let picture = STANDARD.encode(lines.join("\n"));
             inside("</figure>").is_some_and(|figure| figure.contains(&picture))
         }
-        Action::Console(_) | Action::File(_) | Action::NotRun(_) | Action::Provenance => true,
+        _ => true,
     }
 }
 
@@ -231,11 +234,11 @@ mod tests {
     /// at the code blocks. The blocks are already HTML, so mdBook would not change them.
     fn built() -> Vec<Built> {
         let library = Library::own().unwrap();
-        let rules = library.rules().expect("rules");
+        let rules = library.rules(crate::chapter::header::Language::One).expect("rules");
         let one = |page: crate::library::Page| {
             let record = library.record(&page.chapter.name).expect("a record or none");
             let files = library.files(&page.chapter);
-            let sources = Sources { record: &record, files: &files, rules: &rules, stamp: None };
+            let sources = Sources::of(&record, &files, &rules);
             let html = chapter::page(&page.chapter, &sources);
             let html = html.unwrap_or_else(|drifts| panic!("{}", drifts[0].report()));
             (page.chapter, record, files, html)
@@ -295,8 +298,9 @@ mod tests {
         let seen = Seen { steps: vec![step], ..Seen::default() };
         let (seen, files) = (BTreeMap::from([(0, seen)]), BTreeMap::new());
         let record = bless::record(&chapter, &seen, &ChapterRecord::default(), &files);
-        let rules = Library::own().unwrap().rules().expect("rules");
-        let sources = Sources { record: &record, files: &files, rules: &rules, stamp: None };
+        let rules =
+            Library::own().unwrap().rules(crate::chapter::header::Language::One).expect("rules");
+        let sources = Sources::of(&record, &files, &rules);
         let html = chapter::page(&chapter, &sources).expect("a page");
         assert!(html.contains(WILDCARD), "{html}");
         assert_eq!(differing(&chapter, &record, &files, &html), Vec::<String>::new());
@@ -305,7 +309,8 @@ mod tests {
     #[test]
     fn part_of_a_file_is_shown_with_its_line_numbers() {
         let file = FileRecord::of("one\ntwo\nthree\nfour\n");
-        let shown = Shown { path: "x.yaml".into(), to: None, lines: Some((2, 3)) };
+        let shown =
+            Shown { path: "x.yaml".into(), to: None, lines: Some((2, 3)), mode: None, owner: None };
         let (place, text) = part(&shown, &file);
         assert_eq!((place.as_str(), text.as_str()), ("x.yaml, lines 2 to 3 of 4", "two\nthree"));
     }

@@ -3,5 +3,6 @@
 
 pub(crate) mod colour;
 pub(crate) mod generated;
+pub(crate) mod picture;
 pub(crate) mod timeline;
 pub(crate) mod topology;

@@ -2,14 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use super::lines;
+use super::{VARIES, lines};
 use crate::chapter::block::{Action, Block, Chapter, Console, Mode, Shown};
+use crate::chapter::header::Language;
+use crate::output::picture;
 use crate::output::topology::escape;
 use crate::output::{colour, timeline, topology};
 use crate::provenance::Stamp;
+use crate::records::real;
 use crate::records::{BlockRecord, ChapterRecord, FileRecord, StepRecord, compare};
 use crate::runner::redact::Rules;
 use lab::project::CHAPTER_HEADER;
+use lab::{Event, EventKind, Power};
+use std::ops::Range;
 
 /// The `provenance` block shows this notice if `book verify` has not checked the current version of
 /// the book.
@@ -27,6 +32,22 @@ pub(crate) struct Sources<'a> {
     /// When and how the whole book was last verified. `None` if the book was never verified. Also
     /// `None` if the commit or the recorded output changed after the verification.
     pub(crate) stamp: Option<&'a Stamp>,
+    /// The line under the title, which says what ran.
+    pub(crate) checked: Option<String>,
+    /// Whether blocks may lack a record. The page then says that they have not run yet.
+    pub(crate) is_draft: bool,
+}
+
+#[cfg(test)]
+impl<'a> Sources<'a> {
+    /// The sources of a page that no run has checked.
+    pub(crate) fn of(
+        record: &'a ChapterRecord,
+        files: &'a crate::library::Files,
+        rules: &'a Rules,
+    ) -> Sources<'a> {
+        Sources { record, files, rules, stamp: None, checked: None, is_draft: false }
+    }
 }
 
 /// Renders a chapter for mdBook: the prose stays Markdown, and the code blocks become HTML. If the
@@ -36,17 +57,18 @@ pub(crate) fn page(
     sources: &Sources<'_>,
 ) -> Result<String, Vec<compare::Drift>> {
     let drifts = compare::records(chapter, sources.record, sources.files);
-    if !drifts.is_empty() {
+    if !drifts.is_empty() && !sources.is_draft {
         return Err(drifts);
     }
     let mut text = String::new();
     let mut blocks = chapter.blocks.iter().peekable();
     let mut line = 0;
+    let title = title_end(chapter);
     while line < chapter.source.lines.len() {
         if let Some(block) = blocks.next_if(|block| block.span.0 == line) {
             line = block.span.1 + 1;
             if !block.hide {
-                text.push_str(&in_place(block, &html(block, sources)));
+                text.push_str(&in_place(block, &html(chapter, block, sources)));
                 continue;
             }
             // Hidden blocks share one collapsed section if only blank lines separate them.
@@ -59,7 +81,7 @@ pub(crate) fn page(
                 line = next.span.1 + 1;
                 steps.push(next);
             }
-            text.push_str(&in_place(block, &hidden(&steps)));
+            text.push_str(&in_place(block, &hidden(&steps, chapter.header.language)));
             continue;
         }
         let source = &chapter.source.lines[line];
@@ -68,9 +90,24 @@ pub(crate) fn page(
             text.push_str(source);
             text.push('\n');
         }
+        if let Some(checked) = sources.checked.as_ref().filter(|_| line == title) {
+            text.push_str(&format!("\n<p class=\"checked\">{}</p>\n\n", escape(checked)));
+        }
         line += 1;
     }
     Ok(text)
+}
+
+/// The index of the title's last line. Without a title, that of the header.
+fn title_end(chapter: &Chapter) -> usize {
+    use pulldown_cmark::{Event, Parser, Tag};
+    let text = chapter.source.text();
+    let first = Parser::new(&text).into_offset_iter().find_map(|(event, range)| match event {
+        Event::Start(Tag::Heading { .. }) => Some(Some(range.end)),
+        Event::Start(Tag::Paragraph | Tag::CodeBlock(_)) => Some(None),
+        _ => None,
+    });
+    first.flatten().map_or(0, |end| text[..end].trim_end().matches('\n').count())
 }
 
 /// Indents the HTML of a block that is in a list, so that the list goes on after it. The text of a
@@ -129,11 +166,36 @@ fn provenance_html(stamp: Option<&Stamp>) -> String {
     )
 }
 
-fn html(block: &Block, sources: &Sources<'_>) -> String {
-    let record = sources.record.blocks.iter().find(|one| Some(&one.id) == block.id.as_ref());
+fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> String {
+    let is_own = |record: &&BlockRecord| {
+        Some(&record.id) == block.id.as_ref() && record.fence == block.digest
+    };
+    let record = sources.record.blocks.iter().find(is_own);
     let steps = record.map(|record| record.steps.as_slice()).unwrap_or_default();
+    let language = chapter.header.language;
     match &block.action {
-        Action::Console(console) => console_html(block, console, record, sources.rules),
+        Action::Console(console) if record.is_none() => {
+            let place = format!("{} · not run yet", place(block, language));
+            typed("", &place, console, &commands(prompted(console).lines()))
+        }
+        action if record.is_none() && action.has_output() => {
+            "<div class=\"event\"><p>This picture is not drawn yet.</p></div>\n\n".to_owned()
+        }
+        Action::Console(console) => console_html(block, console, steps, language, sources.rules),
+        Action::Event { event, .. } => {
+            let text = block.frame.body.join("\n");
+            let text = if text.trim().is_empty() { sentence(event) } else { text };
+            format!("<div class=\"event\">\n\n{text}\n\n</div>\n\n")
+        }
+        Action::Picture(picture) => {
+            let lines = steps.first().map(|step| step.lines.as_slice()).unwrap_or_default();
+            format!(
+                "<figure class=\"picture\" id=\"{}\">{}<figcaption>{}</figcaption></figure>\n\n",
+                escape(&block.label()),
+                picture::svg(lines, &picture.caption),
+                escape(&picture.caption),
+            )
+        }
         Action::File(shown) => file_html(block, shown, sources.files),
         Action::Topology { caption } => {
             let lines = steps.first().map(|step| step.lines.clone()).unwrap_or_default();
@@ -169,6 +231,66 @@ fn html(block: &Block, sources: &Sources<'_>) -> String {
     }
 }
 
+/// Tells an event whose block has no text.
+fn sentence(event: &Event) -> String {
+    let list = |nodes: &[String], otherwise: &str| {
+        let names: Vec<String> = nodes.iter().map(|node| format!("`{node}`")).collect();
+        match names.split_last() {
+            None => otherwise.to_owned(),
+            Some((only, [])) => only.clone(),
+            Some((last, others)) => format!("{} and {last}", others.join(", ")),
+        }
+    };
+    let (one, several) = match event.kind {
+        EventKind::Power(Power::Kill) => ("loses power", "lose power"),
+        EventKind::Power(Power::Stop) => ("shuts down", "shut down"),
+        EventKind::Power(Power::Start) => ("starts again", "start again"),
+        EventKind::Power(Power::Restart) => ("restarts", "restart"),
+        EventKind::Power(Power::Pause) => ("freezes", "freeze"),
+        EventKind::Power(Power::Unpause) => ("runs on", "run on"),
+        EventKind::Isolate => ("is cut off from the network", "are cut off from the network"),
+        EventKind::Heal => ("is connected again", "are connected again"),
+        EventKind::Partition if event.is_one_way() => ("cannot send to", "cannot send to"),
+        EventKind::Partition => ("is cut off from", "are cut off from"),
+    };
+    let verb = if event.nodes.len() == 1 { one } else { several };
+    let others = match event.kind {
+        EventKind::Partition => format!(" {}", list(&event.others, "the other machines")),
+        _ => String::new(),
+    };
+    format!("{} {verb}{others}.", list(&event.nodes, "All machines"))
+}
+
+/// Names where a block runs.
+fn place(block: &Block, language: Language) -> String {
+    match (&block.place, language) {
+        (crate::chapter::block::Place::Host, Language::Two) => "your machine".to_owned(),
+        _ => block.place_name(),
+    }
+}
+
+/// The commands of a block, each with its prompt.
+fn prompted(console: &Console) -> String {
+    // A block that only stops a background command has an empty command.
+    let typed = console.steps.iter().filter(|step| !step.command.is_empty());
+    typed.map(|step| format!("$ {}\n", step.command.replace('\n', "\n> "))).collect()
+}
+
+/// Like [`pre`], for a block whose copy button copies the commands of `console`.
+fn typed(id: &str, place: &str, console: &Console, text: &str) -> String {
+    let commands: Vec<&str> = console.steps.iter().map(|step| step.command.as_str()).collect();
+    let commands = escape(&commands.join("\n")).replace('\n', "&#10;");
+    let html = pre(id, &escape(place), "console", text);
+    if commands.is_empty() {
+        return html;
+    }
+    html.replacen(
+        "<pre class=\"recorded\"",
+        &format!("<pre class=\"recorded\" data-commands=\"{commands}\""),
+        1,
+    )
+}
+
 /// Renders a code block with a heading that says where it ran.
 fn pre(id: &str, place: &str, language: &str, text: &str) -> String {
     let id = if id.is_empty() { String::new() } else { format!(" id=\"{}\"", escape(id)) };
@@ -186,9 +308,9 @@ fn pre(id: &str, place: &str, language: &str, text: &str) -> String {
 }
 
 /// Renders hidden blocks as a collapsed section.
-fn hidden(blocks: &[&Block]) -> String {
+fn hidden(blocks: &[&Block], language: Language) -> String {
     let steps = if blocks.len() == 1 { "step" } else { "steps" };
-    let bodies: String = blocks.iter().map(|block| setup(block)).collect();
+    let bodies: String = blocks.iter().map(|block| setup(block, language)).collect();
     format!(
         "<details class=\"setup\"><summary>{} setup {steps} hidden</summary>\n\n{bodies}\
          </details>\n\n",
@@ -196,25 +318,19 @@ fn hidden(blocks: &[&Block]) -> String {
     )
 }
 
-fn setup(block: &Block) -> String {
-    let lines: Vec<String> = match &block.action {
+fn setup(block: &Block, language: Language) -> String {
+    let place = place(block, language);
+    let text = match &block.action {
         Action::Console(console) => {
-            let command = |command: &str| format!("$ {}", command.replace('\n', "\n> "));
-            // A block that only stops a background command has an empty command.
-            let typed = console.steps.iter().filter(|step| !step.command.is_empty());
-            typed.map(|step| command(&step.command)).collect()
+            return typed("", &place, console, &commands(prompted(console).lines()));
         }
         Action::File(shown) => {
-            let to = shown.to.clone().unwrap_or_default();
-            vec![format!("copy {} to {to}", shown.path)]
+            format!("copy {} to {}", shown.path, shown.to.as_deref().unwrap_or_default())
         }
-        Action::Topology { .. }
-        | Action::Timeline { .. }
-        | Action::Made { .. }
-        | Action::Provenance
-        | Action::NotRun(_) => Vec::new(),
+        Action::Event { words, .. } => words.clone(),
+        _ => String::new(),
     };
-    pre("", &escape(&block.place_name()), "text", &commands(lines.join("\n").lines()))
+    pre("", &escape(&place), "text", &commands(text.lines()))
 }
 
 /// Renders commands without their output. Long lines wrap.
@@ -229,11 +345,11 @@ fn commands<'a>(lines: impl Iterator<Item = &'a str>) -> String {
 fn console_html(
     block: &Block,
     console: &Console,
-    record: Option<&BlockRecord>,
+    steps: &[StepRecord],
+    language: Language,
     rules: &Rules,
 ) -> String {
-    let steps = record.map(|record| record.steps.as_slice()).unwrap_or_default();
-    let mut place = block.place_name();
+    let mut place = place(block, language);
     match &console.mode {
         Mode::Run => {}
         Mode::Start(_) => place.push_str(" · keeps running"),
@@ -246,12 +362,12 @@ fn console_html(
     for exit in steps.iter().map(|step| step.exit).filter(|exit| *exit != 0) {
         place.push_str(&format!(" · exit code {exit}"));
     }
-    let text: Vec<String> = steps.iter().map(|step| step_html(step, rules)).collect();
+    let text: Vec<String> = steps.iter().map(|step| step_html(step, language, rules)).collect();
     let text = text.concat();
-    pre(&block.label(), &escape(&place), "console", text.strip_suffix('\n').unwrap_or(&text))
+    typed(&block.label(), &place, console, text.strip_suffix('\n').unwrap_or(&text))
 }
 
-fn step_html(step: &StepRecord, rules: &Rules) -> String {
+fn step_html(step: &StepRecord, language: Language, rules: &Rules) -> String {
     let mut html = String::new();
     for (at, line) in step.command.lines().enumerate() {
         let prompt = if at == 0 { '$' } else { '>' };
@@ -259,9 +375,42 @@ fn step_html(step: &StepRecord, rules: &Rules) -> String {
         html.push_str(&format!("<span class=\"command wraps\">{line}</span>\n"));
     }
     let shown = if step.coloured.is_empty() { &step.lines } else { &step.coloured };
-    let inline = |text: &str| colour::html(text, &|text| marked(text, rules));
+    let starts =
+        shown.iter().scan(0, |next, line| Some(std::mem::replace(next, *next + line.len() + 1)));
+    let starts: Vec<usize> = starts.collect();
+    let varies = step.varies.iter().filter_map(|entry| {
+        let (line, range) = real::place(entry)?;
+        starts.get(line).map(|start| start + range.start..start + range.end)
+    });
+    let varies: Vec<Range<usize>> = varies.collect();
+    let inline = |text: &str, offset: usize| match language {
+        Language::One => colour::html(text, &|text| marked(text, rules)),
+        Language::Two if step.labels.iter().any(|line| starts.get(*line) == Some(&offset)) => {
+            format!("<span class=\"label\">{}</span>", escape(text))
+        }
+        Language::Two => underlined(text, offset, &varies),
+    };
     html.push_str(&lines::html(shown, lines::is_help(&step.command), &inline));
     html
+}
+
+/// Converts a piece of the output to HTML, and underlines the parts that can differ between runs.
+/// `offset` and the sorted ranges in `varies` count from the start of the output.
+fn underlined(text: &str, offset: usize, varies: &[Range<usize>]) -> String {
+    let end = offset + text.len();
+    let first = varies.partition_point(|range| range.end <= offset);
+    let mut marked = String::new();
+    let mut done = 0;
+    for range in varies[first..].iter().take_while(|range| range.start < end) {
+        let range = range.start.max(offset) - offset..range.end.min(end).saturating_sub(offset);
+        if let Some((before, value)) = text.get(done..range.start).zip(text.get(range.clone())) {
+            marked.push_str(&format!("{before}{}{value}{}", VARIES[0], VARIES[1]));
+            done = range.end;
+        }
+    }
+    marked.push_str(&text[done..]);
+    let start = "<span class=\"varies\" title=\"differs from run to run\">";
+    colour::html(&marked, &escape).replace(VARIES[0], start).replace(VARIES[1], "</span>")
 }
 
 /// Converts a line to HTML. Each placeholder, such as `[ID1]`, gets a tooltip that explains it.

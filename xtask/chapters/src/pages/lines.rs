@@ -19,9 +19,11 @@ const DEEPEST: usize = 60;
 const NEAR: usize = 18;
 
 /// Renders the lines as HTML. Calls the function `inline` to convert each piece of a line to HTML.
-pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String) -> String {
+/// It gets the piece, and its offset in the text of all lines, with a line break after each.
+pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str, usize) -> String) -> String {
     let mut html = String::new();
     let mut rest = lines;
+    let mut next = 0;
     while let Some(first) = rest.first() {
         let start = first.trim_end().rfind("  ").map_or(0, |at| at + 2);
         let wrapped = |pair: &&[String]| help && continues(first, start, &pair[0], &pair[1]);
@@ -29,6 +31,8 @@ pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String
         let (own, others) = rest.split_at(more + 1);
         rest = others;
         let line = own.join("\n");
+        let offset = next;
+        next += line.len() + 1;
         let cells = first.trim().split("  ").filter(|cell| !cell.is_empty()).count();
         let coloured = first.contains('\u{1b}');
         let sentence = first[start..].trim_end().contains(' ');
@@ -36,12 +40,12 @@ pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String
         // wrapped only if it is long, has no colours, and has several words in its last cell.
         let table = cells > 2 && (coloured || first.chars().count() <= ROW || !sentence);
         if cells == 0 || table {
-            html.push_str(&format!("{}\n", inline(&line)));
+            html.push_str(&format!("{}\n", inline(&line, offset)));
             continue;
         }
         let column = first[..start].chars().count();
         if coloured || column == 0 && own.len() == 1 || column > DEEPEST {
-            html.push_str(&format!("<span class=\"wraps\">{}</span>\n", inline(&line)));
+            html.push_str(&format!("<span class=\"wraps\">{}</span>\n", inline(&line, offset)));
             continue;
         }
         let class = match (cells, column > NEAR) {
@@ -52,12 +56,12 @@ pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str) -> String
         let (before, text) = line.split_at(start);
         let before = match cells {
             1 => format!("<span class=\"indent\">{before}</span>"),
-            _ => inline(before),
+            _ => inline(before, offset),
         };
         html.push_str(&format!(
             "<span class=\"{class}\" style=\"--hang: {column}\">{before}<span \
              class=\"text\">{}</span></span>\n",
-            inline(text)
+            inline(text, offset + start)
         ));
     }
     html
@@ -96,7 +100,7 @@ mod tests {
 
     fn shown(text: &str, help: bool) -> Vec<String> {
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
-        let html = html(&lines, help, &str::to_owned);
+        let html = html(&lines, help, &|text, _| text.to_owned());
         let tags = regex::Regex::new("<[^>]*>").expect("a valid pattern");
         assert_eq!(tags.replace_all(&html, ""), format!("{text}\n"), "the text stays as it is");
         html.split("</span>\n").map(str::to_owned).collect()

@@ -5,26 +5,39 @@ mod lines;
 
 use std::collections::BTreeMap;
 
+use super::chapter::header::Language;
 use super::library::Library;
 use super::provenance;
+use crate::checked;
 use lab::paths::Exit;
+
+/// The characters around a part of a line that can differ between runs, while it is rendered.
+pub(crate) const VARIES: [char; 2] = ['\u{f8f0}', '\u{f8f1}'];
 
 /// Renders all pages, including the recorded output of their commands. Returns a map from each
 /// page's path to its text. The paths are relative to the book's `src` folder. Fails if any
-/// recorded output no longer matches its chapter.
-pub fn render_all(library: &Library) -> anyhow::Result<BTreeMap<String, String>> {
+/// recorded output no longer matches its chapter, unless the pages are only a draft.
+pub fn render_all(library: &Library, is_draft: bool) -> anyhow::Result<BTreeMap<String, String>> {
     let stamp = provenance::current(library);
-    let rules = library.rules()?;
+    let rules = library.rules(Language::One)?;
     let all = library.pages()?;
     let mut texts = BTreeMap::new();
     let mut problems = Vec::new();
-    for page in &all {
+    // mdBook handles the other pages by itself.
+    let is_ours = |page: &&crate::library::Page| {
+        page.chapter.header.language == Language::One
+            || page.chapter.source.lines[0].contains(lab::project::CHAPTER_HEADER)
+            || !page.chapter.blocks.is_empty()
+    };
+    for page in all.iter().filter(is_ours) {
         let record = library.record(&page.chapter.name)?;
         let files = library.files(&page.chapter);
         let (record, files) = (&record, &files);
-        let sources = chapter::Sources { record, files, rules: &rules, stamp: stamp.as_ref() };
+        let checked = checked::line(library, &page.chapter);
+        let stamp = stamp.as_ref();
+        let sources = chapter::Sources { record, files, rules: &rules, stamp, checked, is_draft };
         match chapter::page(&page.chapter, &sources) {
-            Ok(text) => drop(texts.insert(page.path.clone(), text)),
+            Ok(text) => drop(texts.insert(page.path.clone(), with_styles(&text))),
             Err(drifts) => problems.extend(drifts.iter().map(|drift| library.report(drift))),
         }
     }
@@ -32,10 +45,17 @@ pub fn render_all(library: &Library) -> anyhow::Result<BTreeMap<String, String>>
         let path = library.record_path(&orphan);
         problems.push(format!("{path} belongs to no chapter; remove it\n"));
     }
-    if problems.is_empty() {
+    if problems.is_empty() || is_draft {
         return Ok(texts);
     }
     Err(Exit::error(Exit::FAILED, format!("the records are stale\n{}", problems.concat())))
+}
+
+/// Adds the styles and the script that the blocks need. An mdBook preprocessor cannot add files.
+/// The styles are in a layer, so that each rule of a book's own style sheet wins.
+fn with_styles(page: &str) -> String {
+    let (styles, script) = (include_str!("style.css"), include_str!("copy.js"));
+    format!("<style>@layer quorate {{\n{styles}}}</style>\n\n<script>\n{script}</script>\n\n{page}")
 }
 
 #[cfg(test)]
@@ -98,7 +118,7 @@ mod tests {
         let text = "<!-- quorate: nodes = 1 -->\n# A\n\n```console {node=h1 id=a}\n$ ls\n```\n";
         std::fs::write(source.join("a.md"), text).expect("a file");
         let library = Library::at(&project.path().join("my guide")).expect("a book");
-        let stale = render_all(&library).expect_err("no record").to_string();
+        let stale = render_all(&library, false).expect_err("no record").to_string();
         let folder = std::fs::canonicalize(project.path()).expect("a folder").join("my guide");
         let command = format!("cargo xtask book --book '{}' bless --block a", folder.display());
         assert!(stale.contains(&command), "{stale}");
@@ -107,7 +127,7 @@ mod tests {
     #[test]
     fn pages_show_their_records_with_working_links() {
         let texts =
-            render_all(&Library::own().unwrap()).unwrap_or_else(|stale| panic!("{stale:#}"));
+            render_all(&Library::own().unwrap(), false).unwrap_or_else(|stale| panic!("{stale:#}"));
         let pages = texts.iter().map(|(path, text)| (path.replace(".md", ".html"), outline(text)));
         let mut pages: BTreeMap<String, String> = pages.collect();
         let files: BTreeSet<String> = pages.keys().cloned().collect();

@@ -3,15 +3,17 @@
 //! An unexpected exit code is never accepted automatically. The author must add `exit=` to the
 //! block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::compare::{Seen, fits, recorded};
+use super::compare::{Seen, fits, has_failed, recorded, unchecked};
 use super::quote::{self, Frame};
-use super::{BlockRecord, ChapterRecord, FileRecord, SCHEMA};
+use super::{BlockRecord, ChapterRecord, FileRecord, StepRecord, real, varying};
 use crate::chapter::block::{Action, Block, Chapter, Console, Fence, Mode, Step};
+use crate::chapter::header::Language;
 use crate::chapter::pattern::{Match, Op, Pattern, json};
 use crate::output::{timeline, topology};
 use crate::problem::At;
+use crate::runner::redact::Rules;
 
 /// An edit that replaces some lines in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,26 +28,36 @@ pub(crate) struct Edit {
 }
 
 /// Computes the edits that replace a chapter's expected output with the output of this run. `seen`
-/// is indexed by block position.
-pub(crate) fn edits(chapter: &Chapter, seen: &BTreeMap<usize, Seen>) -> Vec<Edit> {
+/// is indexed by block position. `again` holds the output of a second run, if there was one.
+pub(crate) fn edits(
+    chapter: &Chapter,
+    seen: &BTreeMap<usize, Seen>,
+    again: &BTreeMap<usize, Seen>,
+) -> Vec<Edit> {
     let mut edits = Vec::new();
     for (index, block) in chapter.blocks.iter().enumerate() {
         let (Action::Console(console), Some(seen)) = (&block.action, seen.get(&index)) else {
             continue;
         };
-        for (step, got) in console.steps.iter().zip(&seen.steps) {
+        for (number, (step, got)) in console.steps.iter().zip(&seen.steps).enumerate() {
             // If the exit code was unexpected, do not write the output into the chapter.
             if step.exit.is_some_and(|exit| exit != got.exit) {
                 break;
             }
-            let silent = block.hide && step.expected.is_empty();
-            if silent || fits(console, step, &got.lines) {
+            let second = again.get(&index).and_then(|seen| seen.steps.get(number));
+            let second = second.filter(|second| second.exit == got.exit).unwrap_or(got);
+            let both_fit = [got, second].iter().all(|got| fits(console, step, &got.lines));
+            // An empty subset matches everything, but a page of version 2 would show nothing.
+            let shows_nothing = chapter.header.language == Language::Two
+                && step.expected.is_empty()
+                && !got.lines.is_empty();
+            if unchecked(block, step) || (both_fit && !shows_nothing) {
                 continue;
             }
             let at = chapter.source.at(step.first);
             let mark = &block.frame.mark;
             let frame = Frame { mark, commands: !matches!(console.mode, Mode::Stop { .. }) };
-            let lines = quote::body(merged(console, step, &got.lines), frame);
+            let lines = quote::body(merged(console, step, &got.lines, &second.lines), frame);
             let lines = lines.iter().map(|line| block.frame.indented(line)).collect();
             edits.push(Edit { at, remove: step.expected.len(), lines });
         }
@@ -53,32 +65,103 @@ pub(crate) fn edits(chapter: &Chapter, seen: &BTreeMap<usize, Seen>) -> Vec<Edit
     edits
 }
 
+/// Computes the edits that give an ID to each block that has run well and needs one. `taken` holds
+/// the IDs of the whole book.
+pub(crate) fn ids(
+    chapter: &Chapter,
+    seen: &BTreeMap<usize, Seen>,
+    taken: &BTreeSet<&str>,
+) -> Vec<Edit> {
+    let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
+    let stem: String = chapter.name.chars().map(plain).collect();
+    let free = (1..).map(|number| format!("{stem}-{number}")).filter(|id| !taken.contains(&**id));
+    let blocks = seen.iter().map(|(index, seen)| (&chapter.blocks[*index], seen));
+    let blocks =
+        blocks.filter(|(it, seen)| it.id.is_none() && it.has_result() && !has_failed(it, seen));
+    let edit = |((block, _), id): ((&Block, &Seen), String)| {
+        let line = chapter.source.lines[block.span.0].trim_end();
+        let line = match line.strip_suffix('}').map(str::trim_end) {
+            Some(start) if start.ends_with('{') => format!("{start}id={id}}}"),
+            Some(start) => format!("{start} id={id}}}"),
+            None => format!("{line} {{id={id}}}"),
+        };
+        Edit { at: block.at.clone(), remove: 1, lines: vec![line] }
+    };
+    blocks.zip(free).map(edit).collect()
+}
+
+/// The positions of the blocks of version 2 that have neither output nor a record.
+pub(crate) fn new_blocks(chapter: &Chapter, record: &ChapterRecord) -> BTreeSet<usize> {
+    let is_new = |block: &Block| {
+        let Action::Console(console) = &block.action else { return false };
+        block.has_result()
+            && console.steps.iter().all(|step| step.expected.is_empty())
+            && record.blocks.iter().all(|known| known.fence != block.digest)
+    };
+    let blocks = chapter.blocks.iter().enumerate();
+    let is_two = chapter.header.language == Language::Two;
+    blocks.filter(|(_, block)| is_two && is_new(block)).map(|(index, _)| index).collect()
+}
+
 /// Returns the new expected output of a step, updated to match `actual`. Where possible, lines that
-/// still match are kept, including their wildcards. The other lines are taken from `actual`.
-pub(crate) fn merged(console: &Console, step: &Step, actual: &[String]) -> Vec<String> {
-    let all = |lines: &[String]| lines.iter().map(|line| quote::printed(line)).collect();
-    match console.how {
-        Match::Json => return all(&json(actual).unwrap_or_else(|| actual.to_vec())),
-        Match::Unordered => return all(actual),
-        Match::Exact | Match::Subset => {}
-    }
-    let Ok(pattern) = Pattern::parse(&step.expected) else { return all(actual) };
+/// still match are kept, including their wildcards. The other lines are taken from `actual`, with
+/// `[..]` for each word that is different in `second`, the output of another run.
+pub(crate) fn merged(
+    console: &Console,
+    step: &Step,
+    actual: &[String],
+    second: &[String],
+) -> Vec<String> {
+    // Only outputs of the same length can be compared line by line.
+    let second = if second.len() == actual.len() { second } else { actual };
+    let both = |(one, other): (&String, &String)| match one == other {
+        true => quote::printed(one),
+        false => varying::pattern(one, other),
+    };
+    let all = |one: &[String], other: &[String]| one.iter().zip(other).map(both).collect();
+    let pattern = match (console.how, Pattern::parse(&step.expected)) {
+        (Match::Json, _) => {
+            let one = json(actual).unwrap_or_else(|| actual.to_vec());
+            let other = json(second).filter(|other| other.len() == one.len());
+            return all(&one, other.as_ref().unwrap_or(&one));
+        }
+        (Match::Unordered, _) => return all(actual, &in_order_of(actual, second)),
+        (_, Err(_)) => return all(actual, second),
+        (_, Ok(pattern)) => pattern,
+    };
+    let written = |line: usize| both((&actual[line], &second[line]));
+    let was_empty = step.expected.is_empty();
     let mut lines = Vec::new();
     for op in pattern.align(actual) {
         match op {
+            Op::Keep(at, line)
+                if console.how == Match::Exact && !pattern.fits(at, &second[line]) =>
+            {
+                lines.push(written(line));
+            }
             // The expected and the actual line differ at most in their spacing. Use the actual
             // line, because the column widths of a table may have changed.
             Op::Keep(at, line) if has_same_words(&step.expected[at], &actual[line]) => {
                 lines.push(quote::printed(&actual[line]));
             }
             Op::Keep(at, _) | Op::Gap(at, ..) => lines.push(step.expected[at].clone()),
-            Op::Replace(_, line) => lines.push(quote::printed(&actual[line])),
-            Op::Insert(_) if console.how == Match::Subset => {}
-            Op::Insert(line) => lines.push(quote::printed(&actual[line])),
+            Op::Insert(_) if console.how == Match::Subset && !was_empty => {}
+            Op::Replace(_, line) | Op::Insert(line) => lines.push(written(line)),
             Op::Drop(_) => {}
         }
     }
     lines
+}
+
+/// Sorts `second` so that it has the same rank at each position as `first`.
+fn in_order_of(first: &[String], second: &[String]) -> Vec<String> {
+    let mut positions: Vec<usize> = (0..first.len()).collect();
+    positions.sort_by_key(|at| &first[*at]);
+    let mut sorted = second.to_vec();
+    sorted.sort();
+    let mut placed: Vec<(usize, String)> = positions.into_iter().zip(sorted).collect();
+    placed.sort();
+    placed.into_iter().map(|(_, line)| line).collect()
 }
 
 fn has_same_words(expected: &str, actual: &str) -> bool {
@@ -95,7 +178,8 @@ pub(crate) fn apply(text: &str, edits: &[&Edit]) -> String {
         let to = (from + edit.remove).min(lines.len());
         lines.splice(from..to, edit.lines.iter().cloned());
     }
-    lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
+    let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+    lines.iter().flat_map(|line| [line.as_str(), end]).collect()
 }
 
 /// Merges the output of a run into the chapter's old recorded output. A block keeps its old
@@ -110,25 +194,71 @@ pub(crate) fn record(
     for (index, block) in chapter.blocks.iter().enumerate() {
         let (Some(id), true) = (block.id.as_deref(), recorded(block)) else { continue };
         let before = old.blocks.iter().find(|record| record.id == id);
-        let kept = before.filter(|record| still_good(block, record, seen.get(&index)));
+        let kept = before.filter(|record| still_good(chapter, block, record, seen.get(&index)));
         match (kept, seen.get(&index)) {
             (Some(record), _) => blocks.push(record.clone()),
-            (None, Some(seen)) => blocks.push(BlockRecord {
-                fence: block.digest.clone(),
-                id: id.to_owned(),
-                node: block.place_name(),
-                output: BlockRecord::output_digest(&seen.steps),
-                rules: seen.rules.iter().cloned().collect(),
-                steps: seen.steps.clone(),
-            }),
+            (None, Some(seen)) => {
+                let steps = steps(chapter, block, seen);
+                blocks.push(BlockRecord {
+                    fence: block.digest.clone(),
+                    id: id.to_owned(),
+                    node: block.place_name(),
+                    output: BlockRecord::output_digest(&steps),
+                    rules: seen.rules.iter().cloned().collect(),
+                    steps,
+                });
+            }
             // The block was not run this time. Keep its old recorded output. `book verify` reports
             // an error if that output is wrong.
             (None, None) => blocks.extend(before.cloned()),
         }
     }
     let fences = fences(chapter, seen, &old.fences);
-    let (chapter, files) = (chapter.name.clone(), files.clone());
-    ChapterRecord { blocks, chapter, fences, files, schema: SCHEMA }
+    let schema = super::schema(chapter.header.language);
+    ChapterRecord { blocks, chapter: chapter.name.clone(), fences, files: files.clone(), schema }
+}
+
+/// What the record keeps of a block's output.
+fn steps(chapter: &Chapter, block: &Block, seen: &Seen) -> Vec<StepRecord> {
+    match &block.action {
+        Action::Console(console) if chapter.header.language == Language::Two => {
+            let steps = console.steps.iter().zip(&seen.steps).zip(&seen.real);
+            steps.map(|((step, got), lines)| real::record(console, step, got, lines)).collect()
+        }
+        _ => seen.steps.clone(),
+    }
+}
+
+/// Drops the records of version 2 that this run must replace, although their blocks are unchanged.
+/// A rule may now hide one of their values. Or another block gets new IDs, and the page would show
+/// two IDs for one thing.
+pub(crate) fn drop_outdated(
+    chapter: &Chapter,
+    seen: &BTreeMap<usize, Seen>,
+    rules: &Rules,
+    old: &mut ChapterRecord,
+) {
+    if old.schema != super::schema(chapter.header.language) {
+        (old.blocks, old.fences) = (Vec::new(), Vec::new());
+    }
+    if chapter.header.language == Language::One {
+        return;
+    }
+    let ran = || seen.iter().map(|(index, seen)| (&chapter.blocks[*index], seen));
+    let has_run = |record: &BlockRecord| ran().any(|(block, _)| block.digest == record.fence);
+    old.blocks.retain(|record| {
+        let mut lines = record.steps.iter().flat_map(|step| &step.lines);
+        !has_run(record) || !lines.any(|line| rules.hides(line, &[&chapter.name, &record.id]))
+    });
+    let is_numbered = |name: &String| rules.is_numbered(name);
+    let brings_ids = ran().any(|(block, seen)| {
+        recorded(block)
+            && seen.rules.iter().any(is_numbered)
+            && old.blocks.iter().all(|record| record.fence != block.digest)
+    });
+    if brings_ids {
+        old.blocks.retain(|record| !has_run(record) || !record.rules.iter().any(is_numbered));
+    }
 }
 
 /// Returns the digests of the chapter's code blocks, to be saved with the recorded output.
@@ -165,7 +295,7 @@ fn runs(block: &Block) -> bool {
 /// - If the block runs commands, the recording must match the expected output in the chapter.
 /// - If the block's picture or table was just generated again, the recording must match the new
 ///   version.
-fn still_good(block: &Block, record: &BlockRecord, seen: Option<&Seen>) -> bool {
+fn still_good(chapter: &Chapter, block: &Block, record: &BlockRecord, seen: Option<&Seen>) -> bool {
     if record.fence != block.digest || record.output != BlockRecord::output_digest(&record.steps) {
         return false;
     }
@@ -173,15 +303,18 @@ fn still_good(block: &Block, record: &BlockRecord, seen: Option<&Seen>) -> bool 
         let Some(now) = seen.and_then(|seen| seen.steps.first()) else { return true };
         let same = match &block.action {
             Action::Timeline { .. } => timeline::same,
-            Action::Made { .. } => |then: &[String], now: &[String]| then == now,
+            Action::Made { .. } | Action::Picture(_) => {
+                |then: &[String], now: &[String]| then == now
+            }
             _ => topology::same,
         };
         return record.steps.first().is_some_and(|then| same(&then.lines, &now.lines));
     };
-    let good = |(step, got): (&Step, &super::StepRecord)| {
+    let good = |(step, got): (&Step, &StepRecord)| {
         step.command == got.command
             && step.exit.is_none_or(|exit| exit == got.exit)
-            && fits(console, step, &got.lines)
+            // A record of version 2 has real values, which the chapter need not match.
+            && (chapter.header.language == Language::Two || fits(console, step, &got.lines))
     };
     console.steps.len() == record.steps.len() && console.steps.iter().zip(&record.steps).all(good)
 }
@@ -196,6 +329,6 @@ mod tests {
         let chapter = chapter("```console {node=h1 id=a}\n$ ls\na  1\nb  2\n```\n").unwrap();
         let Action::Console(console) = &chapter.blocks[0].action else { panic!("no console") };
         let actual = ["a     1", "long  2"].map(String::from);
-        assert_eq!(merged(console, &console.steps[0], &actual), actual);
+        assert_eq!(merged(console, &console.steps[0], &actual, &actual), actual);
     }
 }

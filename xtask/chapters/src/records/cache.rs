@@ -15,7 +15,7 @@ use lab::Debian;
 
 /// The runner's version, which is part of every cache key. Increase it when you change how chapters
 /// are run or compared.
-const RUNNER: &str = "1";
+const RUNNER: &str = concat!("2 ", env!("CARGO_PKG_VERSION"));
 /// The name of the cache file, in the folder for the book's generated files.
 const FILE: &str = "cache.json";
 
@@ -39,7 +39,7 @@ pub(crate) struct Known {
 pub(crate) struct Around {
     /// The text of the redaction rules.
     pub rules: String,
-    /// The digest of the inputs that were used to build the nodes' container image.
+    /// The ID of the nodes' image, or a digest of the inputs that it was built from.
     pub image: String,
     /// The digest of the xtask binary. A chapter depends on this binary if it has a `host` block,
     /// because such a block calls `cargo xtask`.
@@ -60,6 +60,8 @@ pub(crate) fn key(
         parts.push(around.toolkit.clone());
     }
     parts.extend(chapter.header.debian.as_ref().map(Debian::recipe));
+    // The header includes the defaults from `book.toml`.
+    parts.push(format!("{:?}", chapter.header));
     parts.push(digest(&chapter.source.lines));
     parts.extend(files.iter().map(|(path, file)| format!("{path} {}", file.digest)));
     parts.extend(inputs.iter().map(|(path, digest)| format!("host {path} {digest}")));

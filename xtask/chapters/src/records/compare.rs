@@ -6,16 +6,24 @@ use std::time::Duration;
 
 use similar::{Algorithm, DiffTag, TextDiff, capture_diff_slices};
 
+use super::advice;
+use super::real::Line;
 use super::{BlockRecord, ChapterRecord, FileRecord, StepRecord};
 use crate::chapter::block::{Action, Block, Chapter, Console, Step};
+use crate::chapter::header::Language;
 use crate::chapter::pattern::{Match, Op, Pattern, json};
 use crate::problem::At;
+use lab::surroundings::Hint;
 
 /// The output of a chapter's code block in this run, after the redaction rules were applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
     /// The results of the block's commands, up to the first command that failed.
     pub steps: Vec<StepRecord>,
+    /// The lines of each step with their real values. Empty in version 1.
+    pub(crate) real: Vec<Vec<Line>>,
+    /// The output of a command that did not end.
+    pub(crate) unfinished: Vec<String>,
     /// The names of the redaction rules that matched the block's output.
     pub rules: BTreeSet<String>,
     /// How long the block took.
@@ -60,11 +68,21 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
     let hits = if hits.is_empty() { "none" } else { &hits };
     let place = block.place_name();
     let elapsed = seen.elapsed.as_secs_f64();
-    let accept = format!("matched redaction rules: {hits}     accept with: {}", accept(block));
+    let is_two = chapter.header.language == Language::Two;
+    let accept = match is_two {
+        true if seen.trouble.is_some() => "correct the block, and run the chapter again".to_owned(),
+        true => format!("if the new output is right: {}", accept(chapter, block)),
+        false => {
+            format!("matched redaction rules: {hits}     accept with: {}", accept(chapter, block))
+        }
+    };
     let drift = |index: usize, what: String, diff: Vec<String>| Drift {
         at: chapter.source.at(index),
         label: format!("block {}", block.label()),
-        what: format!("on {place}  ({what}, {elapsed:.2} s)"),
+        what: match place.is_empty() {
+            true => format!("({what}, {elapsed:.2} s)"),
+            false => format!("on {place}  ({what}, {elapsed:.2} s)"),
+        },
         diff,
         next: accept.clone(),
     };
@@ -82,6 +100,11 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
             Some(expected) => format!("exit {} instead of {expected}", got.exit),
             None => format!("exit {}", got.exit),
         };
+        if wrong_exit.is_some() && is_two {
+            let found = drift(step.line, what, printed(chapter, step, &got.lines));
+            let is_last = console.steps.last() == Some(step);
+            return Some(Drift { next: advice::after_failure(chapter, got, is_last), ..found });
+        }
         let (index, diff) = difference(chapter, console, step, &got.lines);
         let mut found = drift(index, what, diff);
         if wrong_exit.is_some() {
@@ -90,13 +113,42 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
         return Some(found);
     }
     let trouble = seen.trouble.clone()?;
-    let at = console.steps.get(seen.steps.len()).map_or(block.span.0, |step| step.line);
-    Some(drift(at, trouble, Vec::new()))
+    let step = console.steps.get(seen.steps.len());
+    let diff = step.filter(|_| is_two).map(|step| printed(chapter, step, &seen.unfinished));
+    Some(drift(step.map_or(block.span.0, |step| step.line), trouble, diff.unwrap_or_default()))
+}
+
+/// Whether a command of the block did not end, or ended with an unexpected exit code.
+pub(crate) fn has_failed(block: &Block, seen: &Seen) -> bool {
+    let steps = match &block.action {
+        Action::Console(console) => console.steps.as_slice(),
+        _ => &[],
+    };
+    let is_wrong = |(step, got): (&Step, &StepRecord)| step.exit.is_some_and(|it| it != got.exit);
+    seen.trouble.is_some() || steps.iter().zip(&seen.steps).any(is_wrong)
+}
+
+/// Shows a failed command with its output, whatever the chapter expects. Of a long output, it shows
+/// the start and the end.
+fn printed(chapter: &Chapter, step: &Step, lines: &[String]) -> Vec<String> {
+    const EACH_END: usize = 50;
+    let mut lines = lines.to_vec();
+    if lines.len() > 2 * EACH_END {
+        let middle = EACH_END..lines.len() - EACH_END;
+        lines.splice(middle.clone(), [format!("({} more lines)", middle.len())]);
+    }
+    let lines = lines.iter().map(|line| format!("        {line}"));
+    std::iter::once(heading(chapter, step)).chain(lines).collect()
+}
+
+fn heading(chapter: &Chapter, step: &Step) -> String {
+    let command = step.command.lines().next().unwrap_or("(output of the background command)");
+    format!("{:>5} | $ {command}", chapter.source.at(step.line).line)
 }
 
 /// Whether the output of this step is ignored. This applies if the block is hidden from readers and
 /// the step lists no expected output.
-fn unchecked(block: &Block, step: &Step) -> bool {
+pub(crate) fn unchecked(block: &Block, step: &Step) -> bool {
     block.hide && step.expected.is_empty()
 }
 
@@ -105,9 +157,12 @@ pub(crate) fn fits(console: &Console, step: &Step, lines: &[String]) -> bool {
     Pattern::parse(&step.expected).is_ok_and(|pattern| pattern.matches(lines, console.how))
 }
 
-fn accept(block: &Block) -> String {
+fn accept(chapter: &Chapter, block: &Block) -> String {
+    if chapter.header.language == Language::Two {
+        return format!("{} --chapter {}", Hint::Accept, chapter.name);
+    }
     match &block.id {
-        Some(id) => format!("cargo xtask book bless --block {id}"),
+        Some(id) => format!("{} --block {id}", Hint::Accept),
         None => "a manual edit of the expected output in the chapter".to_owned(),
     }
 }
@@ -121,9 +176,7 @@ fn difference(
     step: &Step,
     actual: &[String],
 ) -> (usize, Vec<String>) {
-    let command = step.command.lines().next().unwrap_or("(output of the background command)");
-    let number = chapter.source.at(step.line).line;
-    let mut diff = vec![format!("{number:>5} | $ {command}")];
+    let mut diff = vec![heading(chapter, step)];
     let (mut expected, mut actual) = (step.expected.clone(), actual.to_vec());
     match console.how {
         Match::Unordered => {
@@ -166,12 +219,22 @@ pub(crate) fn records(
     record: &ChapterRecord,
     files: &BTreeMap<String, FileRecord>,
 ) -> Vec<Drift> {
+    if !record.chapter.is_empty() && record.schema != super::schema(chapter.header.language) {
+        return vec![Drift {
+            at: chapter.source.at(0),
+            label: format!("chapter {}", chapter.name),
+            what: "was recorded in another version of the chapter format".into(),
+            diff: Vec::new(),
+            next: accept_chapter(chapter),
+        }];
+    }
     let mut drifts = Vec::new();
     let mut left: BTreeMap<&str, &BlockRecord> =
         record.blocks.iter().map(|block| (block.id.as_str(), block)).collect();
     for block in &chapter.blocks {
-        if let (Some(id), true) = (block.id.as_deref(), recorded(block)) {
-            drifts.extend(block_record(chapter, block, left.remove(id)));
+        if recorded(block) || block.has_result() {
+            let record = block.id.as_deref().and_then(|id| left.remove(id));
+            drifts.extend(block_record(chapter, block, record));
         }
         if let Action::File(shown) = &block.action {
             let (now, then) = (files.get(&shown.path), record.files.get(&shown.path));
@@ -187,12 +250,15 @@ pub(crate) fn records(
             next: accept_chapter(chapter),
         });
     }
-    drifts.extend(fences(chapter, record, &drifts));
+    // A page of version 2 without commands claims nothing, so it needs no record.
+    if !chapter.blocks.is_empty() || chapter.header.language == Language::One {
+        drifts.extend(fences(chapter, record, &drifts));
+    }
     drifts
 }
 
 fn accept_chapter(chapter: &Chapter) -> String {
-    format!("accept with: cargo xtask book bless --chapter {}", chapter.name)
+    format!("accept with: {} --chapter {}", Hint::Accept, chapter.name)
 }
 
 /// Finds the code blocks that were added, edited or removed since the chapter's output was
@@ -240,8 +306,7 @@ fn fences(chapter: &Chapter, record: &ChapterRecord, reported: &[Drift]) -> Vec<
 
 /// Whether this block needs recorded output.
 pub(crate) fn recorded(block: &Block) -> bool {
-    let runs = !matches!(block.action, Action::File(_) | Action::NotRun(_) | Action::Provenance);
-    runs && block.id.is_some()
+    block.action.has_output() && block.id.is_some()
 }
 
 fn block_record(chapter: &Chapter, block: &Block, record: Option<&BlockRecord>) -> Option<Drift> {
@@ -251,7 +316,7 @@ fn block_record(chapter: &Chapter, block: &Block, record: Option<&BlockRecord>) 
             label: format!("block {}", block.label()),
             what: what.to_owned(),
             diff,
-            next: format!("record it with: {}", accept(block)),
+            next: format!("record it with: {}", accept(chapter, block)),
         })
     };
     let Some(record) = record else { return drift("has no record", Vec::new()) };
@@ -273,7 +338,7 @@ fn record_diff(chapter: &Chapter, block: &Block, record: &BlockRecord) -> Vec<St
         if step.command != got.command {
             diff.push(format!("{:>5} | $ {}", chapter.source.at(step.line).line, step.command));
             diff.push(format!("      recorded: $ {}", got.command));
-        } else if !fits(console, step, &got.lines) {
+        } else if chapter.header.language == Language::One && !fits(console, step, &got.lines) {
             diff.extend(difference(chapter, console, step, &got.lines).1);
         }
     }
@@ -300,7 +365,7 @@ fn file_record(
         label: format!("file shown at {}", block.at),
         what: what.to_owned(),
         diff,
-        next: "accept with: cargo xtask book bless".into(),
+        next: format!("accept with: {}", Hint::Accept),
     })
 }
 

@@ -1,27 +1,36 @@
 //! The recorded output of each code block in the book. The output of one chapter is called a
 //! record, and is checked in as `book/verified/CHAPTER.json`.
 //!
-//! A record holds no dates, hosts, durations or program digests, because those change with each
-//! run. Keep the struct fields in this file in alphabetical order, because the JSON keys are
-//! written in the same order.
+//! A record changes only when its chapter does. Keep the struct fields in this file in alphabetical
+//! order, because the JSON keys are written in the same order.
 
+mod advice;
 pub(crate) mod bless;
 pub(crate) mod cache;
 pub(crate) mod compare;
 #[cfg(test)]
 mod mutation_tests;
 mod quote;
+pub(crate) mod real;
 #[cfg(test)]
 mod real_chapter_tests;
+mod varying;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::chapter::header::Language;
 use super::chapter::{digest, sum};
 
-/// The format version of the files with recorded output. Increase it when their format changes.
-pub(crate) const SCHEMA: u32 = 2;
+/// The format version of the record for a chapter of this version. Format 2 holds all output, with
+/// placeholders. Format 3 holds only the checked lines, with real values.
+pub(crate) fn schema(language: Language) -> u32 {
+    match language {
+        Language::One => 2,
+        Language::Two => 3,
+    }
+}
 
 /// The recorded output of a chapter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +45,7 @@ pub struct ChapterRecord {
     pub(crate) fences: Vec<String>,
     /// Every file that the chapter shows or uploads, by path.
     pub files: BTreeMap<String, FileRecord>,
-    /// The version of the file format; see [`SCHEMA`].
+    /// The version of the file format; see [`schema`].
     pub(crate) schema: u32,
 }
 
@@ -63,15 +72,22 @@ pub struct BlockRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StepRecord {
-    /// The redacted output with colours. Empty unless the command ran on a terminal.
+    /// The output with colours. Empty unless the command ran on a terminal.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) coloured: Vec<String>,
     /// The command as written in the chapter.
     pub command: String,
     /// The command's exit code.
     pub exit: i64,
-    /// The redacted output.
-    pub lines: Vec<String>,
+    /// The indices of the lines that name the nodes whose output follows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) labels: Vec<usize>,
+    /// The output.
+    pub(crate) lines: Vec<String>,
+    /// The parts of the output that can differ between runs, each as `LINE:START..END`. The numbers
+    /// count lines and bytes from 0, in `coloured` if that is not empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) varies: Vec<String>,
 }
 
 /// The content of a file at the time when the chapter's output was recorded.
@@ -86,10 +102,21 @@ pub struct FileRecord {
 
 impl FileRecord {
     /// Records the text of a file.
-    pub fn of(text: &str) -> FileRecord {
-        let lines = text.lines().map(str::to_owned).collect();
-        FileRecord { digest: sum(text.as_bytes()), lines }
+    #[cfg(test)]
+    pub(crate) fn of(text: &str) -> FileRecord {
+        FileRecord::of_bytes(text.as_bytes(), true)
     }
+
+    /// Records a file. Keeps its lines only if a page shows them.
+    pub(crate) fn of_bytes(bytes: &[u8], is_shown: bool) -> FileRecord {
+        let text = str::from_utf8(bytes).ok().filter(|_| is_shown).unwrap_or_default();
+        FileRecord { digest: sum(bytes), lines: text.lines().map(str::to_owned).collect() }
+    }
+}
+
+/// Whether a page can show these bytes.
+pub(crate) fn is_text(bytes: &[u8]) -> bool {
+    str::from_utf8(bytes).is_ok() && !bytes.contains(&0)
 }
 
 impl BlockRecord {
@@ -107,13 +134,14 @@ impl BlockRecord {
 /// Parses a record file. If the file is invalid, the error says why.
 pub(crate) fn parse(text: &str) -> Result<ChapterRecord, String> {
     let record: ChapterRecord = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    if record.schema == SCHEMA {
+    if [Language::One, Language::Two].map(schema).contains(&record.schema) {
         Ok(record)
     } else {
         Err(format!(
-            "the record has schema {}, but this tool needs {SCHEMA}; record the chapter again with \
-             cargo xtask book bless",
-            record.schema
+            "the record has schema {}, but this tool needs 2 or 3; record the chapter again \
+             with {}",
+            record.schema,
+            lab::surroundings::Hint::Accept
         ))
     }
 }

@@ -9,6 +9,7 @@ use crate::chapter;
 use crate::chapter::block::{Action, Block, Chapter, Console, Step};
 use crate::chapter::pattern::Match;
 use crate::library::{Library, Page};
+use crate::runner::redact::Memory;
 
 /// The number of changes that the test makes to the chapters and their recorded output.
 const CHANGES: usize = 40;
@@ -17,6 +18,8 @@ const CHANGES: usize = 40;
 struct Clean {
     page: Page,
     record: ChapterRecord,
+    /// The record with placeholders instead of real values, as the runner would see it.
+    replay: ChapterRecord,
     files: BTreeMap<String, FileRecord>,
 }
 
@@ -44,27 +47,24 @@ impl Clean {
     }
 
     fn record(&self, block: &Block) -> Option<&BlockRecord> {
-        self.record.blocks.iter().find(|one| Some(&one.id) == block.id.as_ref())
+        self.replay.blocks.iter().find(|one| Some(&one.id) == block.id.as_ref())
     }
 
     fn seen(&self, block: &Block) -> Option<Seen> {
         Some(Seen { steps: self.record(block)?.steps.clone(), ..Seen::default() })
     }
 
-    /// Whether the unchanged chapter passes all checks when its recorded output is replayed.
+    /// Whether the unchanged chapter matches its record.
     fn holds(&self) -> bool {
-        let runs = |block: &Block| {
-            self.seen(block).is_none_or(|seen| compare::run(self.chapter(), block, &seen).is_none())
-        };
-        self.chapter().blocks.iter().all(runs)
-            && compare::records(self.chapter(), &self.record, &self.files).is_empty()
+        compare::records(self.chapter(), &self.record, &self.files).is_empty()
     }
 
     /// The chapter with one line of its text changed.
     fn edited(&self, line: usize, text: String) -> Chapter {
         let mut source = self.chapter().source.clone();
         source.lines[line] = text;
-        chapter::chapter(&self.chapter().name, source).expect("the change leaves a chapter")
+        chapter::chapter(&self.chapter().name, source, Library::own().unwrap().defaults())
+            .expect("the change leaves a chapter")
     }
 
     /// Every command of every block, with its recorded output.
@@ -75,6 +75,11 @@ impl Clean {
             else {
                 continue;
             };
+            // A record omits unchecked lines, so not every block can be replayed.
+            if self.seen(block).is_none_or(|it| compare::run(self.chapter(), block, &it).is_some())
+            {
+                continue;
+            }
             for step in 0..console.steps.len().min(record.steps.len()) {
                 spots.push(Spot { clean: self, block: index, step, line: 0 });
             }
@@ -138,10 +143,17 @@ impl<'a> Spot<'a> {
 fn library() -> Vec<Clean> {
     let library = Library::own().unwrap();
     let pages = library.pages().expect("the book is read");
+    let rules = library.rules(library.language()).expect("rules");
     let clean = |page: Page| {
         let record = library.record(&page.chapter.name).expect("a record or none");
         let files = library.files(&page.chapter);
-        Clean { page, record, files }
+        let (mut replay, mut memory) = (record.clone(), Memory::default());
+        for block in &mut replay.blocks {
+            for line in block.steps.iter_mut().flat_map(|step| &mut step.lines) {
+                *line = rules.line(line, &[&record.chapter, &block.id], &mut memory);
+            }
+        }
+        Clean { page, record, replay, files }
     };
     pages.into_iter().map(clean).filter(|one| !one.record.blocks.is_empty()).collect()
 }
@@ -281,7 +293,6 @@ fn forty_changes_are_reported_with_file_and_line() {
 mod afterwards {
     use super::*;
     use crate::checks::links;
-    use crate::runner::redact::{Memory, Rules};
 
     /// Pretends that the step printed `lines`, and compares that output with the chapter. Returns
     /// the reported difference, or panics if there is none.
@@ -406,7 +417,9 @@ mod afterwards {
         let mut source = one.chapter().source.clone();
         source.lines.drain(block.span.0..=block.span.1);
         source.origins.drain(block.span.0..=block.span.1);
-        let chapter = chapter::chapter(&one.chapter().name, source).expect("still a chapter");
+        let chapter =
+            chapter::chapter(&one.chapter().name, source, Library::own().unwrap().defaults())
+                .expect("still a chapter");
         let drifts = compare::records(&chapter, &one.record, &one.files);
         let label = format!("block {}", block.label());
         let found =
@@ -421,12 +434,8 @@ mod afterwards {
         let timed = |spot: &&Spot<'_>| spot.got()[spot.line].starts_with("[TIME]");
         let spots: Vec<&Spot<'_>> = literal.iter().filter(timed).collect();
         let spot = *dice.pick(&spots);
-        let text = Library::own().unwrap().rules_text().expect("rules");
-        let rules = Rules::parse(&text.replace("[T ]", "[_]")).expect("still rules");
         let mut lines = spot.got().to_vec();
         lines[spot.line] = lines[spot.line].replacen("[TIME]", "2026-11-23T06:20:00Z", 1);
-        let line_now = rules.line(&lines[spot.line], &[], &mut Memory::default());
-        lines[spot.line] = line_now;
         let drift = difference(spot, lines);
         assert_eq!(drift.at.to_string(), line(spot, spot.line));
         format!("a rule that finds less {}", drift.at)

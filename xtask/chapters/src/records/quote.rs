@@ -88,13 +88,17 @@ mod tests {
         let lines = lines.iter().map(|&line| line.to_owned()).collect();
         let step = StepRecord { command, lines, ..StepRecord::default() };
         let seen = Seen { steps: vec![step], ..Seen::default() };
-        let edits = bless::edits(before, &BTreeMap::from([(0, seen.clone())]));
+        let edits = bless::edits(before, &BTreeMap::from([(0, seen.clone())]), &BTreeMap::new());
         let text = bless::apply(&before.source.text(), &edits.iter().collect::<Vec<_>>());
         let mut source = before.source.clone();
         source.lines = text.lines().map(str::to_owned).collect();
         let last = source.at(usize::MAX);
         source.origins.resize(source.lines.len(), last);
-        (chapter::chapter("c", source).unwrap_or_else(|why| panic!("{why:?}\n{text}")), seen)
+        (
+            chapter::chapter("c", source, &toml::Table::new())
+                .unwrap_or_else(|why| panic!("{why:?}\n{text}")),
+            seen,
+        )
     }
 
     fn commands(chapter: &Chapter) -> Vec<String> {

@@ -26,7 +26,9 @@ impl Kept {
     fn drifts_after(&self, change: impl Fn(&mut Source)) -> Option<(Chapter, Vec<Drift>)> {
         let mut source = self.chapter.source.clone();
         change(&mut source);
-        let chapter = chapter::chapter(&self.chapter.name, source).ok()?;
+        let chapter =
+            chapter::chapter(&self.chapter.name, source, Library::own().unwrap().defaults())
+                .ok()?;
         let drifts = compare::records(&chapter, &self.record, &self.files);
         Some((chapter, drifts))
     }

@@ -1,24 +1,29 @@
 //! Runs the blocks of a chapter and collects their output.
 
 mod captured_values;
+mod commands;
 pub(crate) mod input_files;
 pub(crate) mod parallel;
 pub(crate) mod redact;
 pub(crate) mod requirements;
+mod session;
 pub(crate) mod stage;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{io, thread};
 
 use self::redact::{Memory, Rules};
+use self::session::Session;
 use self::stage::Stage;
 use super::chapter::block::{
     Action, Block, Chapter, Console, Mode, Place, SECOND, Shown, Stderr, Step,
 };
+use super::chapter::header::Language;
 use super::chapter::{attributes, sum};
 use super::output::generated::Made;
 use super::output::{colour, timeline, topology};
@@ -52,9 +57,12 @@ pub(crate) struct Run<'a> {
     /// Redaction rules.
     pub rules: &'a Rules,
     /// Reads a file of the repository.
-    pub read: &'a dyn Fn(&str) -> io::Result<String>,
-    /// Whether to run the remaining blocks if a block has unexpected output.
-    pub(crate) keep_going: bool,
+    pub(crate) read: &'a dyn Fn(&str) -> io::Result<Vec<u8>>,
+    /// When the remaining blocks are left out.
+    pub(crate) stop: Stop,
+    /// The positions of the blocks that have neither output nor a record. Any output is right for
+    /// them.
+    pub(crate) new: BTreeSet<usize>,
     /// Positions of the blocks whose output is compared with the chapter's text. Earlier blocks run
     /// without a comparison. Later ones do not run.
     pub blocks: Range<usize>,
@@ -62,11 +70,24 @@ pub(crate) struct Run<'a> {
     pub progress: &'a dyn Fn(&Block),
 }
 
+/// When a run ends early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stop {
+    /// At the first block that does not match the chapter.
+    AtDifference,
+    /// At the first command with an unexpected exit code, or without an end.
+    AtFailure,
+    /// Never.
+    Never,
+}
+
 /// The results of a chapter.
 #[derive(Debug, Default)]
 pub struct Outcome {
     /// The output of each block. The key is the block's index in the chapter.
     pub seen: BTreeMap<usize, Seen>,
+    /// The output of a second run on other nodes, if there was one.
+    pub(crate) again: BTreeMap<usize, Seen>,
     /// Differences between the output and the chapter's text.
     pub(crate) drifts: Vec<Drift>,
     /// The names of the redaction rules that matched some output.
@@ -74,9 +95,13 @@ pub struct Outcome {
 }
 
 /// The state that the runner carries from one block to the next.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Left {
     memory: Memory,
+    /// For each node, the file in which the last shell has saved its state.
+    states: BTreeMap<String, String>,
+    /// The shells of the background commands of version 2, by name.
+    background: BTreeMap<String, Arc<Mutex<Session>>>,
     /// How many output lines of each background command have been shown.
     shown: BTreeMap<String, usize>,
     /// The values that `capture=` has extracted from command output, by name. Later commands refer
@@ -86,6 +111,13 @@ pub(crate) struct Left {
     /// nodes. Each such block adds one event when it runs, unless the block is hidden. An event
     /// holds the block's start time (Unix time in milliseconds) and the block's label.
     events: Vec<(u64, String)>,
+}
+
+impl Left {
+    /// A script that opens a shell with the directory and variables of the node's last block.
+    pub(crate) fn interactive(&self, node: &str) -> String {
+        session::interactive(self.states.get(node).map(String::as_str))
+    }
 }
 
 /// Runs a chapter from its first block.
@@ -119,14 +151,22 @@ pub(crate) fn resume(
             continue;
         }
         (run.progress)(block);
-        let seen = player.block(block);
+        let is_new = run.new.contains(&index);
+        let seen = player.block(block, is_new);
         left.push(player.left.clone());
-        if index < run.blocks.start {
+        let has_failed = compare::has_failed(block, &seen);
+        let is_judged = index >= run.blocks.start;
+        // In version 2, a later block is pointless after a failure, even if nobody compares it.
+        if !is_judged && !(has_failed && chapter.header.language == Language::Two) {
             continue;
         }
-        let drift = compare::run(chapter, block, &seen);
+        let drift = compare::run(chapter, block, &seen).filter(|_| has_failed || !is_new);
         outcome.seen.insert(index, seen);
-        let stop = drift.is_some() && !run.keep_going;
+        let stop = match run.stop {
+            Stop::AtDifference => drift.is_some(),
+            Stop::AtFailure => has_failed,
+            Stop::Never => false,
+        };
         outcome.drifts.extend(drift);
         if stop {
             break;
@@ -147,7 +187,8 @@ struct Player<'a> {
 }
 
 impl Player<'_> {
-    fn block(&mut self, block: &Block) -> Seen {
+    fn block(&mut self, block: &Block, is_new: bool) -> Seen {
+        let is_two = self.chapter.header.language == Language::Two;
         let started = Instant::now();
         if block.place == Place::Host && !block.hide {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -157,7 +198,10 @@ impl Player<'_> {
         let fired = self.left.memory.fired.clone();
         let mut seen = Seen::default();
         let result = match &block.action {
+            Action::Console(console) if is_two => self.commands(block, console, is_new, &mut seen),
             Action::Console(console) => self.console(block, console, &mut seen),
+            Action::Event { event, .. } => self.stage.cause(event),
+            Action::Picture(picture) => self.picture(block, picture, &mut seen),
             Action::File(shown) => self.file(block, shown),
             Action::Topology { .. } => self.topology(block, &mut seen),
             Action::Timeline { .. } => self.timeline(block, &mut seen),
@@ -167,7 +211,7 @@ impl Player<'_> {
         if let Err(error) = result {
             seen.trouble = Some(format!("{error:#}"));
         }
-        if seen.trouble.is_none() && self.mostly_redacted(&seen) {
+        if !is_two && seen.trouble.is_none() && self.mostly_redacted(&seen) {
             seen.trouble =
                 Some(format!("more than {MAX_REDACTED_PERCENT} % of the output is redacted"));
         }
@@ -221,23 +265,13 @@ impl Player<'_> {
         console: &Console,
         step: &Step,
     ) -> anyhow::Result<StepRecord> {
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        anyhow::ensure!(
-            !left.is_zero(),
-            "the chapter took longer than {}",
-            humantime::format_duration(self.chapter.header.timeout)
-        );
-        let timeout = console.timeout.min(left);
+        let timeout = self.time_left()?.min(console.timeout);
         let command = self.stage.localise(&step.command);
         let (exit, lines) = match &console.mode {
             Mode::Start(name) => (0, self.start(block, console, step, name, &command)?),
             Mode::Stop { name, signal } => self.stop(block, name, signal, timeout)?,
             Mode::Run if block.place == Place::Host => {
-                // Captured values need no quoting here, because no shell is involved.
-                let words = attributes::split(&command).unwrap_or_default();
-                let words = words.get(2..).unwrap_or_default().iter();
-                let words: Vec<String> = words.map(|word| self.filled(word)).collect();
-                let output = self.stage.host(&words, timeout)?;
+                let output = self.on_host(&command, timeout)?;
                 in_time(&output, timeout)?;
                 (output.exit, output.lines)
             }
@@ -250,7 +284,32 @@ impl Player<'_> {
             coloured = lines;
             lines = coloured.iter().map(|line| colour::plain(line)).collect();
         }
-        Ok(StepRecord { coloured, command: step.command.clone(), exit, lines })
+        Ok(StepRecord {
+            coloured,
+            command: step.command.clone(),
+            exit,
+            lines,
+            ..StepRecord::default()
+        })
+    }
+
+    /// The time that the chapter still has.
+    fn time_left(&self) -> anyhow::Result<Duration> {
+        let left = self.deadline.saturating_duration_since(Instant::now());
+        anyhow::ensure!(
+            !left.is_zero(),
+            "the chapter took longer than {}",
+            humantime::format_duration(self.chapter.header.timeout)
+        );
+        Ok(left)
+    }
+
+    /// Runs a command of the toolkit on this machine.
+    fn on_host(&self, command: &str, timeout: Duration) -> anyhow::Result<Output> {
+        // Captured values need no quoting here, because no shell is involved.
+        let words = attributes::split(command).unwrap_or_default();
+        let words = words.get(2..).unwrap_or_default().iter();
+        self.stage.host(&words.map(|word| self.filled(word)).collect::<Vec<_>>(), timeout)
     }
 
     fn redact(&mut self, block: &Block, line: &str) -> String {
@@ -381,13 +440,22 @@ impl Player<'_> {
     }
 
     fn file(&self, block: &Block, shown: &Shown) -> anyhow::Result<()> {
-        let text = (self.run.read)(&shown.path)
+        let bytes = (self.run.read)(&shown.path)
             .map_err(|error| anyhow::anyhow!("cannot read {}: {error}", shown.path))?;
-        if let Some(to) = &shown.to {
-            let bytes = self.stage.localise(&text).into_bytes();
-            for node in self.nodes(block) {
-                self.stage.upload(&node, to, &bytes)?;
-                self.arrived(&node, to, &shown.path, &sum(&bytes))?;
+        let Some(to) = &shown.to else { return Ok(()) };
+        let bytes = match str::from_utf8(&bytes) {
+            Ok(text) if super::records::is_text(&bytes) => self.stage.localise(text).into_bytes(),
+            _ => bytes,
+        };
+        for node in self.nodes(block) {
+            self.stage.upload(&node, to, &bytes)?;
+            self.arrived(&node, to, &shown.path, &sum(&bytes))?;
+            // A change of the owner clears the set-user-ID bit, so the mode comes second.
+            for (program, value) in [("chown", &shown.owner), ("chmod", &shown.mode)] {
+                let Some(value) = value else { continue };
+                let command = format!("{program} -- {} {}", lab::quoted(value), lab::quoted(to));
+                let output = self.stage.exec(&node, &command, ASK)?;
+                anyhow::ensure!(output.exit == 0, "{}", output.lines.join(" "));
             }
         }
         Ok(())
@@ -396,7 +464,7 @@ impl Player<'_> {
     /// Checks that a file was copied to a node intact: the copy at `to` must have the checksum
     /// `sum`.
     fn arrived(&self, node: &str, to: &str, path: &str, sum: &str) -> anyhow::Result<()> {
-        let output = self.stage.exec(node, &format!("sha256sum '{to}'"), ASK)?;
+        let output = self.stage.exec(node, &format!("sha256sum {}", lab::quoted(to)), ASK)?;
         let there = output.lines.first().is_some_and(|line| line.starts_with(sum));
         anyhow::ensure!(there, "{to} in {node} differs from {path}: {}", output.lines.join(" "));
         Ok(())
@@ -451,8 +519,7 @@ impl Player<'_> {
         in_time(&output, limit)?;
         let lines = output.lines.iter().map(|line| self.stage.generalise(line)).collect();
         let lines = made.lines(lines).map_err(|why| anyhow::anyhow!(why))?;
-        let (exit, coloured) = (output.exit, Vec::new());
-        seen.steps.push(StepRecord { command, exit, lines, coloured });
+        seen.steps.push(StepRecord { command, exit: output.exit, lines, ..StepRecord::default() });
         Ok(())
     }
 

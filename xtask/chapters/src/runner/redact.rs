@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use regex::Regex;
 use serde::Deserialize;
 
+use crate::chapter::header::Language;
+
 /// One rule of `book/redactions.toml`.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
@@ -25,11 +27,42 @@ pub(crate) struct Rule {
     numbered: bool,
     /// The chapter or block that the rule is limited to.
     scope: Option<String>,
+    /// Whether pages and records keep the placeholder, because the value is secret.
+    hide: bool,
+    /// Whether the rule comes from this tool, not from the book.
+    is_built_in: bool,
+}
+
+/// A part of a line after redaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Piece {
+    /// The text that is compared with the chapter.
+    pub(crate) compared: String,
+    /// The text that a page of version 2 shows.
+    pub(crate) shown: String,
+    pub(crate) kind: PieceKind,
+}
+
+/// The kinds of [`Piece`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PieceKind {
+    /// Text that no rule has matched.
+    Text,
+    /// Text that looks like a placeholder. No rule changes it.
+    Placeholder,
+    /// A value that a rule has replaced.
+    Value,
+}
+
+impl Piece {
+    fn of(text: &str, kind: PieceKind) -> Piece {
+        Piece { compared: text.to_owned(), shown: text.to_owned(), kind }
+    }
 }
 
 /// All rules, in order.
 #[derive(Clone, Debug)]
-pub struct Rules {
+pub(crate) struct Rules {
     rules: Vec<Rule>,
     placeholder: Regex,
 }
@@ -37,6 +70,7 @@ pub struct Rules {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
+    #[serde(default)]
     rule: Vec<Entry>,
 }
 
@@ -49,12 +83,14 @@ struct Entry {
     #[serde(default)]
     numbered: bool,
     scope: Option<String>,
+    #[serde(default)]
+    hide: bool,
 }
 
 /// The redaction state of one chapter: which value got which number (the 1 in `[ID1]`), and which
 /// rules have matched so far.
 #[derive(Clone, Debug, Default)]
-pub struct Memory {
+pub(crate) struct Memory {
     numbers: BTreeMap<(String, String), usize>,
     used: BTreeMap<String, usize>,
     /// How often each rule has matched. The key is the rule's name.
@@ -62,8 +98,21 @@ pub struct Memory {
 }
 
 impl Rules {
+    /// The rules for a chapter of this version. `own` is the text of the book's rule file.
+    pub(crate) fn of_book(own: Option<&str>, language: Language) -> Result<Rules, String> {
+        let built_in = match (language, own) {
+            (Language::One, Some(_)) => "",
+            (Language::One, None) => include_str!("rules-1.toml"),
+            (Language::Two, _) => include_str!("rules-2.toml"),
+        };
+        let mut rules = Rules::parse(own.unwrap_or_default())?.rules;
+        let built_in = Rules::parse(built_in)?.rules.into_iter();
+        rules.extend(built_in.map(|rule| Rule { is_built_in: true, ..rule }));
+        Rules::new(rules)
+    }
+
     /// Reads the rule file. Errors say which rule is wrong and why.
-    pub fn parse(text: &str) -> Result<Rules, String> {
+    pub(crate) fn parse(text: &str) -> Result<Rules, String> {
         let file: File = toml::from_str(text).map_err(|error| error.to_string())?;
         let mut rules = Vec::new();
         for entry in file.rule {
@@ -75,8 +124,8 @@ impl Rules {
             if entry.stem.is_empty() || !entry.stem.chars().all(|c| c.is_ascii_uppercase()) {
                 return Err(bad("`stem` must be upper-case letters".into()));
             }
-            let Entry { name, stem, numbered, scope, .. } = entry;
-            rules.push(Rule { name, regex, stem, numbered, scope });
+            let Entry { name, stem, numbered, scope, hide, .. } = entry;
+            rules.push(Rule { name, regex, stem, numbered, scope, hide, is_built_in: false });
         }
         Rules::new(rules)
     }
@@ -93,7 +142,25 @@ impl Rules {
     /// The names of the rules that are not limited to a chapter or block, in order. When the whole
     /// book is verified, each of these rules must match some output.
     pub(crate) fn general(&self) -> impl Iterator<Item = &str> {
-        self.rules.iter().filter(|rule| rule.scope.is_none()).map(|rule| rule.name.as_str())
+        let is_general = |rule: &&Rule| rule.scope.is_none() && !rule.is_built_in;
+        self.rules.iter().filter(is_general).map(|rule| rule.name.as_str())
+    }
+
+    /// The book's rules that are limited to a chapter or block, as name and scope.
+    pub(crate) fn scoped(&self) -> impl Iterator<Item = (&str, &str)> {
+        let own = self.rules.iter().filter(|rule| !rule.is_built_in);
+        own.filter_map(|rule| Some((rule.name.as_str(), rule.scope.as_deref()?)))
+    }
+
+    /// Whether equal values of this rule mean the same thing throughout a chapter.
+    pub(crate) fn is_numbered(&self, name: &str) -> bool {
+        self.rules.iter().any(|rule| rule.name == name && rule.numbered && !rule.hide)
+    }
+
+    /// Whether the line has a value that no page may show.
+    pub(crate) fn hides(&self, line: &str, places: &[&str]) -> bool {
+        let pieces = self.pieces(line, places, &mut Memory::default());
+        pieces.iter().map(|piece| piece.shown.as_str()).collect::<String>() != line
     }
 
     /// Returns a regular expression that matches the placeholders of these rules, such as `[ID1]`.
@@ -103,56 +170,60 @@ impl Rules {
 
     /// Redacts one line. `places` holds the names of the current chapter and block. A rule that is
     /// limited to another chapter or block is skipped.
-    pub fn line(&self, line: &str, places: &[&str], memory: &mut Memory) -> String {
-        let mut text = line.to_owned();
+    pub(crate) fn line(&self, line: &str, places: &[&str], memory: &mut Memory) -> String {
+        self.pieces(line, places, memory).into_iter().map(|piece| piece.compared).collect()
+    }
+
+    /// Like [`Rules::line`], but keeps the real values too.
+    pub(crate) fn pieces(&self, line: &str, places: &[&str], memory: &mut Memory) -> Vec<Piece> {
+        let mut pieces = Vec::new();
+        let mut done = 0;
+        for found in self.placeholder.find_iter(line) {
+            pieces.push(Piece::of(&line[done..found.start()], PieceKind::Text));
+            pieces.push(Piece::of(found.as_str(), PieceKind::Placeholder));
+            done = found.end();
+        }
+        pieces.push(Piece::of(&line[done..], PieceKind::Text));
+        let applies = |rule: &&Rule| rule.scope.as_deref().is_none_or(|it| places.contains(&it));
+        // Each match turns some text into a value, so this loop ends.
         loop {
-            let mut changed = false;
-            for rule in &self.rules {
-                if rule.scope.as_deref().is_none_or(|scope| places.contains(&scope)) {
-                    changed |= self.apply(rule, &mut text, memory);
-                }
+            let before = pieces.len();
+            for rule in self.rules.iter().filter(applies) {
+                pieces = pieces.into_iter().flat_map(|piece| rule.split(piece, memory)).collect();
             }
-            // This loop cannot run forever. Each match turns some original text into a placeholder,
-            // and rules never match inside a placeholder.
-            if !changed {
-                return text;
+            if pieces.len() == before {
+                return pieces;
             }
         }
     }
+}
 
-    /// Replaces the matches of one rule in `text`, and leaves existing placeholders as they are.
-    /// Returns whether anything was replaced.
-    fn apply(&self, rule: &Rule, text: &mut String, memory: &mut Memory) -> bool {
-        let mut result = String::with_capacity(text.len());
-        let mut fired = false;
-        let mut start = 0;
-        let mut held: Vec<(usize, usize)> =
-            self.placeholder.find_iter(text).map(|found| (found.start(), found.end())).collect();
-        held.push((text.len(), text.len()));
-        for (from, to) in held {
-            let piece = &text[start..from];
-            let mut done = 0;
-            for found in rule.regex.captures_iter(piece) {
-                let Some(value) = found.get(1).filter(|value| !value.is_empty()) else { continue };
-                result.push_str(&piece[done..value.start()]);
-                let name = memory.name(rule, value.as_str());
-                let after = &piece[value.end()..];
-                result.push_str(&name);
-                // Numbered placeholders can appear in tables. Pad the placeholder to keep the next
-                // column aligned.
-                if rule.numbered && after.starts_with("  ") {
-                    let gap = value.as_str().chars().count().saturating_sub(name.len());
-                    result.push_str(&" ".repeat(gap));
-                }
-                done = value.end();
-                fired = true;
-            }
-            result.push_str(&piece[done..]);
-            result.push_str(&text[from..to]);
-            start = to;
+impl Rule {
+    /// Splits a piece of text at the values that the rule matches.
+    fn split(&self, piece: Piece, memory: &mut Memory) -> Vec<Piece> {
+        let text = &piece.compared;
+        if piece.kind != PieceKind::Text || !self.regex.is_match(text) {
+            return vec![piece];
         }
-        *text = result;
-        fired
+        let mut pieces = Vec::new();
+        let mut done = 0;
+        for found in self.regex.captures_iter(text) {
+            let Some(value) = found.get(1).filter(|value| !value.is_empty()) else { continue };
+            let name = memory.name(self, value.as_str());
+            // In a table, a placeholder is as wide as its value, so that the next column stays.
+            let is_cell = text[value.end()..].starts_with("  ");
+            let width = if is_cell { value.as_str().chars().count() } else { 0 };
+            let padded = format!("{name:width$}");
+            pieces.push(Piece::of(&text[done..value.start()], PieceKind::Text));
+            pieces.push(Piece {
+                shown: if self.hide { padded.clone() } else { value.as_str().to_owned() },
+                compared: if self.numbered { padded } else { name },
+                kind: PieceKind::Value,
+            });
+            done = value.end();
+        }
+        pieces.push(Piece::of(&text[done..], PieceKind::Text));
+        pieces
     }
 }
 
@@ -220,6 +291,29 @@ mod tests {
         assert_eq!(redact("at 2026-01-02T03:04:05.6Z secret"), "at [TIME] secret");
         assert_eq!(memory.fired.get("id"), Some(&3));
         assert_eq!(rules().line("secret", &["one"], &mut memory), "[SECRET]");
+    }
+
+    #[test]
+    fn version_2_replaces_only_time_stamps_and_uuids() {
+        let rules = Rules::of_book(None, Language::Two).unwrap();
+        for (line, expected) in [
+            ("Sun Mar  1 09:30:00 UTC 2026", "[TIME]"),
+            ("Date: Sun, 01 Mar 2026 09:30:00 GMT", "Date: [TIME] GMT"),
+            ("7:M 01 Mar 2026 09:30:00.123 * Ready", "7:M [TIME] * Ready"),
+            ("a - - [01/Mar/2026:09:30:00 +0000] 200", "a - - [[TIME] +0000] 200"),
+            ("2026/03/01 09:30:00 [notice]", "[TIME] [notice]"),
+            ("at 2026-03-01T09:30:00.5+01:00.", "at [TIME]."),
+            ("active since Sun 2026-03-01 09:30:00 UTC", "active since [DAY] [TIME] UTC"),
+            ("-rw-r--r-- 1 root 5 Mar 11 09:30 a", "-rw-r--r-- 1 root 5 [TIME] a"),
+            (" 09:30:00 up", " [TIME] up"),
+            ("3f2b8c1e-0000-4000-8000-00000000abcd", "[UUID1]"),
+            (
+                "took 5 s, 12 MB, pid 7, 02:42:10:11:12:13",
+                "took 5 s, 12 MB, pid 7, 02:42:10:11:12:13",
+            ),
+        ] {
+            assert_eq!(rules.line(line, &[], &mut Memory::default()), expected);
+        }
     }
 
     #[test]

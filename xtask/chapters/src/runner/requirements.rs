@@ -1,12 +1,18 @@
-//! The features of this machine, as `cargo xtask doctor` reports them.
+//! What a chapter needs before it runs: the right program, permission, an image, and the features
+//! of this machine that `cargo xtask doctor` reports.
 
 use std::time::Duration;
 
 use serde::Deserialize;
 
 use super::stage;
+use crate::chapter::block::Chapter;
+use crate::chapter::header::Language;
 use crate::chapter::header::Need;
-use lab::paths;
+use crate::library::Library;
+use lab::paths::{self, Exit};
+use lab::ui::Ui;
+use lab::{Packages, Software, surroundings};
 
 /// Time limit for `cargo xtask doctor`. That command starts one or two containers to test the
 /// kernel's features.
@@ -23,6 +29,44 @@ struct Finding {
     what: String,
     fine: bool,
     text: String,
+}
+
+/// Fails if this program cannot run the chapter, or if the user has not allowed that.
+pub(crate) fn check_allowed(library: &Library, chapter: &Chapter) -> anyhow::Result<()> {
+    let (header, at) = (&chapter.header, chapter.source.at(0));
+    if header.needs_toolkit() && surroundings::get().toolkit.is_none() {
+        let why = match header.language {
+            Language::One => "or add `language = 2` to its header",
+            Language::Two => "or remove the keys for the agent from its header",
+        };
+        let text = format!(
+            "{at}: the nodes of this chapter run quorate; run `cargo xtask book` in a clone of \
+             quorate, {why}"
+        );
+        return Err(Exit::error(Exit::MISSING, text));
+    }
+    if header.has_systemd() && header.language == Language::Two && !library.allows_systemd {
+        let text = format!(
+            "{at}: nodes with systemd get the right SYS_ADMIN, with which their commands could \
+             control this machine; if you trust the book, pass --allow-systemd"
+        );
+        return Err(Exit::error(Exit::USAGE, text));
+    }
+    Ok(())
+}
+
+/// Identifies the image of a chapter's nodes. Builds it if that is needed. An error about its
+/// software names the line of the header.
+pub(crate) fn image(library: &Library, chapter: &Chapter, ui: Ui) -> anyhow::Result<String> {
+    let Some(machines) = &chapter.header.machines else { return lab::image_key() };
+    let software = match &machines.image {
+        Some(name) => Software::Image(name.clone()),
+        None => Software::Debian(Packages {
+            names: machines.packages.iter().cloned().collect(),
+            files: machines.package_files.iter().map(|path| library.input(chapter, path)).collect(),
+        }),
+    };
+    lab::machine_image(&software, ui).map_err(|error| error.context(chapter.source.at(0)))
 }
 
 /// Runs the checks of `cargo xtask doctor`.

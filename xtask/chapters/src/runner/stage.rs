@@ -10,14 +10,16 @@ use std::io::Read as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use crate::chapter::block::Chapter;
 use crate::chapter::digest;
 use crate::chapter::header::Making;
+use crate::library::Library;
 use crate::output::colour;
-use lab::{Acting, Lab, LabSpec, Lease, Output};
+use lab::{Acting, Event, Lab, LabSpec, Lease, Next, NodeState, Output};
 
 /// In the book, the addresses of every cluster are shown with this prefix.
 const BOOK_SUBNET: &str = "10.91.1.";
@@ -25,6 +27,30 @@ const BOOK_SUBNET: &str = "10.91.1.";
 const BOOK_NAME: &str = "demo";
 /// The folder in which the book's text has the result of `cargo xtask package`.
 const BOOK_PACKAGES: &str = "target/package";
+
+/// A running command; see [`lab::Process`].
+pub(crate) trait Process: Send {
+    /// Waits for more output, at most for `limit`.
+    fn next(&mut self, limit: Duration) -> Next;
+    /// Types Ctrl-C.
+    fn interrupt(&mut self);
+    /// Kills the command and its children.
+    fn kill(&mut self);
+}
+
+impl Process for lab::Process {
+    fn next(&mut self, limit: Duration) -> Next {
+        lab::Process::next(self, limit)
+    }
+
+    fn interrupt(&mut self) {
+        lab::Process::interrupt(self);
+    }
+
+    fn kill(&mut self) {
+        lab::Process::kill(self);
+    }
+}
 
 /// A real or fake cluster on which a chapter's commands run.
 pub(crate) trait Stage: Sync {
@@ -41,6 +67,18 @@ pub(crate) trait Stage: Sync {
         size: (u16, u16),
         timeout: Duration,
     ) -> anyhow::Result<Output>;
+    /// Starts a shell script in a node. Each of `variables` has the form `NAME=value`.
+    fn spawn(
+        &self,
+        node: &str,
+        script: &str,
+        variables: &[String],
+        has_terminal: bool,
+    ) -> anyhow::Result<Box<dyn Process>>;
+    /// Makes an event happen.
+    fn cause(&self, event: &Event) -> anyhow::Result<()>;
+    /// The state of each node.
+    fn states(&self) -> anyhow::Result<Vec<NodeState>>;
     /// Writes a file in a node.
     fn upload(&self, node: &str, path: &str, bytes: &[u8]) -> anyhow::Result<()>;
     /// Runs `cargo xtask` on this machine with the arguments `words`. The command acts on this
@@ -69,12 +107,27 @@ pub(crate) struct Real {
 
 impl Real {
     /// Creates the cluster that the chapter needs. If the cluster does not become ready, the logs
-    /// of its nodes are kept in the folder `logs`.
-    pub(crate) fn up(chapter: &Chapter, root: &Path, logs: PathBuf) -> anyhow::Result<Real> {
-        let root = root.to_owned();
-        let name = cluster_name(&chapter.name, std::process::id());
+    /// of its nodes are kept.
+    pub(crate) fn up(library: &Library, chapter: &Chapter) -> anyhow::Result<Real> {
+        static CLUSTERS: AtomicU32 = AtomicU32::new(0);
+        super::requirements::check_allowed(library, chapter)?;
+        let root = library.root().to_owned();
+        let logs = crate::verify::failed(library, &chapter.name);
+        let name = cluster_name(
+            &chapter.name,
+            (std::process::id(), CLUSTERS.fetch_add(1, Ordering::Relaxed)),
+        );
         let header = &chapter.header;
         let packages = tempfile::tempdir()?;
+        if let Some(settings) = &header.machines {
+            let machines = lab::Machines {
+                names: header.names.clone(),
+                image: super::requirements::image(library, chapter, lab::ui::Ui::new(false, true))?,
+                systemd: settings.systemd,
+                internet: settings.internet,
+            };
+            return Real::of(Lab::of_machines(name, machines, logs)?, root, packages);
+        }
         if header.making != Making::Fresh {
             let lab = Lab::promised(&name, header.nodes, header.debian.as_ref())?;
             return Ok(Real { lab, root, subnet: Mutex::new(None), packages });
@@ -84,8 +137,21 @@ impl Real {
         let (lease, files, logs) = (Lease::Book, Vec::new(), Some(logs));
         let debian = header.debian.clone();
         let lab = Lab::up(LabSpec { name, nodes, voters, lease, agent, debian, files, logs })?;
-        let hosts = lab.exec("h1", "cat /etc/hosts", Duration::from_secs(10))?;
+        Real::of(lab, root, packages)
+    }
+
+    fn of(lab: Lab, root: PathBuf, packages: tempfile::TempDir) -> anyhow::Result<Real> {
+        let hosts = lab.exec(&lab.nodes()[0], "cat /etc/hosts", Duration::from_secs(10))?;
         Ok(Real { subnet: Mutex::new(subnet_of(&hosts.lines)), lab, root, packages })
+    }
+
+    /// Runs a shell script in a node, on the user's terminal.
+    pub(crate) fn interact(
+        &self,
+        node: &str,
+        script: &str,
+    ) -> anyhow::Result<std::process::ExitCode> {
+        self.lab.interact(node, script)
     }
 
     /// Removes the cluster, and fails if a part of it cannot be removed.
@@ -119,6 +185,24 @@ impl Stage for Real {
         let elapsed = started.elapsed();
         let timed_out = exit == 137 && elapsed >= timeout;
         Ok(Output { exit, lines: colour::kept(&text), timed_out, elapsed })
+    }
+
+    fn spawn(
+        &self,
+        node: &str,
+        script: &str,
+        variables: &[String],
+        has_terminal: bool,
+    ) -> anyhow::Result<Box<dyn Process>> {
+        Ok(Box::new(self.lab.spawn(node, script, variables, has_terminal)?))
+    }
+
+    fn cause(&self, event: &Event) -> anyhow::Result<()> {
+        self.lab.cause(event)
+    }
+
+    fn states(&self) -> anyhow::Result<Vec<NodeState>> {
+        self.lab.states()
     }
 
     fn upload(&self, node: &str, path: &str, bytes: &[u8]) -> anyhow::Result<()> {
@@ -177,12 +261,12 @@ fn with_book_subnet(text: &str, own: &str) -> String {
     parts.collect::<Vec<_>>().join(ALL_SUBNETS)
 }
 
-/// Builds a cluster name of at most 20 characters. The name contains the first 10 characters of the
-/// chapter's name, and a hash. The hash is computed from the chapter's full name and the process
-/// ID. So two chapters get different clusters even if their names begin with the same letters.
-pub(crate) fn cluster_name(chapter: &str, pid: u32) -> String {
-    let short: String = chapter.chars().take(10).collect();
-    let digest = digest(&[chapter.to_owned(), pid.to_string()]);
+/// Builds a cluster name of at most 20 characters, from the start of the chapter's name and a
+/// hash. `run` holds the process ID and the number of earlier clusters of the process.
+fn cluster_name(chapter: &str, run: (u32, u32)) -> String {
+    let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
+    let short: String = chapter.chars().take(10).map(plain).collect();
+    let digest = digest(&[chapter.to_owned(), format!("{run:?}")]);
     format!("book-{}-{}", short.trim_end_matches('-'), &digest[..4])
 }
 
@@ -293,17 +377,17 @@ mod tests {
             ("three-nodes-x", "book-three-node-"),
             ("nine-char-", "book-nine-char-"),
         ] {
-            let name = cluster_name(chapter, 0x1_23ab);
+            let name = cluster_name(chapter, (0x1_23ab, 0));
             assert!(name.starts_with(begins) && name.len() <= 20, "{name}");
         }
     }
 
     #[test]
     fn cluster_names_differ_by_chapter_and_process() {
-        let name = cluster_name("coming-from-mgmt", 1);
-        assert_ne!(name, cluster_name("coming-from-puppet", 1));
-        assert_ne!(name, cluster_name("coming-from-mgmt", 2));
-        assert_eq!(name, cluster_name("coming-from-mgmt", 1));
+        let name = cluster_name("coming-from-mgmt", (1, 0));
+        assert_ne!(name, cluster_name("coming-from-puppet", (1, 0)));
+        assert_ne!(name, cluster_name("coming-from-mgmt", (2, 0)));
+        assert_eq!(name, cluster_name("coming-from-mgmt", (1, 0)));
     }
 
     #[test]

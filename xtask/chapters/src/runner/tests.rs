@@ -9,8 +9,8 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::redact::Rules;
-use super::stage::Stage;
-use super::{Outcome, Run};
+use super::stage::{Process, Stage};
+use super::{Outcome, Run, Stop};
 use crate::chapter::block::{Block, Chapter};
 use crate::chapter::sum;
 use crate::chapter::tests::chapter;
@@ -85,6 +85,15 @@ impl Stage for Fake {
     ) -> anyhow::Result<Output> {
         self.exec(node, script, timeout)
     }
+    fn spawn(&self, _: &str, _: &str, _: &[String], _: bool) -> anyhow::Result<Box<dyn Process>> {
+        anyhow::bail!("version 1 starts no session")
+    }
+    fn cause(&self, _event: &lab::Event) -> anyhow::Result<()> {
+        anyhow::bail!("version 1 has no events")
+    }
+    fn states(&self) -> anyhow::Result<Vec<lab::NodeState>> {
+        Ok(Vec::new())
+    }
     fn upload(&self, node: &str, path: &str, bytes: &[u8]) -> anyhow::Result<()> {
         let text = format!("{node}: {path} = {}", String::from_utf8_lossy(bytes));
         self.noted.lock().expect("not poisoned").push(text);
@@ -104,7 +113,7 @@ impl Stage for Fake {
     }
 }
 
-fn read(path: &str) -> io::Result<String> {
+fn read(path: &str) -> io::Result<Vec<u8>> {
     if path == "x.yaml" {
         Ok("graph: x\nat: 10.91.1.11\n".into())
     } else {
@@ -113,7 +122,14 @@ fn read(path: &str) -> io::Result<String> {
 }
 
 fn run_of<'a>(rules: &'a Rules, progress: &'a dyn Fn(&Block)) -> Run<'a> {
-    Run { rules, read: &read, keep_going: false, blocks: 0..usize::MAX, progress }
+    Run {
+        rules,
+        read: &read,
+        stop: Stop::AtDifference,
+        new: [].into(),
+        blocks: 0..usize::MAX,
+        progress,
+    }
 }
 
 fn run(chapter: &Chapter, stage: &Fake) -> Outcome {
@@ -219,7 +235,8 @@ fn hidden_stop_block_shows_no_empty_prompt() {
         .on("cat /tmp/.book/agent.out", &[(0, "ready")]);
     let seen = run(&chapter, &stage).seen;
     let record = bless::record(&chapter, &seen, &ChapterRecord::default(), &files());
-    let sources = Sources { record: &record, files: &files(), rules: &PARSED_RULES, stamp: None };
+    let files = files();
+    let sources = Sources::of(&record, &files, &PARSED_RULES);
     let page = chapter::page(&chapter, &sources).expect("renders");
     let (_, hidden) = page.split_once("<details").expect("a hidden block");
     assert!(!hidden.contains('$'), "{hidden}");
@@ -260,7 +277,11 @@ fn files() -> BTreeMap<String, FileRecord> {
 /// `book bless` would have to edit the chapter's text.
 fn recorded(chapter: &Chapter, output: &str, old: &ChapterRecord) -> ChapterRecord {
     let outcome = run(chapter, &Fake::default().on("show", &[(0, output)]));
-    assert_eq!(bless::edits(chapter, &outcome.seen), Vec::new(), "nothing to change");
+    assert_eq!(
+        bless::edits(chapter, &outcome.seen, &outcome.again),
+        Vec::new(),
+        "nothing to change"
+    );
     bless::record(chapter, &outcome.seen, old, &files())
 }
 
@@ -278,7 +299,7 @@ fn bless_of_matching_output_changes_nothing() {
 fn blessing_keeps_the_wildcards_that_still_match() {
     let chapter = good(BLESSED);
     let outcome = run(&chapter, &Fake::default().on("show", &[(0, "head 1\nx\nend")]));
-    let edits = bless::edits(&chapter, &outcome.seen);
+    let edits = bless::edits(&chapter, &outcome.seen, &outcome.again);
     let text = chapter.source.text();
     let text = bless::apply(&text, &edits.iter().collect::<Vec<_>>());
     assert!(text.contains("$ show\nhead [..]\n...\nend\n```"), "{text}");
@@ -288,7 +309,7 @@ fn blessing_keeps_the_wildcards_that_still_match() {
 fn output_with_another_exit_code_is_not_blessed() {
     let chapter = good(BLESSED);
     let outcome = run(&chapter, &Fake::default().on("show", &[(6, "error: not ready")]));
-    assert_eq!(bless::edits(&chapter, &outcome.seen), Vec::new());
+    assert_eq!(bless::edits(&chapter, &outcome.seen, &outcome.again), Vec::new());
 }
 
 #[test]
@@ -324,7 +345,8 @@ fn outdated_record_is_reported_with_its_line() {
 fn the_page_shows_the_recorded_lines_and_no_pattern() {
     let chapter = good(&format!("# Title\n{BLESSED}"));
     let record = recorded(&chapter, "head <1> id-9\n\nx\nlast", &ChapterRecord::default());
-    let sources = Sources { record: &record, files: &files(), rules: &PARSED_RULES, stamp: None };
+    let files = files();
+    let sources = Sources::of(&record, &files, &PARSED_RULES);
     let page = chapter::page(&chapter, &sources).expect("renders");
     assert!(!page.contains("[..]") && !page.contains("\n...\n"), "{page}");
     let start = page.find("<code").and_then(|at| page[at..].find('>').map(|end| at + end + 1));
@@ -352,7 +374,8 @@ fn generated_output_is_recorded_and_shown() {
     let record = bless::record(&chapter, &outcome.seen, &ChapterRecord::default(), &files());
     assert_eq!(record.blocks[0].steps[0].lines, ["as\ttext\t"]);
     assert_eq!(record.blocks[1].steps[0].lines, ["<svg>10.91.1.11</svg>"]);
-    let sources = Sources { record: &record, files: &files(), rules: &PARSED_RULES, stamp: None };
+    let files = files();
+    let sources = Sources::of(&record, &files, &PARSED_RULES);
     let page = chapter::page(&chapter, &sources).expect("renders");
     for part in ["<code>as</code>", "data:image/svg+xml;base64,"] {
         assert!(page.contains(part), "{part} is not in {page}");
@@ -383,10 +406,10 @@ proptest! {
         prop_assert_eq!(outcome.drifts[0].at.to_string(), expected);
         // `book bless` writes the actual output into the chapter. A second `bless` must then find
         // nothing to edit.
-        let edits = bless::edits(&chapter, &outcome.seen);
+        let edits = bless::edits(&chapter, &outcome.seen, &outcome.again);
         let text = bless::apply(&chapter.source.text(), &edits.iter().collect::<Vec<_>>());
         let blessed = good(text.split_once('\n').map_or("", |(_, rest)| rest));
-        prop_assert_eq!(bless::edits(&blessed, &outcome.seen), Vec::new());
+        prop_assert_eq!(bless::edits(&blessed, &outcome.seen, &outcome.again), Vec::new());
     }
 }
 
@@ -500,7 +523,7 @@ fn provenance_page_shows_the_last_full_run() {
     let chapter = good("# How\n```table {provenance}\n```\n");
     let files = BTreeMap::new();
     let record = bless::record(&chapter, &BTreeMap::new(), &ChapterRecord::default(), &files);
-    let sources = Sources { record: &record, files: &files, rules: &PARSED_RULES, stamp: None };
+    let sources = Sources::of(&record, &files, &PARSED_RULES);
     let page = chapter::page(&chapter, &sources).expect("renders");
     assert!(page.contains("not checked again"), "{page}");
     let one = |name: &str, value: &str| BTreeMap::from([(name.to_owned(), value.to_owned())]);
@@ -537,12 +560,12 @@ fn first_bless_captures_from_unexpected_output() {
          ```console {node=h1 id=c capture='NONE:no (.*)'}\n$ three\n```\n",
     );
     let stage = Fake::default().on("one", &[(0, "the word 5.1")]).on("three", &[(0, "some")]);
-    let run = Run { keep_going: true, ..run_of(&PARSED_RULES, &|_| {}) };
+    let run = Run { stop: Stop::Never, ..run_of(&PARSED_RULES, &|_| {}) };
     let outcome = runner::chapter(&chapter, &stage, &run);
     let noted = stage.noted.lock().expect("not poisoned").clone();
     assert!(noted.iter().any(|text| text.ends_with("two 5.1")), "{noted:?}");
     // In the third block, the `capture` pattern does not match the output. The runner reports this
-    // error even if `keep_going` is set. The command `book bless` sets `keep_going`.
+    // error even in a run that never stops, as that of `book bless`.
     let trouble = outcome.seen[&2].trouble.as_deref();
     assert_eq!(trouble, Some("the output has no match for `capture=NONE`"));
 }

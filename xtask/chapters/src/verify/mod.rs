@@ -1,34 +1,38 @@
 //! Implements `book verify` and `book bless`. Both commands run each chapter on its own cluster,
 //! and report the results.
 
+mod accept;
 mod junit;
 mod second_try;
 mod summary;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
-use std::io::{IsTerminal as _, Write as _};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use lab::paths::Exit;
+use lab::ui::Ui;
 
+pub(crate) use self::accept::accept;
+pub use self::accept::{Manner, bless};
 use super::chapter::block::{Action, Block, Chapter};
-use super::chapter::header::{Making, Need};
+use super::chapter::header::{Language, Making, Need};
 use super::checks::size;
-use super::library::{Files, Library, Page};
+use super::library::{Library, Page};
 use super::output::{timeline, topology};
+use super::problem::{self, Problem};
 use super::records::cache::{Around, Cache};
 use super::records::compare::Drift;
 use super::records::{ChapterRecord, bless, cache, compare};
 use super::runner::requirements::Machine;
 use super::runner::stage::{Real, Stage as _};
-use super::runner::{Outcome, Run, input_files, parallel, requirements};
-use super::{chapter, provenance, records, runner};
-use lab::paths::{self, Exit};
+use super::runner::{Outcome, Run, Stop, input_files, parallel, requirements};
+use super::{chapter, checked, provenance, runner};
 
 /// Which chapters to run, and how to report the results.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -39,17 +43,17 @@ pub struct Options {
     /// Do not run this chapter or example; may be given several times
     #[arg(long, value_name = "NAME")]
     pub skip: Vec<String>,
-    /// Run a chapter or example up to and including this code block. `cargo xtask book list` shows
-    /// the IDs of the blocks
+    /// Run a chapter or example up to and including this code block. `list` shows the IDs of
+    /// the blocks
     #[arg(long, value_name = "ID")]
     pub block: Option<String>,
     /// Start checking the output at this code block. Earlier blocks run too, but their output is
     /// not checked
     #[arg(long, value_name = "ID")]
-    pub(crate) from_block: Option<String>,
+    pub from_block: Option<String>,
     /// Continue even if a command prints unexpected output, or a chapter or example cannot run
     #[arg(long)]
-    pub(crate) keep_going: bool,
+    pub keep_going: bool,
     /// At the end, run each failed chapter or example once more, on its own. Only this second
     /// result counts
     #[arg(long)]
@@ -57,32 +61,24 @@ pub struct Options {
     /// Run the selected chapters or examples N times
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u32).range(1..))]
-    pub(crate) repeat: u32,
+    pub repeat: u32,
     /// Run everything, even chapters and examples that have passed and are unchanged
     #[arg(long)]
-    pub(crate) no_cache: bool,
+    pub no_cache: bool,
+    /// First install today's versions of Debian's packages on the nodes. Without this flag, the
+    /// versions of the first run stay
+    #[arg(long)]
+    pub update: bool,
     /// How many chapters or examples to run at the same time
     #[arg(long, value_name = "N", default_value_t = parallel::JOBS,
         value_parser = clap::value_parser!(u8).range(1..=8))]
     pub jobs: u8,
     /// Write the results as JUnit XML
     #[arg(long, value_name = "FILE")]
-    pub(crate) junit: Option<PathBuf>,
+    pub junit: Option<PathBuf>,
     /// Print the results as JSON
     #[arg(long)]
     pub json: bool,
-}
-
-/// The options of `book bless`.
-#[derive(Clone, Copy, Debug, clap::Args)]
-pub struct Manner {
-    /// Accept the new output without asking for confirmation
-    #[arg(long)]
-    pub yes: bool,
-    /// Record all output again, even if it still matches. This also updates the times and IDs
-    /// that the pages show
-    #[arg(long)]
-    pub(crate) fresh: bool,
 }
 
 /// The results of one chapter.
@@ -99,6 +95,8 @@ pub struct Played {
     /// Why the chapter cannot run on this machine: the requirement that the machine does not meet.
     /// `None` if the chapter can run.
     pub(crate) lacking: Option<String>,
+    /// The software on the nodes, with its versions, if a check has started them.
+    pub(crate) software: Option<String>,
 }
 
 impl Played {
@@ -109,7 +107,7 @@ impl Played {
     /// The results of a chapter that was not run.
     pub(crate) fn idle(page: &Page) -> Played {
         let (page, outcome) = (page.clone(), Outcome::default());
-        Played { page, outcome, drifts: Vec::new(), known: false, lacking: None }
+        Played { page, outcome, drifts: Vec::new(), known: false, lacking: None, software: None }
     }
 }
 
@@ -168,14 +166,30 @@ pub fn verify(
         let opened = fs::OpenOptions::new().create(true).append(true).open(file);
         opened.with_context(|| format!("cannot write {}", file.display()))?;
     }
+    prepare(library, pages, options)?;
     let stamp = Mutex::new(provenance::begin(library));
     let whole = options.block.is_none() && options.from_block.is_none();
     let remembers = options.repeat == 1 && whole;
     let memory = Mutex::new(Memory::new(library, remembers, !options.no_cache)?);
-    let needy = pages.iter().any(|page| !page.chapter.header.needs.is_empty());
+    let needy = pages.iter().any(|page| !needs(page).is_empty());
     let machine = if needy { requirements::ask()? } else { Machine::default() };
     let one = |page: &Page| {
-        if held(&memory).knows(library, page) {
+        let logs = failed(library, &page.chapter.name);
+        let image = match page.chapter.header.making {
+            Making::Nothing => Ok(String::new()),
+            _ => {
+                requirements::image(library, &page.chapter, Ui::new(options.json, options.jobs > 1))
+            }
+        };
+        let image = match image {
+            Ok(image) => image,
+            Err(failure) => {
+                let played = second_try::playable(page, &logs, options, Err(failure))?;
+                report(&played, options);
+                return Ok(played);
+            }
+        };
+        if held(&memory).knows(library, page, &image) {
             note(
                 options,
                 &format!("chapter {}  unchanged since it last passed", page.chapter.name),
@@ -186,19 +200,19 @@ pub fn verify(
             note(options, &format!("chapter {}  not run here: {why}", page.chapter.name));
             return Ok(Played { lacking: Some(why), ..Played::idle(page) });
         }
-        let key = held(&memory).key(library, page);
-        let tried = play(library, page, options, Some(&stamp));
-        let logs = failed(library, &page.chapter.name);
+        let key = held(&memory).key(library, page, &image);
+        let inputs = checked::inputs(library, &page.chapter);
+        let tried = play(library, page, options, Purpose::Check(&stamp));
         let mut played = second_try::playable(page, &logs, options, tried)?;
         let record = library.record(&page.chapter.name)?;
         played.drifts.extend(stored(library, &played, &record));
         played.drifts.iter_mut().for_each(|drift| drift.next = library.hint(&drift.next));
-        if !options.json {
-            // Print all differences in one call, so that output from other threads cannot split
-            // them.
-            eprint!("{}", played.drifts.iter().map(Drift::report).collect::<String>());
+        report(&played, options);
+        held(&memory).note(library, &played, key, &image);
+        if whole {
+            let software = played.software.as_deref().filter(|_| played.drifts.is_empty());
+            checked::note(library, &page.chapter, inputs, software);
         }
-        held(&memory).note(library, &played, key);
         Ok(played)
     };
     let (all, second) = rounds(pages, options, &one)?;
@@ -216,7 +230,7 @@ pub fn verify(
         good = false;
     }
     if full && whole && here {
-        let wrong = overall(library, &all, &memory)?;
+        let wrong = overall(library, &all, &memory, good && options.skip.is_empty())?;
         wrong.iter().for_each(|wrong| eprintln!("error: {wrong}"));
         good &= wrong.is_empty();
         if good && memory.passed == 0 && options.skip.is_empty() {
@@ -225,6 +239,52 @@ pub fn verify(
         }
     }
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
+}
+
+/// Rejects what would fail later, before any node starts. Then updates the packages if asked to.
+fn prepare(library: &Library, pages: &[Page], options: &Options) -> anyhow::Result<()> {
+    pages.iter().try_for_each(|page| requirements::check_allowed(library, &page.chapter))?;
+    if library.language() == Language::Two {
+        check_scopes(library)?;
+    }
+    let has_packages = |page: &Page| {
+        page.chapter.header.machines.as_ref().is_some_and(|machines| machines.image.is_none())
+    };
+    if options.update && pages.iter().any(has_packages) {
+        lab::update_machines(Ui::new(options.json, false))?;
+    }
+    Ok(())
+}
+
+/// Reports the rules whose `scope` names no chapter or block.
+fn check_scopes(library: &Library) -> anyhow::Result<()> {
+    let rules = library.rules(Language::Two)?;
+    let pages = library.pages()?;
+    let ids = pages.iter().flat_map(|page| &page.chapter.blocks).filter_map(|it| it.id.as_deref());
+    let known: Vec<&str> = pages.iter().map(|page| page.chapter.name.as_str()).chain(ids).collect();
+    let text = library.rules_text()?.unwrap_or_default();
+    let unknown = |(_, scope): (&str, &str)| {
+        let line = text.lines().position(|line| line.contains("scope") && line.contains(scope));
+        let file = library.inside("redactions.toml").into();
+        Problem::unknown(problem::At { file, line: line.unwrap_or(0) + 1 }, "scope", scope, &known)
+    };
+    let wrong = rules.scoped().filter(|(_, scope)| !known.contains(scope));
+    problem::refuse(&wrong.map(unknown).collect::<Vec<_>>())
+}
+
+/// Prints all differences in one call, so that the output of other threads cannot split them.
+fn report(played: &Played, options: &Options) {
+    let text: String = played.drifts.iter().map(Drift::report).collect();
+    if !options.json && !text.is_empty() {
+        eprintln!("{}", text.trim_end_matches('\n'));
+    }
+}
+
+/// The features that `doctor` must confirm. On nodes without an agent, an event reports by itself
+/// if the machine cannot do it.
+fn needs(page: &Page) -> &[Need] {
+    let header = &page.chapter.header;
+    if header.needs_toolkit() { &header.needs } else { &[] }
 }
 
 /// Runs the chapters in `pages` as many times as `--repeat` specifies. Returns their results, and
@@ -253,14 +313,19 @@ fn rounds(
 }
 
 /// Checks the book as a whole. Each redaction rule that applies to all chapters must have matched
-/// some output. The book must also meet its size requirements. For example, it must have enough
-/// code blocks that run commands.
-fn overall(library: &Library, all: &[Played], memory: &Memory) -> anyhow::Result<Vec<String>> {
+/// some output, if all blocks ran. The book must also meet its size requirements. For example, it
+/// must have enough code blocks that run commands.
+fn overall(
+    library: &Library,
+    all: &[Played],
+    memory: &Memory,
+    have_all_run: bool,
+) -> anyhow::Result<Vec<String>> {
     let fired: BTreeSet<&String> =
         all.iter().flat_map(|one| &one.outcome.fired).chain(&memory.fired).collect();
     let mut wrong = Vec::new();
-    if library.has_rules() {
-        let rules = library.rules()?;
+    if have_all_run {
+        let rules = library.rules(library.language())?;
         let idle = rules.general().filter(|name| !fired.contains(&(*name).to_owned()));
         wrong.extend(idle.map(|name| {
             format!("redaction rule `{name}` matched nothing; remove it or limit its scope")
@@ -276,9 +341,8 @@ fn overall(library: &Library, all: &[Played], memory: &Memory) -> anyhow::Result
 /// Finds the chapter's first requirement that this machine does not meet. Returns that
 /// requirement's name and the reason.
 fn lacking(page: &Page, machine: &Machine) -> Option<String> {
-    let needs = &page.chapter.header.needs;
     let why = |need: &Need| machine.lacks(*need).map(|why| format!("{}: {why}", need.name()));
-    needs.iter().find_map(why)
+    needs(page).iter().find_map(why)
 }
 
 fn held<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -302,8 +366,10 @@ struct Memory {
 impl Memory {
     fn new(library: &Library, remembers: bool, trusted: bool) -> anyhow::Result<Memory> {
         let around = || -> anyhow::Result<Around> {
-            let toolkit = chapter::sum(&fs::read(paths::program()?)?);
-            Ok(Around { rules: library.rules_text()?, image: lab::image_key()?, toolkit })
+            let toolkit = lab::surroundings::get().toolkit.as_ref().map(fs::read).transpose()?;
+            let toolkit = chapter::sum(&toolkit.unwrap_or_default());
+            let rules = library.rules_text()?.unwrap_or_default();
+            Ok(Around { rules, image: String::new(), toolkit })
         };
         Ok(Memory {
             cache: Cache::load(library.work()),
@@ -314,8 +380,12 @@ impl Memory {
         })
     }
 
-    fn key(&self, library: &Library, page: &Page) -> Option<String> {
-        let around = self.around.as_ref()?;
+    /// The cache key of a chapter on this image. A chapter that reaches the internet has none.
+    fn key(&self, library: &Library, page: &Page, image: &str) -> Option<String> {
+        if page.chapter.header.machines.as_ref().is_some_and(|machines| machines.internet) {
+            return None;
+        }
+        let around = &Around { image: image.to_owned(), ..self.around.clone()? };
         let files = library.files(&page.chapter);
         let inputs = input_files::digests(&page.chapter, library.root());
         Some(cache::key(&page.chapter, &files, &inputs, around))
@@ -323,9 +393,9 @@ impl Memory {
 
     /// Whether a chapter can be skipped. The chapter must have passed before, and must not have
     /// changed since. It must also match the recording of its earlier run.
-    fn knows(&mut self, library: &Library, page: &Page) -> bool {
+    fn knows(&mut self, library: &Library, page: &Page, image: &str) -> bool {
         let chapter = &page.chapter;
-        let key = if self.trusted { self.key(library, page) } else { None };
+        let key = if self.trusted { self.key(library, page, image) } else { None };
         let Some(key) = key else { return false };
         let Some(known) = self.cache.of(&chapter.name, &key).cloned() else { return false };
         let recorded = library.record(&chapter.name).is_ok_and(|record| {
@@ -341,9 +411,10 @@ impl Memory {
     /// Adds a chapter to the cache if it passed and its inputs stayed the same during the run.
     /// Otherwise, removes the chapter from the cache. `before` is the chapter's cache key at the
     /// start of the run.
-    fn note(&mut self, library: &Library, played: &Played, before: Option<String>) {
+    fn note(&mut self, library: &Library, played: &Played, before: Option<String>, image: &str) {
         let name = &played.page.chapter.name;
-        let same = self.key(library, &played.page).filter(|key| before.as_ref() == Some(key));
+        let same =
+            self.key(library, &played.page, image).filter(|key| before.as_ref() == Some(key));
         match same.filter(|_| played.drifts.is_empty()) {
             Some(key) => {
                 let fired = played.outcome.fired.iter().cloned().collect();
@@ -376,10 +447,8 @@ fn stored(library: &Library, played: &Played, record: &ChapterRecord) -> Vec<Dri
             Action::Timeline { .. } => {
                 (timeline::same, "shows a timeline that differs from its record")
             }
-            Action::Made { .. } => (MADE, "differs from its record"),
-            Action::Console(_) | Action::File(_) | Action::NotRun(_) | Action::Provenance => {
-                continue;
-            }
+            Action::Made { .. } | Action::Picture(_) => (MADE, "differs from its record"),
+            _ => continue,
         };
         let Some(recorded) = recorded else { continue };
         let (Some(now), Some(then)) = (seen.steps.first(), recorded.steps.first()) else {
@@ -391,7 +460,11 @@ fn stored(library: &Library, played: &Played, record: &ChapterRecord) -> Vec<Dri
                 label: format!("block {}", block.label()),
                 what: what.into(),
                 diff: compare::unified(&then.lines, &now.lines),
-                next: format!("accept with: cargo xtask book bless --block {}", block.label()),
+                next: format!(
+                    "accept with: {} --block {}",
+                    lab::surroundings::Hint::Accept,
+                    block.label()
+                ),
             });
         }
     }
@@ -399,29 +472,62 @@ fn stored(library: &Library, played: &Played, record: &ChapterRecord) -> Vec<Dri
     drifts
 }
 
+/// Why a chapter runs.
+#[derive(Clone, Copy)]
+enum Purpose<'a> {
+    /// Its output is compared. The stamp gets the versions of quorate's programs.
+    Check(&'a Mutex<provenance::Stamp>),
+    /// Its output is recorded.
+    Accept,
+    /// Its output is compared with that of a run just before, to find the values that differ.
+    AcceptAgain,
+}
+
+/// Uses up process IDs, so that those of the second run have other digits than those of the first.
+const SKIP_PROCESSES: &str = "n=0; while [ $n -lt 137 ]; do (:); n=$((n + 1)); done";
+
 /// Runs a chapter on a new cluster, and then removes the cluster. Keeps the logs if a block's
 /// output was not as expected.
 fn play(
     library: &Library,
     page: &Page,
     options: &Options,
-    stamp: Option<&Mutex<provenance::Stamp>>,
+    purpose: Purpose<'_>,
 ) -> anyhow::Result<Played> {
     let chapter = &page.chapter;
-    let played = |outcome: Outcome| {
-        let drifts = outcome.drifts.clone();
-        Played { outcome, drifts, ..Played::idle(page) }
-    };
     if chapter.header.making == Making::Nothing {
         return Ok(Played::idle(page));
     }
     let started = Instant::now();
     note(options, &format!("chapter {}", chapter.name));
-    let stage = Real::up(chapter, library.root(), failed(library, &chapter.name))?;
-    if let Some(stamp) = stamp {
-        held(stamp).versions(&stage);
+    let rules = library.rules(chapter.header.language)?;
+    let stage = Real::up(library, chapter)?;
+    let mut software = None;
+    match purpose {
+        Purpose::Check(stamp) => {
+            if chapter.header.needs_toolkit() {
+                held(stamp).versions(&stage);
+            }
+            software = Some(checked::software(&chapter.header, Some(&stage)));
+        }
+        Purpose::AcceptAgain if chapter.header.making == Making::Fresh => {
+            for node in stage.nodes() {
+                stage.exec(&node, SKIP_PROCESSES, Duration::from_secs(60))?;
+            }
+        }
+        Purpose::Accept | Purpose::AcceptAgain => {}
     }
-    let rules = library.rules()?;
+    let is_check = matches!(purpose, Purpose::Check(_));
+    let stop = match chapter.header.language {
+        Language::Two if !is_check => Stop::AtFailure,
+        _ if options.keep_going || !is_check => Stop::Never,
+        _ => Stop::AtDifference,
+    };
+    let new = if is_check {
+        BTreeSet::new()
+    } else {
+        bless::new_blocks(chapter, &library.record(&chapter.name).unwrap_or_default())
+    };
     // If several chapters run at once, each line starts with the chapter's name.
     let whose = if options.jobs > 1 { format!("{}: ", chapter.name) } else { String::new() };
     let progress = |block: &Block| {
@@ -432,8 +538,9 @@ fn play(
     };
     let run = Run {
         rules: &rules,
-        read: &|path| library.read(path),
-        keep_going: options.keep_going,
+        read: &|path| library.read_input(chapter, path),
+        stop,
+        new,
         blocks: at(&options.from_block).unwrap_or(0)
             ..at(&options.block).map_or(chapter.blocks.len(), |last| last + 1),
         progress: &progress,
@@ -442,14 +549,17 @@ fn play(
     // panic.
     let result = catch_unwind(AssertUnwindSafe(|| runner::chapter(chapter, &stage, &run)));
     lab::wait_if_ending();
-    if result.as_ref().map_or(true, |outcome| !outcome.drifts.is_empty()) {
+    // Only an agent or systemd writes a log.
+    let has_logs = chapter.header.needs_toolkit() || chapter.header.has_systemd();
+    if has_logs && result.as_ref().map_or(true, |outcome| !outcome.drifts.is_empty()) {
         keep_logs(library, &chapter.name, &stage, options);
     }
     let down = stage.down();
     let outcome = result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     down?;
     note(options, &format!("  {whose}done in {:.1} s", started.elapsed().as_secs_f64()));
-    Ok(played(outcome))
+    let drifts = outcome.drifts.clone();
+    Ok(Played { outcome, drifts, software, ..Played::idle(page) })
 }
 
 fn note(options: &Options, text: &str) {
@@ -475,121 +585,6 @@ fn keep_logs(library: &Library, name: &str, stage: &Real, options: &Options) {
         kept += usize::from(written.is_ok());
     }
     note(options, &format!("  logs of {kept} nodes are in {}", folder.display()));
-}
-
-/// Runs chapters, shows the differences, and writes the new output into each chapter's text and
-/// record file.
-pub fn bless(library: &Library, options: &Options, manner: Manner) -> anyhow::Result<ExitCode> {
-    let pages = &chosen(&library.pages()?, options)?;
-    let reload = &|| library.pages();
-    if !manner.yes && provenance::changed(library, "examples") == Some(true) {
-        let text = "examples/ has uncommitted changes; commit them, or pass --yes";
-        return Err(Exit::error(Exit::FAILED, text));
-    }
-    // Without `--yes`, the command asks the author to confirm each chapter's changes. In that case,
-    // run one chapter at a time.
-    let jobs = if manner.yes { options.jobs } else { 1 };
-    let options = Options { keep_going: true, jobs, ..options.clone() };
-    let writing = Mutex::new(());
-    let one = |page: &Page| {
-        let files = library.files(&page.chapter);
-        let mut played = play(library, page, &options, None)?;
-        if let Some(id) = &options.block {
-            let blocks = &page.chapter.blocks;
-            played.outcome.seen.retain(|at, _| blocks[*at].id.as_ref() == Some(id));
-        }
-        let _alone = held(&writing);
-        accept(library, &mut played, &files, reload, manner)
-    };
-    let good = parallel::each(pages, jobs, &one)?.into_iter().all(|good| good);
-    Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
-}
-
-/// Makes the output of a run the new expected output. Writes that output into the chapter's text
-/// and into the chapter's record file. Returns whether all of the output was written.
-///
-/// `files` holds the files that the chapter displays or copies to a node. The caller must read them
-/// before the run, so that this function can detect whether a file was edited during the run.
-pub fn accept(
-    library: &Library,
-    played: &mut Played,
-    files: &Files,
-    reload: &dyn Fn() -> anyhow::Result<Vec<Page>>,
-    manner: Manner,
-) -> anyhow::Result<bool> {
-    let chapter = &played.page.chapter;
-    let same = reload()?.iter().any(|page| page.chapter.source == chapter.source);
-    if !same || library.files(chapter) != *files {
-        eprintln!("error: chapter {} was edited while it ran; run bless again", chapter.name);
-        return Ok(false);
-    }
-    let edits = bless::edits(chapter, &played.outcome.seen);
-    let mut texts: BTreeMap<String, String> = BTreeMap::new();
-    for edit in &edits {
-        let path = edit.at.file.to_string();
-        let own: Vec<&bless::Edit> =
-            edits.iter().filter(|other| other.at.file == edit.at.file).collect();
-        let old = library.read(&path)?;
-        texts.insert(path, bless::apply(&old, &own));
-    }
-    for (path, new) in &texts {
-        let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
-        println!("{path}");
-        for line in compare::unified(&lines(&library.read(path)?), &lines(new)) {
-            println!("{line}");
-        }
-    }
-    if !texts.is_empty() && !manner.yes && !confirmed()? {
-        println!("nothing written");
-        return Ok(false);
-    }
-    for (path, new) in &texts {
-        library.write(path, new)?;
-    }
-    // Writing the new output has changed the chapter's line numbers and digests. So reload the
-    // chapter before comparing and recording it.
-    let pages = reload()?;
-    let Some(page) = pages.iter().find(|page| page.chapter.name == chapter.name) else {
-        return Ok(false);
-    };
-    let mut good = true;
-    played.outcome.seen.retain(|index, seen| {
-        let drift = compare::run(&page.chapter, &page.chapter.blocks[*index], seen);
-        if let Some(drift) = &drift {
-            eprint!("cannot be accepted: {}", library.report(drift));
-            good = false;
-        }
-        drift.is_none()
-    });
-    let mut old = library.record(&page.chapter.name).unwrap_or_default();
-    if manner.fresh {
-        let chapter = &page.chapter;
-        let rerun = |id: &str| {
-            played.outcome.seen.keys().any(|at| chapter.blocks[*at].id.as_deref() == Some(id))
-        };
-        old.blocks.retain(|block| !rerun(&block.id));
-    }
-    let new = bless::record(&page.chapter, &played.outcome.seen, &old, files);
-    if !new.fences.is_empty() || !old.chapter.is_empty() {
-        let path = library.record_path(&page.chapter.name);
-        library.write(&path, &records::print(&new))?;
-        println!("recorded {path}");
-    }
-    Ok(good)
-}
-
-fn confirmed() -> anyhow::Result<bool> {
-    if !std::io::stdin().is_terminal() {
-        return Err(Exit::error(
-            Exit::FAILED,
-            "cannot ask for confirmation without a terminal; pass --yes to accept",
-        ));
-    }
-    print!("accept? [y/N] ");
-    std::io::stdout().flush()?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer)?;
-    Ok(matches!(answer.trim(), "y" | "yes"))
 }
 
 #[cfg(test)]

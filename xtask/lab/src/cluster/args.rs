@@ -227,6 +227,7 @@ impl Shape {
             lease: Lease::Keep,
             agent: if self.insecure { Agent::Insecure } else { Agent::Running },
             debian,
+            machines: None,
             internal: self.internal,
             persist: false,
             memory: self.memory.unwrap_or(memory),

@@ -21,10 +21,11 @@ use crate::ui::{Ui, counted, table};
 
 mod args;
 mod choose;
+pub(crate) mod event;
 pub(crate) mod find;
 pub(crate) mod inside;
 pub(crate) mod lock;
-mod network;
+pub(crate) mod network;
 pub(crate) mod nodes;
 pub(crate) mod plan;
 mod schema;

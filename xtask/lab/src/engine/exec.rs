@@ -10,7 +10,7 @@ use super::{Answer, Backend, Engine, EngineError};
 
 /// Maximum output of one command. Later output is dropped, so that a command such as `yes` cannot
 /// fill the memory.
-const OUTPUT_LIMIT: usize = 8 * 1024 * 1024;
+pub(crate) const OUTPUT_LIMIT: usize = 8 * 1024 * 1024;
 
 /// A command to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,21 +43,32 @@ impl Engine {
 
     /// Starts a command with a terminal in a running container.
     pub async fn terminal(&self, id: &str, request: ExecRequest) -> Answer<Terminal> {
+        self.attach(id, request, true).await
+    }
+
+    /// Starts a command in a running container, and yields its output while it runs. Only a
+    /// command with a terminal gets input.
+    pub(crate) async fn attach(
+        &self,
+        id: &str,
+        request: ExecRequest,
+        tty: bool,
+    ) -> Answer<Terminal> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
             Backend::Local(_) => return Err(no_terminal()),
         };
         let options = CreateExecOptions {
-            attach_stdin: Some(true),
+            attach_stdin: Some(tty),
             attach_stdout: Some(true),
             attach_stderr: Some(true),
-            tty: Some(true),
+            tty: Some(tty),
             cmd: Some(request.argv),
             env: Some(request.env),
             ..Default::default()
         };
         let exec = docker.create_exec(id, options).await?.id;
-        let start = StartExecOptions { tty: true, ..Default::default() };
+        let start = StartExecOptions { tty, ..Default::default() };
         match docker.start_exec(&exec, Some(start)).await? {
             StartExecResults::Attached { output, input } => {
                 let shown = output.map(|piece| Ok(piece?.into_bytes().to_vec()));

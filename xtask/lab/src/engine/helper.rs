@@ -34,7 +34,7 @@ impl Engine {
     /// Runs a helper until it ends. Returns its exit code and its output.
     pub async fn help(&self, spec: &HelperSpec) -> Answer<(i64, Vec<String>)> {
         let id = self.create_helper(spec, false).await?;
-        let done = self.help_out(&id).await;
+        let done = self.run_to_end(&id).await;
         let removed = self.remove_container(&id).await;
         let done = done?;
         removed.map(|()| done)
@@ -74,7 +74,8 @@ impl Engine {
         Ok(docker.create_container(Some(options), body(spec, passing)).await?.id)
     }
 
-    async fn help_out(&self, id: &str) -> Answer<(i64, Vec<String>)> {
+    /// Starts a container and waits until it ends. Returns its exit code and its output.
+    pub(crate) async fn run_to_end(&self, id: &str) -> Answer<(i64, Vec<String>)> {
         self.power(id, Power::Start).await?;
         // Wait until the container has ended. Ignore the result, because `wait_container` reports a
         // non-zero exit code as an error. The call to `ended` below reads the exit code.
@@ -97,7 +98,9 @@ impl Engine {
 fn body(spec: &HelperSpec, passing: bool) -> models::ContainerCreateBody {
     models::ContainerCreateBody {
         image: Some(spec.image.clone()),
-        cmd: Some(vec!["/bin/sh".to_owned(), "-c".to_owned(), spec.script.clone()]),
+        // A foreign image can have a start command and a user of its own.
+        entrypoint: Some(vec!["/bin/sh".to_owned(), "-c".to_owned(), spec.script.clone()]),
+        user: Some("0".to_owned()),
         labels: Some(spec.labels.clone().into_iter().collect()),
         host_config: Some(models::HostConfig {
             memory: Some(MEMORY),

@@ -79,6 +79,56 @@ impl Engine {
         }
     }
 
+    /// The ID of the image with this name. `None` if it does not exist.
+    pub(crate) async fn image_id(&self, name: &str) -> Answer<Option<String>> {
+        let Backend::Docker(docker) = &self.backend else { return Err(unpacked()) };
+        match docker.inspect_image(name).await.map_err(EngineError::from) {
+            Ok(image) => Ok(image.id),
+            Err(failure) if failure.trouble == Trouble::Missing => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Creates a container without a network that runs `script`. Does not start it.
+    pub(crate) async fn create_installer(
+        &self,
+        image: &str,
+        script: &str,
+        labels: &Labels,
+    ) -> Answer<String> {
+        let Backend::Docker(docker) = &self.backend else { return Err(unpacked()) };
+        let body = bollard::models::ContainerCreateBody {
+            image: Some(image.to_owned()),
+            cmd: Some(["/bin/sh", "-c", script].map(str::to_owned).to_vec()),
+            labels: Some(labels.clone().into_iter().collect()),
+            host_config: Some(bollard::models::HostConfig {
+                network_mode: Some("none".to_owned()),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        Ok(docker.create_container(None::<query::CreateContainerOptions>, body).await?.id)
+    }
+
+    /// Saves the files of a stopped container as an image. The image gets an empty value for each
+    /// of `labels`, because the engine cannot remove the labels of the container.
+    pub(crate) async fn commit(
+        &self,
+        id: &str,
+        (repository, tag): (&str, &str),
+        labels: &Labels,
+    ) -> Answer<()> {
+        let Backend::Docker(docker) = &self.backend else { return Err(unpacked()) };
+        let options = query::CommitContainerOptionsBuilder::new().container(id);
+        let config = bollard::models::ContainerConfig {
+            cmd: Some(vec!["/bin/sh".to_owned()]),
+            labels: Some(labels.keys().map(|name| (name.clone(), String::new())).collect()),
+            ..Default::default()
+        };
+        docker.commit_container(options.repo(repository).tag(tag).build(), config).await?;
+        Ok(())
+    }
+
     /// All images.
     pub(crate) async fn images(&self) -> Answer<Vec<Image>> {
         let docker = match &self.backend {

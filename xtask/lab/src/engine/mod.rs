@@ -16,6 +16,7 @@ use bollard::errors::Error as Bollard;
 use local::Local;
 
 use crate::paths::Exit;
+use crate::surroundings::Hint;
 
 mod endpoint;
 mod exec;
@@ -27,7 +28,7 @@ mod logs;
 mod objects;
 
 pub use endpoint::Endpoint;
-pub use exec::{ExecRequest, Terminal};
+pub(crate) use exec::{ExecRequest, OUTPUT_LIMIT, Terminal};
 pub use files::FileEntry;
 pub use helper::HelperSpec;
 pub use logs::LogLine;
@@ -252,8 +253,20 @@ pub struct ContainerSpec {
     /// Whether the command boots systemd. Such a container gets the rights that systemd needs.
     #[serde(default)]
     pub systemd: bool,
+    /// Makes the container behave like an ordinary machine, whatever its image was made for.
+    #[serde(default)]
+    pub(crate) machine: Option<MachineSpec>,
     /// The container's labels.
     pub labels: Labels,
+}
+
+/// The settings of a container that runs other software than the agent. Root has the default
+/// capabilities of `docker run` there.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub(crate) struct MachineSpec {
+    /// Entries for `/etc/hosts`, each as `NAME:ADDRESS`. The engine's name server would forget a
+    /// container that does not run.
+    pub(crate) hosts: Vec<String>,
 }
 
 impl Engine {
@@ -338,10 +351,16 @@ impl Engine {
 fn silent(endpoint: &Endpoint, why: &str) -> String {
     let context = endpoint.context.as_ref();
     let context = context.map_or_else(String::new, |name| format!(" of docker context {name}"));
+    let next = match endpoint.socket().map(std::os::unix::net::UnixStream::connect) {
+        Some(Err(error)) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+            "Join the group `docker` and log in again, or set DOCKER_HOST"
+        }
+        _ => "Start Docker, or set DOCKER_HOST",
+    };
     format!(
-        "no container engine answered at {}{context} ({why}). Start Docker, or set DOCKER_HOST. \
-         Details: cargo xtask doctor",
-        endpoint.host.as_deref().unwrap_or("the default socket")
+        "no container engine answered at {}{context} ({why}). {next}. Details: {}",
+        endpoint.host.as_deref().unwrap_or("the default socket"),
+        Hint::Doctor
     )
 }
 

@@ -14,6 +14,8 @@ use super::{
 const PIDS: i64 = 200;
 /// Like [`PIDS`], for a node with systemd. systemd allows each service 15 % of this number.
 const SYSTEMD_PIDS: i64 = 4096;
+/// Like [`PIDS`], for a node that runs other software than the agent.
+const MACHINE_PIDS: i64 = 2000;
 /// Limits the size and number of each node's log files, so that they cannot fill the disk.
 const LOG_OPTIONS: [(&str, &str); 2] = [("max-size", "5m"), ("max-file", "2")];
 
@@ -377,7 +379,7 @@ fn endpoint(address: String, host: String) -> models::EndpointSettings {
 
 fn body(spec: &ContainerSpec) -> models::ContainerCreateBody {
     let endpoint = endpoint(spec.address.clone(), spec.host.clone());
-    models::ContainerCreateBody {
+    let body = models::ContainerCreateBody {
         hostname: Some(spec.host.clone()),
         image: Some(spec.image.clone()),
         cmd: Some(spec.command.clone()),
@@ -388,6 +390,21 @@ fn body(spec: &ContainerSpec) -> models::ContainerCreateBody {
             endpoints_config: Some(HashMap::from([(spec.network.clone(), endpoint)])),
         }),
         ..Default::default()
+    };
+    if spec.machine.is_none() {
+        return body;
+    }
+    // Overrides what a foreign image says about its start, its user, its health and its end.
+    models::ContainerCreateBody {
+        entrypoint: Some(spec.command.clone()),
+        cmd: None,
+        user: Some("0".to_owned()),
+        healthcheck: Some(models::HealthConfig {
+            test: Some(vec!["NONE".to_owned()]),
+            ..Default::default()
+        }),
+        stop_signal: Some(if spec.systemd { "SIGRTMIN+3" } else { "SIGTERM" }.to_owned()),
+        ..body
     }
 }
 
@@ -415,6 +432,17 @@ fn host_config(spec: &ContainerSpec) -> models::HostConfig {
             config: Some(HashMap::from(log_options)),
         }),
         ..Default::default()
+    };
+    let plain = match &spec.machine {
+        None => plain,
+        Some(machine) => models::HostConfig {
+            pids_limit: Some(MACHINE_PIDS),
+            extra_hosts: Some(machine.hosts.clone()),
+            cap_drop: None,
+            // `sudo` gains privileges.
+            security_opt: None,
+            ..plain
+        },
     };
     if spec.systemd { with_systemd(plain) } else { plain }
 }

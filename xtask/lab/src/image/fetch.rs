@@ -136,7 +136,7 @@ pub(super) async fn apt(work: &Path, own_lists: bool, arguments: &[&str]) -> Res
     finish(command).await
 }
 
-/// Runs a program to its end. An error holds the last line that the program printed.
+/// Runs a program to its end. An error holds the line that tells the cause.
 pub(super) async fn finish(mut command: Command) -> Result<(), String> {
     let name = command.as_std().get_program().to_string_lossy().into_owned();
     let ended = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
@@ -148,7 +148,9 @@ pub(super) async fn finish(mut command: Command) -> Result<(), String> {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{name} failed: {}", said.trim().lines().last().unwrap_or("it printed nothing")))
+    // apt names the cause in its first error, and only its effects after that.
+    let cause = said.lines().find(|line| line.starts_with("E: ")).or(said.trim().lines().last());
+    Err(format!("{name} failed: {}", cause.unwrap_or("it printed nothing")))
 }
 
 /// Whether this machine can download packages.

@@ -19,7 +19,7 @@ use crate::ui::Ui;
 
 mod agent;
 mod archive;
-mod debian;
+pub(crate) mod debian;
 mod elf;
 mod fetch;
 mod files;

@@ -8,6 +8,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
 use std::sync::OnceLock;
 
 use regex::Regex;
@@ -27,6 +28,20 @@ pub enum Match {
     /// indentation and sorted keys, and compared as text.
     Json,
 }
+
+/// How a line of the actual output is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Checked {
+    /// Any line could stand here.
+    Not,
+    /// The expected line with this index matches it.
+    By(usize),
+    /// The output is compared as a whole.
+    Whole,
+}
+
+/// The start of the names of the groups that stand for wildcards.
+const WILDCARD: &str = "wildcard_";
 
 /// One expected line.
 #[derive(Clone, Debug)]
@@ -71,73 +86,92 @@ impl Pattern {
 
     /// Whether the actual lines match the expected lines.
     pub(crate) fn matches(&self, actual: &[String], how: Match) -> bool {
+        self.pairs(actual, how).is_some()
+    }
+
+    /// Says for each actual line how it is checked. `None` if the lines do not match.
+    pub(crate) fn pairs(&self, actual: &[String], how: Match) -> Option<Vec<Checked>> {
         match how {
             Match::Exact => self.exact(actual),
             Match::Subset => self.subset(actual),
             Match::Unordered => self.unordered(actual),
-            Match::Json => match (json(&self.texts), json(actual)) {
-                (Some(expected), Some(actual)) => {
-                    Pattern::parse(&expected).is_ok_and(|pattern| pattern.exact(&actual))
-                }
-                _ => false,
-            },
+            Match::Json => {
+                let pattern = Pattern::parse(&json(&self.texts)?).ok()?;
+                pattern.exact(&json(actual)?).map(|_| vec![Checked::Whole; actual.len()])
+            }
         }
+    }
+
+    /// Whether the expected line at index `at` matches `line`.
+    pub(crate) fn fits(&self, at: usize, line: &str) -> bool {
+        matches!(self.items.get(at), Some(Item::Line(regex)) if regex.is_match(line))
+    }
+
+    /// The parts of `line` that the wildcards of the expected line at index `at` match.
+    pub(crate) fn wildcards(&self, at: usize, line: &str) -> Vec<Range<usize>> {
+        let Some(Item::Line(regex)) = self.items.get(at) else { return Vec::new() };
+        let Some(found) = regex.captures(line) else { return Vec::new() };
+        let names = regex.capture_names().flatten().filter(|name| name.starts_with(WILDCARD));
+        names.filter_map(|name| Some(found.name(name)?.range())).collect()
     }
 
     /// Matches line by line with backtracking. After a mismatch, the most recent `...` consumes one
     /// more line, and matching resumes from there.
-    fn exact(&self, actual: &[String]) -> bool {
-        let (mut at, mut line) = (0, 0);
+    fn exact(&self, actual: &[String]) -> Option<Vec<Checked>> {
+        let mut pairs = Vec::new();
+        let mut at = 0;
         let mut retry = None;
-        while line < actual.len() {
+        while let Some(line) = actual.get(pairs.len()) {
             match self.items.get(at) {
                 Some(Item::Gap) => {
-                    retry = Some((at, line));
+                    retry = Some((at, pairs.len()));
                     at += 1;
                 }
-                Some(Item::Line(regex)) if regex.is_match(&actual[line]) => {
+                Some(Item::Line(regex)) if regex.is_match(line) => {
+                    pairs.push(Checked::By(at));
                     at += 1;
-                    line += 1;
                 }
-                _ => match retry {
-                    Some((gap, taken)) => {
-                        retry = Some((gap, taken + 1));
-                        at = gap + 1;
-                        line = taken + 1;
-                    }
-                    None => return false,
-                },
+                _ => {
+                    let (gap, taken) = retry?;
+                    pairs.truncate(taken);
+                    pairs.push(Checked::Not);
+                    retry = Some((gap, pairs.len()));
+                    at = gap + 1;
+                }
             }
         }
-        self.items[at..].iter().all(|item| matches!(item, Item::Gap))
+        self.items[at..].iter().all(|item| matches!(item, Item::Gap)).then_some(pairs)
     }
 
-    fn subset(&self, actual: &[String]) -> bool {
-        let mut rest = actual.iter();
-        self.items.iter().all(|item| match item {
-            Item::Gap => true,
-            Item::Line(regex) => rest.any(|line| regex.is_match(line)),
+    /// The expected lines other than `...`, each with its index.
+    fn lines(&self) -> impl Iterator<Item = (usize, &Regex)> {
+        self.items.iter().enumerate().filter_map(|(at, item)| match item {
+            Item::Gap => None,
+            Item::Line(regex) => Some((at, regex)),
         })
     }
 
-    fn unordered(&self, actual: &[String]) -> bool {
-        let mut left: Vec<&String> = actual.iter().collect();
+    fn subset(&self, actual: &[String]) -> Option<Vec<Checked>> {
+        let mut pairs = vec![Checked::Not; actual.len()];
+        let mut rest = actual.iter().zip(&mut pairs);
+        for (at, regex) in self.lines() {
+            *rest.find(|(line, _)| regex.is_match(line))?.1 = Checked::By(at);
+        }
+        Some(pairs)
+    }
+
+    fn unordered(&self, actual: &[String]) -> Option<Vec<Checked>> {
+        let mut pairs = vec![Checked::Not; actual.len()];
         // Match the patterns without wildcards first. Otherwise, a wildcard pattern could consume
         // an output line that a literal pattern needs.
-        let mut wanted: Vec<&Regex> = Vec::new();
-        let mut gaps = false;
-        for item in &self.items {
-            match item {
-                Item::Gap => gaps = true,
-                Item::Line(regex) => wanted.push(regex),
-            }
+        let mut wanted: Vec<(usize, &Regex)> = self.lines().collect();
+        wanted.sort_by_key(|(_, regex)| regex.as_str().contains(".*"));
+        for (at, regex) in &wanted {
+            let mut left = actual.iter().zip(&mut pairs).filter(|(_, pair)| **pair == Checked::Not);
+            *left.find(|(line, _)| regex.is_match(line))?.1 = Checked::By(*at);
         }
-        wanted.sort_by_key(|regex| regex.as_str().contains(".*"));
-        let all = wanted.iter().all(|regex| {
-            let found = left.iter().position(|line| regex.is_match(line));
-            found.map(|index| left.swap_remove(index)).is_some()
-        });
-        all && (gaps || left.is_empty())
+        let has_gap = wanted.len() < self.items.len();
+        (has_gap || wanted.len() == actual.len()).then_some(pairs)
     }
 
     /// Pairs expected lines with actual lines, so that as few lines as possible are dropped or
@@ -273,14 +307,18 @@ fn item(line: &str) -> Result<Item, String> {
 /// the text after the token.
 fn token<'a>(rest: &'a str, regex: &mut String) -> Result<&'a str, String> {
     if let Some(after) = rest.strip_prefix("[..]") {
-        regex.push_str(".*");
+        regex.push_str(&format!("(?P<{WILDCARD}{}>.*)", regex.len()));
         return Ok(after);
     }
     if let Some(after) = rest.strip_prefix("{{re:") {
         let end = after.find("}}").ok_or("`{{re:` without its `}}`")?;
         let inner = after[..end].trim();
         Regex::new(inner).map_err(|error| format!("bad regular expression `{inner}`: {error}"))?;
-        regex.push_str(&format!("(?:{inner})"));
+        let group = match is_escape(inner) {
+            true => ":".to_owned(),
+            false => format!("P<{WILDCARD}{}>", regex.len()),
+        };
+        regex.push_str(&format!("(?{group}{inner})"));
         return Ok(&after[end + 2..]);
     }
     if let Some(name) = class().captures(rest).and_then(|found| found.get(1)) {
@@ -297,6 +335,13 @@ fn token<'a>(rest: &'a str, regex: &mut String) -> Result<&'a str, String> {
         regex.push_str(&regex::escape(first.encode_utf8(&mut [0; 4])));
     }
     Ok(chars.as_str())
+}
+
+/// Whether a regular expression stands for fixed text that the chapter cannot write as it is: one
+/// character, or a fence.
+fn is_escape(regex: &str) -> bool {
+    matches!(regex.as_bytes(), [b'[', _, b']'] | [b'\\', b'x', _, _])
+        || regex.bytes().all(|byte| b"`~".contains(&byte))
 }
 
 /// The regular expression that recognizes a placeholder such as `[ID]` in a chapter's expected

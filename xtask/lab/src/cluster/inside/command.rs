@@ -13,7 +13,7 @@ use crate::engine::{Answer, Engine, ExecRequest};
 const GRACE: Duration = Duration::from_secs(5);
 /// The environment variable that marks a command and its child processes, so that all of them can
 /// be killed after a timeout.
-const MARK: &str = "QUORATE_EXEC";
+pub const MARK: &str = "QUORATE_EXEC";
 
 /// The result of a command in a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(crate) async fn program(
 
 async fn run(engine: &Engine, id: &str, command: Vec<String>, timeout: Duration) -> Answer<Output> {
     let start = Instant::now();
-    let mark = format!("{MARK}={}.{}", std::process::id(), token());
+    let mark = mark();
     let request = ExecRequest {
         argv: envelope(command, timeout),
         env: vec!["COLUMNS=80".to_owned(), mark.clone()],
@@ -94,11 +94,17 @@ pub(crate) async fn end(engine: &Engine, id: &str) -> Answer<()> {
 
 /// Builds a request that kills all remaining processes of a command. The `timeout` program kills
 /// only the main process, so child processes can survive.
-fn sweep(mark: &str) -> ExecRequest {
+pub(crate) fn sweep(mark: &str) -> ExecRequest {
     let script = format!(
         "for p in /proc/[0-9]*; do grep -qs '{mark}' $p/environ && kill -9 ${{p#/proc/}}; done"
     );
     ExecRequest { argv: vec!["sh".to_owned(), "-c".to_owned(), script], env: vec![] }
+}
+
+/// Returns a new entry for the environment of a command; see [`MARK`]. No entry is the start of
+/// another one.
+pub(crate) fn mark() -> String {
+    format!("{MARK}={}.{}-", std::process::id(), token())
 }
 
 /// Returns a new number on each call, to distinguish the commands that this process runs in nodes.

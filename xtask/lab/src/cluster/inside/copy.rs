@@ -290,7 +290,8 @@ fn place(target: &Path, entry: &Path) -> Option<PathBuf> {
     Some(place)
 }
 
-fn quoted(text: &str) -> String {
+/// Quotes a text, so that a shell reads it as one word.
+pub fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "'\\''"))
 }
 

@@ -138,7 +138,7 @@ async fn take(engine: &Engine, listed: &Listed, left: &mut Vec<String>) -> Remov
 }
 
 /// Returns success if `left` is empty, and otherwise an error that lists the remaining objects.
-fn whole(left: &[String]) -> anyhow::Result<ExitCode> {
+pub(crate) fn whole(left: &[String]) -> anyhow::Result<ExitCode> {
     if left.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
@@ -167,7 +167,7 @@ pub(crate) async fn collect(
 /// Removes leftover clusters and old images from one engine. Returns whether there was anything to
 /// remove. If an object cannot be removed, it is added to the list `left`, and the removal
 /// continues.
-async fn collect_from(
+pub(crate) async fn collect_from(
     engine: &Engine,
     older_than: std::time::Duration,
     dry_run: bool,

@@ -63,6 +63,7 @@ fn wanted(cluster: &str, ours: &Listed) -> Wanted {
         lease: if get(&labels, labels::LEASE) == "book" { Lease::Book } else { Lease::Keep },
         agent: Agent::parse(of_first(labels::AGENT)),
         debian: of_first(labels::OS) == "debian",
+        machines: None,
         internal: true,
         persist: get(&labels, labels::PERSIST) == "yes",
         memory: get(&labels, labels::MEMORY).parse().unwrap_or(limits::MEMORY),

@@ -23,6 +23,7 @@ use crate::engine::{Engine, FileEntry, Power, Trouble};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
 use crate::project::TOKEN;
+use crate::surroundings::Hint;
 use crate::ui::{Phase, Ui};
 
 /// How often each node's agent is queried while the cluster forms. The toolkit cannot wait on the
@@ -164,8 +165,9 @@ async fn make(
             match left.is_empty() {
                 true => Err(failure),
                 false => Err(failure.context(format!(
-                    "{} could not be removed; try cargo xtask cluster gc",
-                    left.join(", ")
+                    "{} could not be removed; try {}",
+                    left.join(", "),
+                    Hint::Clean
                 ))),
             }
         }
@@ -270,7 +272,10 @@ impl<'a> Run<'a> {
         let taken: Vec<u16> = (listed.networks.iter())
             .filter_map(|n| labels::get(&n.labels, labels::PORTS).parse().ok())
             .collect();
-        let free = |base: &u16| (1..=self.wanted.nodes).all(|n| port_free(base + u16::from(n)));
+        let free = |base: &u16| {
+            self.wanted.machines.is_some()
+                || (1..=self.wanted.nodes).all(|n| port_free(base + u16::from(n)))
+        };
         let site = &self.wanted.site;
         let stored = listed.of(cluster).stored().1;
         let site = &stored
@@ -389,7 +394,7 @@ impl<'a> Run<'a> {
         if command::shell(self.engine, id, script, wait).await.is_ok_and(|done| done.exit == 0) {
             return Ok(());
         }
-        let mut text = format!("systemd does not start in {host}; run cargo xtask doctor");
+        let mut text = format!("systemd does not start in {host}; run {}", Hint::Doctor);
         for line in crate::cluster::inside::logs::all(self.engine, id).await.unwrap_or_default() {
             text.push_str(&format!("\n{host} | {}", line.text));
         }

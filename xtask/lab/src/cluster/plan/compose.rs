@@ -171,6 +171,7 @@ fn wanted(nodes: u8, voters: u8) -> Wanted {
         // Run without TLS, because Compose cannot give join tokens to the nodes.
         agent: Agent::Insecure,
         debian: false,
+        machines: None,
         internal: false,
         persist: false,
         memory: limits::MEMORY,

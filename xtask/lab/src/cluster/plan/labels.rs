@@ -138,6 +138,19 @@ impl Owner {
     }
 }
 
+/// The labels that every object of a cluster has. `gc` finds leftovers by them.
+pub(crate) fn common(cluster: &str, role: &str, lease: Lease, owner: &Owner, now: u64) -> Labels {
+    let pairs = [
+        (SCHEMA, SCHEMA_NOW.to_owned()),
+        (CLUSTER, cluster.to_owned()),
+        (ROLE, role.to_owned()),
+        (OWNER, owner.to_label()),
+        (LEASE, lease.as_str().to_owned()),
+        (MADE, now.to_string()),
+    ];
+    pairs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
 /// The label's value, or an empty text if the label is missing.
 pub(crate) fn get<'a>(labels: &'a Labels, name: &str) -> &'a str {
     labels.get(name).map_or("", String::as_str)

@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 use super::addresses::{Place, Site};
 use super::labels::{Lease, Owner};
 use super::{labels, names};
-use crate::engine::{ContainerSpec, Labels, NetworkSpec};
+use crate::engine::{ContainerSpec, Labels, MachineSpec, NetworkSpec};
 use crate::project::{AGENT_PATH, GRAPH, NODE_INIT, STATE, TOKEN};
 
 /// Port on which each node's etcd serves clients.
@@ -28,6 +28,20 @@ pub enum Agent {
     Manual,
 }
 
+/// Nodes without an agent, for a book about other software.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Machines {
+    /// The host name of each node. Labels and messages of the toolkit still call them h1, h2 and so
+    /// on.
+    pub names: Vec<String>,
+    /// The ID of their image.
+    pub image: String,
+    /// Whether systemd is their first process.
+    pub systemd: bool,
+    /// Whether they can reach other networks.
+    pub internet: bool,
+}
+
 /// The settings of a requested cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Wanted {
@@ -43,6 +57,8 @@ pub(crate) struct Wanted {
     pub agent: Agent,
     /// Whether the nodes boot Debian, and run the agent as a service of systemd.
     pub debian: bool,
+    /// The nodes, if they run other software than the agent.
+    pub(crate) machines: Option<Machines>,
     /// Whether the cluster's network is isolated from the outside. An isolated network cannot
     /// publish ports.
     pub(crate) internal: bool,
@@ -116,7 +132,7 @@ impl Wanted {
         if self.debian {
             labels.insert(labels::OS.to_owned(), "debian".to_owned());
         }
-        ContainerSpec {
+        let spec = ContainerSpec {
             name: names::container(&self.cluster, &host),
             image: self.image.clone(),
             command: self.command(number, place, seeds),
@@ -127,8 +143,18 @@ impl Wanted {
             memory: self.memory,
             nano_cpus: self.nano_cpus,
             systemd: self.debian,
+            machine: None,
             labels,
             host,
+        };
+        let Some(machines) = &self.machines else { return spec };
+        let entry = |(name, number)| format!("{name}:{}", place.address(number));
+        let others = machines.names.iter().zip(1..).filter(|(_, other)| *other != number);
+        ContainerSpec {
+            host: machines.names[usize::from(number) - 1].clone(),
+            publish: None,
+            machine: Some(MachineSpec { hosts: others.map(entry).collect() }),
+            ..spec
         }
     }
 
@@ -171,15 +197,7 @@ impl Wanted {
     }
 
     fn labels(&self, role: &str, owner: &Owner, now: u64) -> Labels {
-        let pairs = [
-            (labels::SCHEMA, labels::SCHEMA_NOW.to_owned()),
-            (labels::CLUSTER, self.cluster.clone()),
-            (labels::ROLE, role.to_owned()),
-            (labels::OWNER, owner.to_label()),
-            (labels::LEASE, self.lease.as_str().to_owned()),
-            (labels::MADE, now.to_string()),
-        ];
-        pairs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+        labels::common(&self.cluster, role, self.lease, owner, now)
     }
 
     fn command(&self, number: u8, place: &Place, seeds: &[String]) -> Vec<String> {
@@ -187,6 +205,10 @@ impl Wanted {
             Agent::Manual if self.debian => vec![NODE_INIT.to_owned()],
             _ if self.debian => {
                 [vec![NODE_INIT.to_owned()], self.agent_command(number, place, seeds)].concat()
+            }
+            // A foreign image has a shell, but its `sleep` can be anywhere.
+            Agent::Manual if self.machines.is_some() => {
+                ["/bin/sh", "-c", "exec sleep 2147483647"].map(str::to_owned).to_vec()
             }
             // `sleep` would ignore a stop signal if it ran as PID 1. Here it runs under the
             // container engine's init process, so the signal ends it immediately.
@@ -279,6 +301,7 @@ pub(crate) mod tests {
             lease: Lease::Keep,
             agent: Agent::Running,
             debian: false,
+            machines: None,
             internal: false,
             persist: false,
             memory: 256 << 20,

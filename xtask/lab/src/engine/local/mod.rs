@@ -468,6 +468,7 @@ mod tests {
             memory: 0,
             nano_cpus: 0,
             systemd: false,
+            machine: None,
             labels: Labels::from([("a".to_owned(), "b".to_owned())]),
         }
     }

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use tokio::process::Command;
 
 use crate::image::{archive, fetch};
-use crate::paths::{self, Exit};
+use crate::paths::Exit;
 use crate::ui::Ui;
 
 /// The script that adds packages to a repository, here and in a node.
@@ -35,9 +35,29 @@ pub(crate) fn missing_tool() -> Option<&'static str> {
         Some("Debian nodes need mmdebstrap; run: sudo apt install mmdebstrap uidmap")
     } else if !Path::new(KEYRING).exists() {
         Some("Debian nodes need Debian's keys; run: sudo apt install debian-archive-keyring")
+    } else if nix::unistd::geteuid().is_root() {
+        None
+    } else if !fetch::is_installed("newuidmap") {
+        Some("without root, mmdebstrap needs newuidmap; run: sudo apt install uidmap")
+    } else if !has_subordinate_ids() {
+        Some(
+            "without root, mmdebstrap needs your user in /etc/subuid and /etc/subgid; run: sudo \
+             usermod --add-subuids 100000-165535 --add-subgids 100000-165535 $USER",
+        )
     } else {
         None
     }
+}
+
+/// Whether this user may map other users in a namespace.
+fn has_subordinate_ids() -> bool {
+    let id = nix::unistd::geteuid();
+    let name = nix::unistd::User::from_uid(id).ok().flatten().map(|user| user.name);
+    let is_own = |owner: &str| owner == id.to_string() || Some(owner) == name.as_deref();
+    ["/etc/subuid", "/etc/subgid"].iter().all(|path| {
+        let ranges = fs::read_to_string(path).unwrap_or_default();
+        ranges.lines().filter_map(|line| line.split(':').next()).any(is_own)
+    })
 }
 
 /// Waits until no other process builds a Debian image. Dropping the file ends the lock.
@@ -89,24 +109,12 @@ pub(super) async fn repository(
     let work = work.path();
     let names: Vec<&str> = packages.iter().copied().collect();
     ui.line("debian", &format!("downloading {}", names.join(", ")));
-    fetch::apt_folders(work)?;
-    fs::write(work.join("sources/debian.list"), source())?;
     extract(system, "./var/lib/dpkg/status", &work.join("status"))?;
-    let failed = |why: String| {
-        let next = "check the names of the packages and the network, or set DEBIAN_MIRROR";
-        Exit::error(Exit::MISSING, format!("{why}; {next}"))
-    };
-    fetch::apt(work, true, &["update", "--error-on=any"]).await.map_err(failed)?;
-    let mut install = vec!["install", "--download-only", "--yes", "--no-install-recommends"];
-    install.extend(["-o", "APT::Cmd::Pattern-Only=true", "-o", "Debug::NoLocking=true"]);
-    install.extend(names);
-    fetch::apt(work, true, &install).await.map_err(failed)?;
+    let files = download(work, "install", &names).await?;
 
     let mut index = Command::new("sh");
     index.args(["-c", &format!("umask 022\n{REPO_ADD}"), "repo-add"]);
-    for entry in fs::read_dir(work.join("cache/archives"))? {
-        index.args(Some(entry?.path()).filter(|file| file.extension() == Some("deb".as_ref())));
-    }
+    index.args(files);
     index.env("REPOSITORY", work.join("repo"));
     fetch::finish(index).await.map_err(anyhow::Error::msg)?;
     let built = work.join("repository.tar");
@@ -118,21 +126,46 @@ pub(super) async fn repository(
     Ok(path)
 }
 
+/// Downloads the packages that the command `verb` of apt would install, and returns their files.
+/// The file `status` in `work` lists the packages that are installed already.
+pub(super) async fn download(
+    work: &Path,
+    verb: &str,
+    packages: &[&str],
+) -> anyhow::Result<Vec<PathBuf>> {
+    fetch::apt_folders(work)?;
+    fs::write(work.join("sources/debian.list"), source())?;
+    let failed = |why: String| {
+        let next = "check the names of the packages and the network, or set DEBIAN_MIRROR";
+        Exit::error(Exit::MISSING, format!("{why}; {next}"))
+    };
+    fetch::apt(work, true, &["update", "--error-on=any"]).await.map_err(failed)?;
+    let mut words = vec![verb, "--download-only", "--yes", "--no-install-recommends"];
+    words.extend(["-o", "APT::Cmd::Pattern-Only=true", "-o", "Debug::NoLocking=true"]);
+    words.extend(packages);
+    fetch::apt(work, true, &words).await.map_err(failed)?;
+    let mut files = Vec::new();
+    for entry in fs::read_dir(work.join("cache/archives"))? {
+        files.extend(Some(entry?.path()).filter(|file| file.extension() == Some("deb".as_ref())));
+    }
+    Ok(files)
+}
+
 /// A digest of the settings of both layers.
 pub(super) fn repository_key(packages: &BTreeSet<&str>) -> String {
     archive::key(format!("{}{packages:?}{REPO_ADD}", system_key()).as_bytes())
 }
 
-fn system_key() -> String {
+pub(super) fn system_key() -> String {
     archive::key(format!("{SUITE}{BOOTSTRAP:?}{}", fetch::arch()).as_bytes())
 }
 
-fn folder() -> PathBuf {
-    paths::target().join("tools/debian")
+pub(super) fn folder() -> PathBuf {
+    crate::surroundings::get().cache.join("tools/debian")
 }
 
 /// Checks the tools, and creates a folder for one build.
-fn begin() -> anyhow::Result<tempfile::TempDir> {
+pub(super) fn begin() -> anyhow::Result<tempfile::TempDir> {
     if let Some(problem) = missing_tool() {
         return Err(Exit::error(Exit::MISSING, problem));
     }

@@ -4,6 +4,7 @@
 //! The first two come from a Debian mirror, and the target folder keeps them.
 
 mod downloads;
+pub(crate) mod installed;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -23,8 +24,7 @@ pub(crate) use downloads::missing_tool;
 /// The packages that every repository offers.
 const OFFERED: [&str; 5] = ["curl", "dbus", "etcd-server", "haproxy", "nginx"];
 /// The files of the top layer that this repository holds, as path, mode and content.
-const FILES: [(&str, u32, &str); 7] = [
-    (from_root(project::NODE_INIT), 0o755, include_str!("../../../debian/node-init")),
+const FILES: [(&str, u32, &str); 6] = [
     ("usr/local/bin/repo-add", 0o755, downloads::REPO_ADD),
     (
         "usr/lib/systemd/system/node-log.service",
@@ -55,11 +55,10 @@ const MASKED: [&str; 6] = [
 const APPLETS: [&str; 6] = ["ip", "less", "nc", "ping", "vi", "wget"];
 /// The folder of [`APPLETS`]. It comes last in `PATH`, so that installed packages win.
 const BUSYBOX: &str = "usr/local/lib/busybox";
+const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/usr/local/lib/busybox";
+
 const RUNTIME: Runtime = Runtime {
-    environment: &[
-        "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/usr/local/lib/busybox",
-        "container=docker",
-    ],
+    environment: &[PATH, "container=docker"],
     // systemd shuts down on this signal.
     stop_signal: "SIGRTMIN+3",
 };
@@ -145,14 +144,18 @@ pub(super) async fn load(
     Ok(engine.tag_image(&image.tag, DEBIAN_IMAGE, &image.key).await?)
 }
 
+/// The entries that let systemd run in a container.
+fn system_configuration() -> Entries {
+    let init = Entry::File(0o755, include_str!("../../../debian/node-init").into());
+    let masked = |unit| (format!("etc/systemd/system/{unit}"), Entry::Link("/dev/null".into()));
+    MASKED.into_iter().map(masked).chain([(from_root(project::NODE_INIT).into(), init)]).collect()
+}
+
 /// The entries of the top layer, without the programs.
 fn configuration() -> Entries {
-    let mut entries = Entries::new();
+    let mut entries = system_configuration();
     for (path, mode, text) in FILES {
         entries.insert(path.to_owned(), Entry::File(mode, text.into()));
-    }
-    for unit in MASKED {
-        entries.insert(format!("etc/systemd/system/{unit}"), Entry::Link("/dev/null".into()));
     }
     for applet in APPLETS {
         entries.insert(format!("{BUSYBOX}/{applet}"), Entry::Link("busybox".into()));

@@ -309,12 +309,14 @@ pub(crate) fn probe(peers: &[u8], port: u16, place: &Place) -> String {
     let one = |peer: &u8| {
         let (node, address) = (names::node(*peer), place.address(*peer));
         format!(
-            "(o=$(timeout 2 nc -w 1 {address} {port} </dev/null 2>&1 >/dev/null); \
+            "(o=$(timeout 2 $nc -w 1 {address} {port} </dev/null 2>&1 >/dev/null); \
                  echo \"{node} $o\") &"
         )
     };
     let all: Vec<String> = peers.iter().map(one).collect();
-    format!("{} wait", all.join(" "))
+    // Other versions of `nc` than that of busybox tell the cause of a failure only with `-v`.
+    let nc = "nc='nc -v'; command -v busybox >/dev/null && nc='busybox nc'";
+    format!("{nc}; {} wait", all.join(" "))
 }
 
 /// The peers that the `probe` script has reached despite a network cut. "Connection refused" counts

@@ -4,6 +4,9 @@
 //! This module's functions are synchronous, because their callers run one step after another.
 //! Several threads can call these functions at the same time.
 
+mod machines;
+mod process;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,22 +20,31 @@ use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+pub use self::machines::{NodeState, Software, clean, machine_image, update_machines};
+pub use self::process::{Next, Process};
+pub use crate::cluster::event::{Event, EventKind};
+pub use crate::cluster::inside::command::MARK as COMMAND_MARK;
 pub use crate::cluster::inside::command::Output;
+pub use crate::cluster::inside::copy::quoted;
 use crate::cluster::inside::{command, copy, logs};
 use crate::cluster::nodes::up::UpOptions;
 use crate::cluster::nodes::{down, up};
 use crate::cluster::plan::addresses::Site;
 pub use crate::cluster::plan::labels::Lease;
 pub use crate::cluster::plan::objects::Agent;
+pub use crate::cluster::plan::objects::Machines;
 use crate::cluster::plan::objects::Wanted;
 use crate::cluster::plan::{Conflict, limits, names};
 use crate::cluster::status::Goal;
 use crate::cluster::{find, lock, plan};
+pub use crate::engine::Power;
 use crate::engine::{Container, Engine, ExecRequest};
+pub use crate::image::debian::installed::Packages;
 use crate::image::{self, Given};
 pub use crate::image::{Debian, package_name};
 use crate::interrupt::{Hangup, Stop};
 use crate::paths::Exit;
+use crate::surroundings::Hint;
 use crate::ui::Ui;
 
 /// How long to wait for the agents of a new cluster to reach a quorum.
@@ -75,6 +87,8 @@ pub struct LabSpec {
 #[derive(Debug)]
 pub struct Lab {
     spec: LabSpec,
+    /// The nodes, if they run other software than the agent.
+    machines: Option<Machines>,
     engine: Engine,
     gone: bool,
 }
@@ -88,17 +102,16 @@ impl Lab {
     /// The same errors as `cluster up`. After an error, everything that this call created is
     /// removed. If a cluster of this name is still in use, the function fails with a conflict.
     pub fn up(spec: LabSpec) -> anyhow::Result<Lab> {
+        Lab::start(spec, None)
+    }
+
+    fn start(spec: LabSpec, machines: Option<Machines>) -> anyhow::Result<Lab> {
         watch_signals();
         names::parse(&spec.name).map_err(|e| Exit::error(2, e))?;
         remember(&spec.name);
-        let runtime = runtime()?;
-        MAKING.fetch_add(1, Ordering::SeqCst);
-        let made = runtime.block_on(make(&spec));
-        MAKING.fetch_sub(1, Ordering::SeqCst);
-        match made {
-            Ok(engine) => Ok(Lab { spec, engine, gone: false }),
+        match undisturbed(make(&spec, machines.as_ref())) {
+            Ok(engine) => Ok(Lab { spec, machines, engine, gone: false }),
             Err(failure) => {
-                wait_if_ending();
                 forget(&spec.name);
                 Err(failure)
             }
@@ -132,7 +145,7 @@ impl Lab {
             anyhow::Ok(engine)
         };
         match runtime()?.block_on(prepare) {
-            Ok(engine) => Ok(Lab { spec, engine, gone: false }),
+            Ok(engine) => Ok(Lab { spec, machines: None, engine, gone: false }),
             Err(failure) => {
                 wait_if_ending();
                 forget(name);
@@ -149,7 +162,10 @@ impl Lab {
 
     /// The host names of the nodes, sorted by number.
     pub fn nodes(&self) -> Vec<String> {
-        (1..=self.spec.nodes).map(names::node).collect()
+        match &self.machines {
+            Some(machines) => machines.names.clone(),
+            None => (1..=self.spec.nodes).map(names::node).collect(),
+        }
     }
 
     /// Runs a shell command in a node with `COLUMNS=80`, and merges stdout and stderr. When
@@ -230,15 +246,19 @@ impl Lab {
         Ok(())
     }
 
+    /// The name that the toolkit has for a node, such as `h2` for the second one.
+    fn numbered(&self, node: &str) -> anyhow::Result<String> {
+        let found = self.nodes().into_iter().zip(1..).find(|(name, _)| name == node);
+        let missing = || names::no_node(&self.spec.name, node, &self.nodes());
+        found.map(|(_, number)| names::node(number)).ok_or_else(missing)
+    }
+
     fn container(&self, node: &str) -> anyhow::Result<String> {
-        match self.nodes().iter().any(|there| there == node) {
-            true => Ok(names::container(&self.spec.name, node)),
-            false => Err(names::no_node(&self.spec.name, node, &self.nodes())),
-        }
+        Ok(names::container(&self.spec.name, &self.numbered(node)?))
     }
 
     async fn listed(&self, node: &str) -> anyhow::Result<Container> {
-        let nodes = find::nodes(&self.engine, &self.spec.name, &[node.to_owned()]).await?;
+        let nodes = find::nodes(&self.engine, &self.spec.name, &[self.numbered(node)?]).await?;
         let found = nodes.into_iter().next().map(|(_, container)| container);
         found.ok_or_else(|| names::no_node(&self.spec.name, node, &self.nodes()))
     }
@@ -254,30 +274,51 @@ impl Drop for Lab {
     }
 }
 
-async fn make(spec: &LabSpec) -> anyhow::Result<Engine> {
+/// Runs work that creates parts of a cluster. After a signal, the work must end soon. The handler
+/// waits for that, so that it finds all parts.
+fn undisturbed<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    let runtime = runtime()?;
+    MAKING.fetch_add(1, Ordering::SeqCst);
+    let done = runtime.block_on(work);
+    MAKING.fetch_sub(1, Ordering::SeqCst);
+    if done.is_err() {
+        wait_if_ending();
+    }
+    done
+}
+
+async fn make(spec: &LabSpec, machines: Option<&Machines>) -> anyhow::Result<Engine> {
     let engine = Engine::connect().await?;
     let ui = Ui::new(true, true);
-    let given = Given::from_environment();
     let _lock = lock::lock(&spec.name)?;
     let stop = &ENDING.1;
     let debian = spec.debian.as_ref();
-    let mut image = stop.race(image::prepare(&engine, &given, debian, &ui)).await?;
+    let (image, image_key) = match machines {
+        Some(machines) => (machines.image.clone(), machines.image.clone()),
+        None => {
+            let given = Given::from_environment();
+            let mut image = stop.race(image::prepare(&engine, &given, debian, &ui)).await?;
+            stop.race(image::ensure(&engine, &mut image, &ui)).await?;
+            (image.tag, image.key)
+        }
+    };
+    let is_small = debian.is_none() && machines.is_none();
     let wanted = Wanted {
         cluster: spec.name.clone(),
         nodes: spec.nodes,
         voters: spec.voters,
         lease: spec.lease,
         agent: spec.agent,
-        debian: debian.is_some(),
-        internal: false,
+        debian: machines.map_or(debian.is_some(), |machines| machines.systemd),
+        machines: machines.cloned(),
+        internal: machines.is_some_and(|machines| !machines.internet),
         persist: false,
-        memory: debian.map_or(limits::MEMORY, |_| limits::DEBIAN_MEMORY),
+        memory: if is_small { limits::MEMORY } else { limits::DEBIAN_MEMORY },
         nano_cpus: limits::NANO_CPUS,
         site: Site::default(),
-        image: image.tag.clone(),
-        image_key: image.key.clone(),
+        image,
+        image_key,
     };
-    stop.race(image::ensure(&engine, &mut image, &ui)).await?;
     let mut files: BTreeMap<String, Vec<crate::engine::FileEntry>> = BTreeMap::new();
     for file in &spec.files {
         let entries = copy::entries(&file.path, &file.bytes, 0o644);
@@ -394,8 +435,7 @@ impl Drop for Acting {
     }
 }
 
-/// Number of [`Lab::up`] calls that are creating a cluster. After a signal, each call removes its
-/// own unfinished cluster. The signal handler waits until this number is 0.
+/// Number of calls of [`undisturbed`] that are running. The signal handler waits until it is 0.
 static MAKING: AtomicUsize = AtomicUsize::new(0);
 
 /// Set when a stop signal arrives. The signal handler then removes the clusters, and no other
@@ -465,10 +505,11 @@ async fn on_signal() {
         left
     };
     tokio::select! {
-        _ = interrupt.recv() => eprintln!("stopped without cleaning up. To clean up: cargo xtask \
-                                           cluster gc"),
+        _ = interrupt.recv() => {
+            eprintln!("stopped without cleaning up. To clean up: {}", Hint::Clean);
+        }
         done = clean => if let Err(failure) = done {
-            eprintln!("not everything was removed: {failure:#}. Try: cargo xtask cluster gc");
+            eprintln!("not everything was removed: {failure:#}. Try: {}", Hint::Clean);
         },
     }
     std::process::exit(code.into());

@@ -1,0 +1,63 @@
+# Runs the commands of the book for each change, and publishes the main branch on GitHub Pages.
+# In the settings of the repository, set Pages > Source to "GitHub Actions".
+name: book
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  # The weekly run shows whether the book still fits today's packages.
+  schedule:
+    - cron: "17 4 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    runs-on: ubuntu-latest
+    env:
+      UPDATE: ${{ github.event_name == 'schedule' && '--update' || '' }}
+    steps:
+      - uses: actions/checkout@v4
+      - name: Install
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes mmdebstrap uidmap debian-archive-keyring age nftables iproute2
+          # Ubuntu forbids the user namespaces in which mmdebstrap builds Debian.
+          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Check
+        run: cargo xtask book check --keep-going --junit "$RUNNER_TEMP/book.xml" ${UPDATE:+"$UPDATE"}
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: results
+          path: ${{ runner.temp }}/book.xml
+      - name: Build
+        if: github.ref == 'refs/heads/main'
+        run: cargo xtask book build --require-provenance --out "$RUNNER_TEMP/site"
+      - name: Check the manual for authors
+        run: cargo xtask book --book book/authors check --keep-going ${UPDATE:+"$UPDATE"}
+      - name: Build the manual for authors
+        if: github.ref == 'refs/heads/main'
+        run: cargo xtask book --book book/authors build --require-provenance --out "$RUNNER_TEMP/site/authors"
+      - uses: actions/upload-pages-artifact@v3
+        if: github.ref == 'refs/heads/main'
+        with:
+          path: ${{ runner.temp }}/site
+
+  publish:
+    needs: check
+    if: github.ref == 'refs/heads/main'
+    runs-on: ubuntu-latest
+    concurrency: pages
+    permissions:
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.pages.outputs.page_url }}
+    steps:
+      - id: pages
+        uses: actions/deploy-pages@v4

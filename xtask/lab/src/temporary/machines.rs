@@ -1,0 +1,225 @@
+//! Labs for books: nodes that run other software than the agent, and the events that happen to the
+//! nodes of any lab.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use futures_util::future::join_all;
+
+use super::{
+    Agent, ENDING, Event, EventKind, Lab, LabSpec, Lease, Machines, Packages, Power, READY,
+    remember, runtime, undisturbed, watch_signals,
+};
+use crate::cluster::inside::shell;
+use crate::cluster::lock;
+use crate::cluster::network::partition::Scene;
+use crate::cluster::nodes::down;
+use crate::cluster::plan::{labels, leftovers};
+use crate::engine::{Engine, HelperSpec, State};
+use crate::image::debian::installed::{self, Builder};
+use crate::paths::Exit;
+use crate::surroundings::Hint;
+use crate::ui::Ui;
+
+/// Ends when systemd has started all enabled services, whether or not they work.
+const BOOTED: &str = "until systemctl is-active --quiet basic.target 2>/dev/null; do sleep 0.1; \
+                      done; systemctl is-system-running --wait >/dev/null; true";
+
+/// What nodes without an agent run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Software {
+    /// Debian with these packages.
+    Debian(Packages),
+    /// An image that the engine already has.
+    Image(String),
+}
+
+/// What the engine knows about a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeState {
+    /// The host name.
+    pub name: String,
+    /// Whether the processes run, are frozen, or have ended.
+    pub state: State,
+    /// The nodes that this node cannot send to.
+    pub cut_from: BTreeSet<String>,
+}
+
+/// Returns the ID of the image with this software. Builds the image if that is needed, and reports
+/// the progress to `ui`.
+///
+/// # Errors
+/// Fails if no engine answers, if it lacks the image, or if the packages cannot be installed.
+pub fn machine_image(software: &Software, ui: Ui) -> anyhow::Result<String> {
+    match software {
+        Software::Debian(packages) => build(ui, async |builder| builder.image(packages).await),
+        Software::Image(name) => runtime()?.block_on(async {
+            Engine::connect().await?.image_id(name).await?.ok_or_else(|| {
+                let text = format!(
+                    "the container engine has no image {name}; get it with `docker pull {name}`, \
+                     or make it with `docker build --tag {name} .`"
+                );
+                Exit::error(Exit::MISSING, text)
+            })
+        }),
+    }
+}
+
+/// Makes [`machine_image`] install today's versions of all packages.
+///
+/// # Errors
+/// The same as for [`machine_image`].
+pub fn update_machines(ui: Ui) -> anyhow::Result<()> {
+    build(ui, async |builder| builder.base(true).await).map(drop)
+}
+
+/// The installing container counts as a cluster, so that it is removed after a signal or by `gc`.
+fn build(
+    ui: Ui,
+    work: impl AsyncFnOnce(&Builder<'_>) -> anyhow::Result<String>,
+) -> anyhow::Result<String> {
+    watch_signals();
+    let name = format!("image-{}", std::process::id());
+    // Other threads may still build under this name, so it is never forgotten.
+    remember(&name);
+    undisturbed(async {
+        let engine = Engine::connect().await?;
+        let labels = labels::common(&name, "helper", Lease::Book, &lock::me(), lock::now());
+        ENDING.1.race(work(&Builder { engine: &engine, labels, ui })).await
+    })
+}
+
+/// Removes the nodes that a killed command has left behind, and images that were not used for a
+/// week. With `all`, removes all images of books that no node uses.
+///
+/// # Errors
+/// Fails if no engine answers, or if something cannot be removed.
+pub fn clean(all: bool) -> anyhow::Result<ExitCode> {
+    runtime()?.block_on(async {
+        let (engine, ui) = (Engine::connect().await?, Ui::new(false, true));
+        let mut left = Vec::new();
+        let any = down::collect_from(&engine, leftovers::OLDER_THAN, false, &ui, &mut left).await?;
+        let images = installed::remove_unused(&engine, all).await?;
+        images.iter().for_each(|tag| ui.line("removed", tag));
+        if !any && images.is_empty() {
+            ui.line("nothing to remove", "");
+        }
+        down::whole(&left)
+    })
+}
+
+impl Lab {
+    /// Starts nodes without an agent. If they do not start, their logs are saved in `logs`.
+    ///
+    /// # Errors
+    /// The same as for [`Lab::up`].
+    pub fn of_machines(name: String, machines: Machines, logs: PathBuf) -> anyhow::Result<Lab> {
+        let nodes = u8::try_from(machines.names.len())?;
+        let spec = LabSpec {
+            name,
+            nodes,
+            voters: nodes,
+            lease: Lease::Book,
+            agent: Agent::Manual,
+            debian: None,
+            files: Vec::new(),
+            logs: Some(logs),
+        };
+        let lab = Lab::start(spec, Some(machines))?;
+        lab.wait_for_systemd(&lab.nodes())?;
+        Ok(lab)
+    }
+
+    /// Makes an event happen. Returns when the nodes that it starts are ready.
+    ///
+    /// # Errors
+    /// Fails if the state of a node does not allow the event, or if a cut has no effect.
+    pub fn cause(&self, event: &Event) -> anyhow::Result<()> {
+        let numbered = |nodes: &[String]| -> anyhow::Result<Vec<String>> {
+            nodes.iter().map(|node| self.numbered(node)).collect()
+        };
+        let mut own = event.clone();
+        own.nodes = numbered(&event.nodes)?;
+        own.others = numbered(&event.others)?;
+        undisturbed(own.cause(&self.engine, self.name(), &ENDING.1))?;
+        match event.kind {
+            EventKind::Power(Power::Start | Power::Restart) if event.nodes.is_empty() => {
+                self.wait_for_systemd(&self.nodes())
+            }
+            EventKind::Power(Power::Start | Power::Restart) => self.wait_for_systemd(&event.nodes),
+            EventKind::Power(Power::Kill | Power::Stop) if self.machines.is_some() => {
+                undisturbed(self.forget_neighbours())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The state of each node.
+    ///
+    /// # Errors
+    /// Fails if the engine does not answer.
+    pub fn states(&self) -> anyhow::Result<Vec<NodeState>> {
+        let scene = runtime()?.block_on(Scene::look(&self.engine, self.name()))?;
+        let cuts = scene.cuts().0;
+        let is_cut = |from: u8, to: u8| {
+            let pairs = [(from, to), (from, from), (to, to)];
+            from != to && cuts.iter().any(|cut| pairs.contains(&(cut.node, cut.peer)))
+        };
+        let nodes = || self.nodes().into_iter().zip(1..);
+        let state = |(name, number): (String, u8)| NodeState {
+            name,
+            state: scene.node(number).map_or(State::Other, |node| node.state),
+            cut_from: nodes().filter(|(_, to)| is_cut(number, *to)).map(|(to, _)| to).collect(),
+        };
+        Ok(nodes().map(state).collect())
+    }
+
+    /// Runs a shell command in a node on the user's terminal, and returns its exit code.
+    ///
+    /// # Errors
+    /// Fails without a terminal, or if the node does not run.
+    pub fn interact(&self, node: &str, script: &str) -> anyhow::Result<ExitCode> {
+        let command = ["sh", "-c", script].map(str::to_owned);
+        runtime()?.block_on(shell::shell(
+            &self.engine,
+            self.name(),
+            &self.numbered(node)?,
+            &command,
+        ))
+    }
+
+    fn wait_for_systemd(&self, nodes: &[String]) -> anyhow::Result<()> {
+        let has_systemd =
+            self.machines.as_ref().map_or(self.spec.debian.is_some(), |it| it.systemd);
+        for node in nodes.iter().filter(|_| has_systemd) {
+            if self.exec(node, BOOTED, READY)?.exit != 0 {
+                let text = format!("systemd does not become ready in {node}; run {}", Hint::Doctor);
+                return Err(Exit::error(Exit::TIMED_OUT, text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Empties the ARP cache of the running nodes. A connection to a dead node then fails after
+    /// 3 s. Otherwise it hangs for up to a minute, depending on when the two last talked.
+    async fn forget_neighbours(&self) -> anyhow::Result<()> {
+        let scene = Scene::look(&self.engine, self.name()).await?;
+        let nodes = scene.ours.nodes();
+        let running = nodes.iter().filter(|(_, node)| node.state == State::Running);
+        let helpers: Vec<HelperSpec> = running
+            .map(|(_, node)| HelperSpec {
+                image: node.image.clone(),
+                beside: Some(node.id.clone()),
+                script: "ip neigh flush dev eth0".to_owned(),
+                probes: false,
+                labels: scene.helper_labels(""),
+            })
+            .collect();
+        // A foreign image may lack `ip`, so the exit codes do not matter.
+        for done in join_all(helpers.iter().map(|helper| self.engine.help(helper))).await {
+            done?;
+        }
+        Ok(())
+    }
+}

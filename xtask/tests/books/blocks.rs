@@ -1,0 +1,82 @@
+//! Tests the shell of a block, and what a page shows of its output.
+
+use crate::support::{Book, assert_has};
+
+#[test]
+fn engine_directory_and_variables_last_until_a_restart() {
+    let body = r#"```console
+$ cd /etc && export A='x  y' && B=local
+$ greet() { echo "$A $B $PWD"; }
+$ greet
+x  y local /etc
+$ sleep 600 &
+$ false
+? 1
+$ echo $?
+1
+$ cat <<'END'
+> $A
+>
+> END
+$A
+
+```
+```console
+$ echo "$A,$B,$PWD"
+x  y,,/etc
+```
+```console {bg=loop}
+$ sh -c 'trap "echo bye; exit" INT; echo up; while :; do sleep 1; done'
+up
+```
+```console {stop=loop}
+[..]bye
+```
+```text {event="restart h1"}
+```
+```console
+$ echo "$A,$PWD"
+,/root
+```
+"#;
+    let book = Book::new("shell", "nodes = 1", body);
+    book.run("accept --yes", 0);
+    let without_ids = regex::Regex::new(r" \{id=[\w-]+\}| id=[\w-]+").unwrap();
+    assert_has(&without_ids.replace_all(&book.read(&book.file()), ""), &[body]);
+    assert_has(&book.page(), &["data-commands=\"cd /etc"]);
+}
+
+#[test]
+fn engine_failed_commands_are_reported_with_their_line_and_a_hint() {
+    let book = Book::new("failing", "nodes = 1", "");
+    for (command, expected) in [
+        ("exit 3", "ended the shell with exit code 3"),
+        ("echo 'open", "unexpected EOF"),
+        ("jq .", "`jq` is not on this node; add its package to `packages`"),
+        ("systemctl status", "add `systemd = true`"),
+        ("echo why; false\n...", "why"),
+    ] {
+        book.set("nodes = 1", &format!("```console\n$ true\n$ {command}\n```\n"));
+        assert_has(&book.run("accept --yes", 1), &["src/failing.md:5", expected]);
+    }
+    assert_eq!(book.containers(), "");
+}
+
+#[test]
+fn engine_values_that_differ_pass_after_one_accept_and_are_shown() {
+    let body = "```console\n$ echo at $(date +%s) pid $$ dice $RANDOM$RANDOM; date\n```\n\
+                ```console\n$ echo checked; echo un''read\nchecked\n...\n```\n";
+    let book = Book::new("values", "nodes = 1", body);
+    book.run("accept --yes", 0);
+    assert_has(&book.read(&book.file()), &["at [..] pid [..] dice [..]\n[TIME]\n"]);
+    let record = book.read("verified/values.json");
+    book.run("check --no-cache --repeat 3", 0);
+    book.run("accept --yes", 0);
+    assert_eq!(book.read("verified/values.json"), record);
+    let page = book.page();
+    let real = regex::Regex::new(r"at <span[^>]*>\d{10}</span> pid <span[^>]*>\d+</span>").unwrap();
+    assert!(real.is_match(&page), "{page}");
+    for absent in ["[..]", "[TIME]", "unread"] {
+        assert!(!page.contains(absent) && !record.contains(absent), "{absent}");
+    }
+}

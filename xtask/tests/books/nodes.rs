@@ -1,0 +1,78 @@
+//! Tests what is on a node: packages, images, files, rights and systemd.
+
+use crate::support::{Book, assert_has, run};
+
+#[test]
+fn engine_root_has_usual_rights_and_files_arrive_unchanged() {
+    let body = "```text {file=bytes to=/srv/bytes mode=750 owner=nobody hide}\n```\n\
+        ```console\n$ stat -c '%a %U' /srv/bytes\n750 nobody\n\
+        $ sha256sum </srv/bytes | cut -c -16\n\
+        40aff2e9d2d8922e\n$ sudo -u nobody id -un\nnobody\n$ ping -c 1 db >/dev/null\n```\n\
+        ```text {event=\"partition web --from db\"}\n```\n\
+        ```console {exit=any}\n$ ping -c 1 -W 1 db >/dev/null 2>&1 || echo cut\ncut\n```\n\
+        ```diagram {picture}\n$ hostname | tr a-z A-Z\nweb -> db\n```\n";
+    let book = Book::new("rights", "nodes = ['web', 'db']", body);
+    book.write("bytes", (0..=255).collect::<Vec<u8>>());
+    book.run("accept --yes", 0);
+    assert_has(&book.read(&book.file()), &["750 nobody\n", "40aff2e9d2d8922e\n", "\ncut\n"]);
+    assert_has(&book.page(), &[">WEB<", ">DB<"]);
+
+    std::fs::remove_file(book.path("bytes")).unwrap();
+    std::os::unix::fs::symlink("/etc/passwd", book.path("bytes")).unwrap();
+    assert_has(&book.run("check", 1), &["src/rights.md:3", "bytes leads out of"]);
+}
+
+#[test]
+fn engine_changed_package_image_or_file_is_checked_again() {
+    const PACK: &str = "mkdir -p p/DEBIAN p/srv; echo $WORD >p/srv/word; chmod -R a+rX p
+        printf 'Package: app\\nVersion: 1\\nArchitecture: all\\nMaintainer: a\\nDescription: a\\n' \
+        >p/DEBIAN/control; dpkg-deb --build p app.deb";
+    // The image holds only this machine's shell and `cat`, so no registry is needed.
+    const IMAGE: &str = "mkdir -p i/srv i/root i/tmp; echo $WORD >i/srv/word
+        for p in /bin/sh /bin/cat /bin/sleep; do
+            cp --parents -L $p $(ldd $p | grep -o '/[^ ]*') i
+        done
+        tar -C i -c . | docker import - $TAG";
+    const FILE: &str = "echo $WORD >word";
+    let tag = format!("quorate-test-book:{}", std::process::id());
+    let show = "```console\n$ cat /srv/word\n```\n";
+    let copy = format!("```text {{file=word to=/srv/word}}\n```\n{show}");
+    for (header, body, make) in [
+        ("packages = ['app.deb']".to_owned(), show, PACK),
+        (format!("image = '{tag}'"), show, IMAGE),
+        ("nodes = 1".to_owned(), &copy, FILE),
+    ] {
+        let book = Book::new("inputs", &header, body);
+        run(book.shell(make).env("WORD", "old").env("TAG", &tag), 0);
+        book.run("accept --yes", 0);
+        book.run("check", 0);
+        run(book.shell(make).env("WORD", "new").env("TAG", &tag), 0);
+        assert_has(&book.run("check", 1), &["old", "new"]);
+    }
+    run(std::process::Command::new("docker").args(["rmi", &tag]), 0);
+}
+
+#[test]
+fn engine_misspelt_package_is_reported_with_the_header() {
+    let book = Book::new("misspelt", "packages = ['jqq']", "```console\n$ true\n```\n");
+    assert_has(&book.run("accept --yes", 3), &["src/misspelt.md:1", "jqq"]);
+}
+
+#[test]
+fn engine_systemd_needs_consent_and_starts_services_after_a_power_cut() {
+    let body = "```ini {file=app.service to=/etc/systemd/system/app.service}\n```\n\
+        ```console {timeout=60s}\n$ systemctl --quiet enable --now app && sync -f /etc\n```\n\
+        ```text {event=\"kill h1\"}\n```\n```text {event=\"start h1\"}\n```\n\
+        ```console {eventually=60s}\n$ systemctl is-active app\nactive\n```\n";
+    let book = Book::new("systemd", "systemd = true, timeout = '4m'", body);
+    book.write(
+        "app.service",
+        "[Service]\nExecStart=sleep infinity\n[Install]\nWantedBy=multi-user.target\n",
+    );
+    let refused = book.shell("quorate-book accept --yes").output().unwrap();
+    assert!(!refused.status.success());
+    assert_has(&String::from_utf8_lossy(&refused.stderr), &["--allow-systemd"]);
+    assert!(!book.path("verified").exists());
+    book.run("accept --yes --allow-systemd", 0);
+    assert_has(&book.read(&book.file()), &["\nactive\n"]);
+}

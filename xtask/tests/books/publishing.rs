@@ -1,0 +1,54 @@
+//! Tests the way from nothing to published pages, and the package of `quorate-book`.
+
+use std::process::Command;
+
+use crate::support::{Book, PROGRAM, XTASK, assert_has, run};
+
+#[test]
+fn engine_new_book_passes_the_lines_of_its_workflow() {
+    let book = Book::empty("first");
+    run(&mut book.shell("git init -q && quorate-book new docs"), 0);
+    run(&mut book.shell("git add . && git -c user.name=a -c user.email=a@b commit -qm a"), 0);
+    let workflow = book.read("docs/publish.yml");
+    assert_has(&workflow, &["BOOK: \"./docs\""]);
+    let lines = workflow.lines().filter_map(|line| line.trim().strip_prefix("run: quorate-book "));
+    let [check, build] = lines.collect::<Vec<_>>()[..] else { panic!("{workflow}") };
+    let step = |line: &str, code| {
+        let mut command = book.shell(&format!("quorate-book {line}"));
+        run(command.env("BOOK", "./docs").env("RUNNER_TEMP", book.path("..")), code)
+    };
+    step(build, 1);
+    step(check, 0);
+    step(build, 0);
+    assert_eq!(book.read("../book.xml").matches("<testcase ").count(), 5);
+    let page = book.read("../site/first.html");
+    assert_has(
+        &page,
+        &["Checked on ", "on 2 machines with Debian 13 and python3 3.", "power supply"],
+    );
+    assert!(!page.contains("cargo xtask") && !page.contains("href=\"/"), "{page}");
+    assert_eq!(book.containers(), "");
+}
+
+/// `stored` was written by the first version that had these records. Never record it again.
+#[test]
+fn engine_stored_records_of_both_formats_build() {
+    let book = Book::empty("stored");
+    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    book.run(&format!("--book '{root}/xtask/tests/books/stored' build --out two"), 0);
+    assert_has(&book.read("two/stored.html"), &["web, db", "[TOKEN]", "<svg"]);
+    book.run(&format!("--book '{root}/book/sample' build --out one"), 0);
+    assert_has(&book.read("one/hello.html"), &["hello.yaml: ok"]);
+}
+
+#[test]
+fn engine_package_has_the_program_and_its_manual() {
+    let book = Book::empty("package");
+    let agent = PROGRAM.with_file_name("quorate");
+    let mut package = Command::new(XTASK);
+    package.args(["package", "--out"]).arg(book.path("")).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
+    run(package.arg("--agent").arg(agent).arg("--book-program").arg(&*PROGRAM), 0);
+    let script = "dpkg-deb -f book/*.deb Depends; dpkg-deb -x book/*.deb .; ls book/*.tar.gz
+        usr/bin/quorate-book --version; ls usr/share/doc/quorate-book/manual";
+    assert_has(&run(&mut book.shell(script), 0), &["uidmap", "quorate-book 0.", "reference.html"]);
+}

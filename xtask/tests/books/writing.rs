@@ -1,0 +1,65 @@
+//! Tests `write`, and that no container outlives an interrupted command.
+
+use std::os::unix::process::CommandExt as _;
+use std::process::Child;
+
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+
+use crate::support::{Book, assert_has, wait_for};
+
+/// A running `quorate-book`. Dropping it types Ctrl-C.
+struct Running(Child);
+
+impl Running {
+    fn start(book: &Book, arguments: &str) -> Running {
+        let mut command = book.shell(&format!("exec quorate-book {arguments}"));
+        Running(command.process_group(0).spawn().unwrap())
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        killpg(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGINT).unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+/// Runs a command on the only node of the book.
+fn on_node(book: &Book, command: &str) -> bool {
+    let script = format!("docker exec {} {command}", book.containers().trim());
+    book.shell(&script).output().unwrap().status.success()
+}
+
+#[test]
+fn engine_write_fills_new_blocks_and_keeps_text_that_changed_meanwhile() {
+    let book = Book::new("writing", "nodes = 1", "```console\n$ expr 6 '*' 7\n```\n");
+    let text = || book.read(&book.file());
+    let running = Running::start(&book, "write --addr 127.0.0.1:0");
+    wait_for("the first output", || text().contains("\n42\n"));
+    assert_has(&text(), &["```console {id=writing-1}\n"]);
+
+    let slow = "```console {timeout=80s}\n\
+                $ touch begun; until [ -e go ]; do sleep 0.1; done; expr 40 + 3\n```\n";
+    book.write(&book.file(), text() + slow);
+    wait_for("the slow block", || on_node(&book, "test -e /root/begun"));
+    book.write(&book.file(), text().replace("# A\n", "# A\n\nNew words.\n\n"));
+    // After the edit, the block runs again on a new node.
+    wait_for("the second output", || {
+        on_node(&book, "touch /root/go");
+        text().contains("\n43\n")
+    });
+    assert_has(&text(), &["New words.", "expr 40 + 3\n43\n```"]);
+    drop(running);
+    assert_eq!(book.containers(), "");
+}
+
+#[test]
+fn engine_interrupted_run_leaves_no_container() {
+    let body = "```console {timeout=80s}\n$ touch begun; sleep 80\n```\n";
+    let book = Book::new("stopped", "nodes = 1", body);
+    let running = Running::start(&book, "accept --yes");
+    wait_for("the block", || on_node(&book, "test -e /root/begun"));
+    drop(running);
+    assert_eq!(book.containers(), "");
+}
