@@ -1,4 +1,7 @@
-//! Tests that an agent with every kind for servers sleeps while nothing happens.
+//! Tests that an agent with the kinds for servers sleeps while nothing happens.
+//!
+//! The graph has no `hostname`. Linux wakes the watchers of the host name in all namespaces, so
+//! each container that another test starts would wake the agent.
 
 use crate::support::Nodes;
 
@@ -11,7 +14,6 @@ resources:
   cron: [{name: job, time: "2099-01-01", cmd: "true"}]
   sysctl: [{name: kernel.ostype, value: Linux, persist: false}]
   mount: [{name: /srv/m, device: tmpfs, type: tmpfs}]
-  hostname: [{name: h1}]
   setting: [{name: a, file: /etc/a.ini, value: 1}]
   ssh:authorized_key:
   - name: key
