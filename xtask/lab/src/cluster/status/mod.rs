@@ -178,8 +178,19 @@ impl View {
 
     /// The number of voters that are up, according to the leader's agent. If that agent has not
     /// answered, this function uses the answer of the first agent that names a leader.
+    ///
+    /// A leader that is cut off sees only itself. So without a quorum, the result is the largest
+    /// number of voters that answer one node.
     pub(crate) fn voting(&self) -> usize {
-        self.voters_seen().len()
+        if self.asked().is_some_and(Node::quorum) {
+            return self.voters_seen().len();
+        }
+        let answers = |member: &&Value| {
+            member["role"] == "voter" && (member["up"] != false || member["answers"] == true)
+        };
+        let lists =
+            self.nodes.iter().filter_map(|node| node.agent["cluster"]["members"].as_array());
+        lists.map(|members| members.iter().filter(answers).count()).max().unwrap_or_default()
     }
 
     fn voters_seen(&self) -> Vec<&str> {
@@ -434,6 +445,24 @@ mod tests {
     fn running(number: usize, role: &str, leader: Option<&str>, voters: usize) -> Node {
         let host = format!("h{number}");
         node(number, State::Running, answer(&host, role, leader, voters))
+    }
+
+    #[test]
+    fn leader_that_is_cut_off_does_not_hide_the_other_voters() {
+        let sees = |number, leader, answers: [bool; 3]| {
+            let mut node = running(number, "voter", leader, 3);
+            node.agent["cluster"]["quorum"] = json!(false);
+            for (at, answers) in answers.into_iter().enumerate() {
+                let member = &mut node.agent["cluster"]["members"][at];
+                member["up"] = json!(answers && leader.is_some());
+                member["answers"] = json!(answers);
+            }
+            node
+        };
+        let others = [false, true, true];
+        let leader = sees(1, Some("h1"), [true, false, false]);
+        let nodes = vec![leader, sees(2, None, others), sees(3, None, others)];
+        assert_eq!(view(nodes, 3).seats(), "2 of 3 voters");
     }
 
     #[test]
