@@ -250,3 +250,28 @@ fn check_expands_the_site_for_listed_hosts() {
                   DIR/site.yaml:5\n  reads     vars.a = 1\n  field     any: \"1\"\n";
     assert_eq!(explained, site.fill(wanted));
 }
+
+#[test]
+fn log_on_a_terminal_gets_the_plain_diagnostic() {
+    if Command::new("script").arg("--version").output().is_err() {
+        return support::skip("a test on a terminal needs `script`");
+    }
+    let site = Site::new();
+    let file = |key| format!("resources:\n  file:\n  - name: DIR/f\n    {key}: hunter2\n");
+    site.write("site.yaml", &format!("graph: g\n{}", file("content")));
+    let run = "exec \"$AGENT\" run --hostname h1 --prefix DIR/state --max-runtime 60 yaml \
+               DIR/site.yaml";
+    let mut command = Command::new("script");
+    command.args(["-qfc", &site.fill(run)]).arg(site.path("terminal"));
+    command.env("AGENT", PROGRAM).env("SHELL", "/bin/sh").env_remove("NO_COLOR");
+    let mut agent = site.spawn(command);
+    gets(&site, &agent, "f", "hunter2");
+    let log = || site.read("terminal").unwrap_or_default();
+    for (count, start) in [(1, ""), (2, "language: 2\n")] {
+        write(&site, "site.yaml", &format!("{start}graph: g\n{}", file("contents")));
+        wait_with(log, || (log().matches("the reload failed").count() == count).then_some(()));
+        assert_eq!(log().matches("contents: …").count(), count, "{}", log());
+    }
+    assert!(!log().contains("\\x1b") && !log().contains("hunter2"), "{}", log());
+    agent.stop(Signal::SIGTERM);
+}

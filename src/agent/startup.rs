@@ -102,7 +102,9 @@ fn first_source(settings: &Settings, extras: &Extras) -> Result<ParsedFile, Stri
     let rules = settings.rules.as_deref();
     let loaded = match &settings.input {
         Input::Yaml(path) => read::load(path, extras),
-        Input::Empty => read::with_rules(ParsedFile::empty(), String::new(), rules),
+        Input::Empty => {
+            read::with_rules(ParsedFile::empty(), String::new(), rules, read::Destination::Stderr)
+        }
     };
     match loaded {
         Ok((source, warnings)) => {

@@ -85,6 +85,7 @@ Exit codes:
   3    cannot start: the state directory, host name or port is already in use
   4    a time limit, such as --max-runtime, has expired
   5    the run is complete, but some resources have failed or are blocked
+  6    quorate deploy: a host had a problem with its deploy
   130, 137, 143  forced to stop";
 
 /// Applies a graph of resources, keeps it applied, and exchanges resources with other hosts.

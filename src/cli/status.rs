@@ -223,6 +223,7 @@ fn render(status: &Status) -> String {
     }
     if status.health == Health::Degraded {
         let what = match status.held {
+            0 if !graph.stale.is_empty() => "a part of the site is not updated".to_owned(),
             0 => "the store was replaced or went back to older data".to_owned(),
             1 => "1 export not applied or not published".to_owned(),
             n => format!("{n} exports not applied or not published"),
@@ -264,7 +265,8 @@ fn convergence_obstacles(status: &Status) -> Vec<String> {
 
 fn cluster_line(cluster: &ClusterView) -> String {
     let voters = counted(cluster.voters().count(), "voter");
-    let up = cluster.voters().filter(|voter| voter.up).count();
+    // During an election, a voter answers but has no leader.
+    let up = cluster.voters().filter(|voter| voter.up || voter.answers).count();
     // After a restart, the agent does not know the desired number of voters until the cluster has a
     // quorum.
     let wanted = cluster.desired.map(|n| format!(", desired {n}")).unwrap_or_default();
@@ -273,7 +275,11 @@ fn cluster_line(cluster: &ClusterView) -> String {
 
 fn member_line(member: &MemberView) -> String {
     let client = member.client.first().map_or("-", String::as_str);
-    let state = if member.up { "up" } else { "down" };
+    let state = match (member.up, member.answers) {
+        (true, _) => "up",
+        (false, true) => "up, has no leader",
+        (false, false) => "down",
+    };
     let leader = if member.leader { ", leader" } else { "" };
     format!("{} {} {state}{leader}, {client}", member.host, or_dash(&member.role))
 }
@@ -379,5 +385,22 @@ mod tests {
         let answer = Answer::new(serde_json::from_str(text).unwrap());
         let shown = view.show(&answer, 0);
         assert_eq!(shown, "{\"new\":1,\"resources\":[{\"new\":2,\"state\":\"failed\"}]}\n");
+    }
+
+    #[test]
+    fn voter_that_answers_counts_during_an_election() {
+        let voter = |host, up, answers| json!({"host": host, "role": "voter", "up": up, "answers": answers});
+        let members =
+            [voter("h1", false, false), voter("h2", false, true), voter("h3", true, true)];
+        let shown = rendered(&json!({"cluster": {"members": members}}));
+        let wanted = "cluster    2 of 3 voters up, leader -\nmember     h1 voter down, -\n\
+                      member     h2 voter up, has no leader, -\n";
+        assert!(shown.contains(wanted), "{shown}");
+    }
+
+    #[test]
+    fn kept_result_is_not_blamed_on_the_store() {
+        let shown = rendered(&json!({"health": "degraded", "graph": {"stale": ["no label"]}}));
+        assert!(shown.contains("degraded: a part of the site is not updated\n"), "{shown}");
     }
 }

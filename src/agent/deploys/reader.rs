@@ -121,7 +121,8 @@ impl Reader {
         let (loaded, inputs) = match site {
             Some((data, (name, text))) => {
                 let files = Arc::new(DeployedFiles::new(data.clone(), Box::new(place)));
-                let accepted = site::accept(Source::read(name, text, files, Roles::Used));
+                let reading = Source::read(name, text, files, Roles::Used);
+                let accepted = site::accept(reading, read::Destination::Log);
                 let loaded = accepted.map(|(source, warnings)| {
                     let secrets = Secrets::Sealed(Arc::new(Sealed::of(data)));
                     let site = LoadedSite::new(source, secrets, self.rules.to_vec());

@@ -16,7 +16,7 @@ use super::directory::{AskedPaths, read_site};
 use super::parallel;
 use super::site::{self, LoadedSite, Secrets};
 use crate::deploy::{Directory, RunningDeploy};
-use crate::diag::{self, Diagnostic, Severity};
+use crate::diag::{self, Diagnostic, Severity, Sources};
 use crate::expand::{self, Roles};
 use crate::graph::{PathOf, Program, ResourceSpec};
 use crate::ident::HostName;
@@ -47,6 +47,26 @@ pub(crate) struct Extras {
     pub(crate) identity: Option<PathBuf>,
     /// Gets the paths that a site reads.
     pub(crate) asked: AskedPaths,
+}
+
+/// Where the errors and warnings about a file go.
+#[derive(Clone, Copy)]
+pub(crate) enum Destination {
+    /// Standard error, before the agent starts.
+    Stderr,
+    Log,
+}
+
+impl Destination {
+    /// Formats findings. Only a terminal gets colours, and values that may be secret.
+    pub(super) fn render(self, sources: &Sources, findings: &[Diagnostic]) -> String {
+        match self {
+            Destination::Stderr if std::io::stderr().is_terminal() => {
+                sources.render(findings, std::env::var_os("NO_COLOR").is_none())
+            }
+            Destination::Stderr | Destination::Log => sources.render_for_log(findings),
+        }
+    }
 }
 
 impl ParsedFile {
@@ -120,7 +140,7 @@ pub(crate) fn of_directory(
     let (mut source, warnings) = match found {
         Some((path, bytes)) => {
             let text = text(path, bytes.to_vec()).map_err(FileRefused::new)?;
-            parse_with(path, text, path_of)?
+            parse_with(path, text, path_of, Destination::Log)?
         }
         None => (ParsedFile::empty(), String::new()),
     };
@@ -148,14 +168,15 @@ fn append_rules(
 /// Reads the graph file and the file of collect rules. Returns the parsed graph and the formatted
 /// warnings.
 pub(crate) fn load(path: &Path, extras: &Extras) -> Result<(ParsedFile, String), FileRefused> {
+    let to = Destination::Stderr;
     let text = read_or_refuse(path)?;
     if expand::is_site(&text) {
-        let (source, rules, warnings) = load_site(path, text, extras)?;
+        let (source, rules, warnings) = load_site(path, text, extras, to)?;
         let secrets = Secrets::decrypt(&source, extras.identity.as_deref());
         return Ok((ParsedFile::of_site(LoadedSite::new(source, secrets, rules)), warnings));
     }
-    let (source, warnings) = parse(path, text)?;
-    with_rules(source, warnings, extras.rules.as_deref())
+    let (source, warnings) = parse(path, text, to)?;
+    with_rules(source, warnings, extras.rules.as_deref(), to)
 }
 
 /// Compiles a site. Also returns the additional collect rules, and the formatted warnings.
@@ -163,11 +184,12 @@ fn load_site(
     path: &Path,
     text: String,
     extras: &Extras,
+    to: Destination,
 ) -> Result<(expand::Source, Vec<CollectRule>, String), FileRefused> {
     let (source, warnings) =
-        site::accept(read_site(path, text, Roles::Used, extras.asked.clone()))?;
+        site::accept(read_site(path, text, Roles::Used, extras.asked.clone()), to)?;
     let (only_rules, warnings) =
-        with_rules(ParsedFile::empty(), warnings, extras.rules.as_deref())?;
+        with_rules(ParsedFile::empty(), warnings, extras.rules.as_deref(), to)?;
     Ok((source, only_rules.program.collect.clone(), warnings))
 }
 
@@ -176,11 +198,12 @@ pub(crate) fn with_rules(
     mut source: ParsedFile,
     mut warnings: String,
     rules: Option<&Path>,
+    to: Destination,
 ) -> Result<(ParsedFile, String), FileRefused> {
     let Some(path) = rules else { return Ok((source, warnings)) };
     let (name, text) = (path.display().to_string(), read_or_refuse(path)?);
     let (found, findings) = yaml::rules(&text);
-    let report = report(&name, &text, &findings);
+    let report = report(&name, &text, &findings, to);
     let Some(found) = found else {
         return Err(FileRefused { summary: summary(&name, &findings), report });
     };
@@ -215,12 +238,13 @@ pub(super) fn duplicate_name(rule: &CollectRule, program: &Program) -> Option<St
     program.collect.iter().any(|one| name(one).as_ref() == Some(&wanted)).then_some(wanted)
 }
 
-/// Formats all findings, for a terminal or for a log.
-fn report(name: &str, text: &str, findings: &[Diagnostic]) -> String {
-    match std::io::stderr().is_terminal() {
-        true => diag::render(name, text, findings, std::env::var_os("NO_COLOR").is_none()),
-        false => diag::render_for_log(name, text, findings),
+/// Formats all findings about one file.
+fn report(name: &str, text: &str, findings: &[Diagnostic], to: Destination) -> String {
+    // Do not copy a large text in vain.
+    if findings.is_empty() {
+        return String::new();
     }
+    to.render(&Sources::of(name, text.to_owned()), findings)
 }
 
 /// Reads the graph file again and compares it with `before`.
@@ -229,9 +253,10 @@ pub(crate) fn load_again(
     extras: &Extras,
     before: &ParsedFile,
 ) -> Result<FileChange, FileRefused> {
+    let to = Destination::Log;
     let text = read_or_refuse(path)?;
     if expand::is_site(&text) {
-        let (source, rules, warnings) = load_site(path, text, extras)?;
+        let (source, rules, warnings) = load_site(path, text, extras, to)?;
         if before.site.as_ref().is_some_and(|site| site.is_same(&source, &rules)) {
             return Ok(FileChange::Same);
         }
@@ -240,8 +265,8 @@ pub(crate) fn load_again(
         return Ok(FileChange::Whole(site, warnings));
     }
     if extras.rules.is_some() || before.site.is_some() {
-        let (source, warnings) = parse(path, text)?;
-        let (source, warnings) = with_rules(source, warnings, extras.rules.as_deref())?;
+        let (source, warnings) = parse(path, text, to)?;
+        let (source, warnings) = with_rules(source, warnings, extras.rules.as_deref(), to)?;
         let is_same = before.site.is_none() && source.program == before.program;
         return Ok(if is_same { FileChange::Same } else { FileChange::Whole(source, warnings) });
     }
@@ -253,7 +278,7 @@ pub(crate) fn load_again(
     {
         return Ok(FileChange::Edited(edit, text));
     }
-    let (source, warnings) = parse(path, text)?;
+    let (source, warnings) = parse(path, text, to)?;
     // If the previous text was not kept, compare the parsed programs instead.
     let is_same = before.text.is_empty() && source.program == before.program;
     Ok(if is_same { FileChange::Same } else { FileChange::Whole(source, warnings) })
@@ -263,8 +288,8 @@ fn read_or_refuse(path: &Path) -> Result<String, FileRefused> {
     read(path).map_err(FileRefused::new)
 }
 
-fn parse(path: &Path, text: String) -> Result<(ParsedFile, String), FileRefused> {
-    parse_with(path, text, &|relative| beside(path, relative))
+fn parse(path: &Path, text: String, to: Destination) -> Result<(ParsedFile, String), FileRefused> {
+    parse_with(path, text, &|relative| beside(path, relative), to)
 }
 
 /// Parses the text of a graph file. Relative paths in the text are resolved with `path_of`.
@@ -272,6 +297,7 @@ fn parse_with(
     path: &Path,
     text: String,
     path_of: PathOf<'_>,
+    to: Destination,
 ) -> Result<(ParsedFile, String), FileRefused> {
     if let Some((program, seams)) = parallel::read(&text, path_of) {
         return Ok((ParsedFile::new(text, program, seams), String::new()));
@@ -281,7 +307,7 @@ fn parse_with(
     let mistakes = program.as_mut().map(|one| finish(&mut one.resources, path_of));
     let is_located = !mistakes.iter().flatten().any(Diagnostic::is_error);
     findings.extend(mistakes.unwrap_or_default());
-    let report = report(&name, &text, &findings);
+    let report = report(&name, &text, &findings, to);
     match program.filter(|_| is_located) {
         Some(mut program) => {
             program.resources.shrink_to_fit();
@@ -293,7 +319,7 @@ fn parse_with(
 
 /// Parses an earlier, valid version of the graph file, in order to restore it.
 pub(crate) fn of_text(path: &Path, text: String) -> Option<ParsedFile> {
-    parse(path, text).ok().map(|(source, _)| source)
+    parse(path, text, Destination::Log).ok().map(|(source, _)| source)
 }
 
 /// Resolves the relative paths of input files, and returns any errors. Also drops the source

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::IsTerminal as _;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::read::{FileRefused, ParsedFile, duplicate_name};
+use super::read::{Destination, FileRefused, ParsedFile, duplicate_name};
 use super::{age, warn_each};
 use crate::deploy::sealed::Sealed;
 use crate::diag::{Diagnostic, Sources, Span};
@@ -75,12 +74,9 @@ fn summary(sources: &Sources, findings: &[Diagnostic]) -> String {
 }
 
 /// Accepts a site without errors. Also returns the formatted warnings.
-pub(crate) fn accept(reading: Reading) -> Result<(Source, String), FileRefused> {
+pub(crate) fn accept(reading: Reading, to: Destination) -> Result<(Source, String), FileRefused> {
     let Reading { source, findings, sources } = reading;
-    let report = match std::io::stderr().is_terminal() {
-        true => sources.render(&findings, std::env::var_os("NO_COLOR").is_none()),
-        false => sources.render_for_log(&findings),
-    };
+    let report = to.render(&sources, &findings);
     match source {
         Some(source) => Ok((source, report)),
         None => Err(FileRefused { summary: summary(&sources, &findings), report }),
