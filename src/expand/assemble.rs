@@ -6,14 +6,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::Expansion;
-use super::declaration::Relation;
-use super::ends::{Pattern, Target, patterns, rule_id};
+use super::declaration::{Declaration, Relation};
+use super::ends::{Pattern, Target, patterns, patterns_here, rule_id};
 use super::fill::{Item, Link, Made, RESOURCES_MAX, is_hidden};
 use super::walk::{Frame, Placed, Walk};
 use crate::diag::{Diagnostic, Span};
 use crate::graph::{EdgeSpec, Program, ResourceSpec};
 use crate::ident::ResourceId;
 use crate::kind;
+use crate::matching::Work;
 use crate::spec::rule::Reference;
 use crate::spec::{CollectRule, FullRule};
 use crate::yaml::findings::Findings;
@@ -22,6 +23,10 @@ use crate::yaml::rules::shadowed;
 
 /// How many collect rules a host can have. Each export is compared with each rule.
 pub(super) const RULES_MAX: usize = 1_000;
+
+/// How many members and uses of roles all links together can name. Links between roles that are
+/// empty or share their members take time, but give few edges.
+const NAMED_MAX: usize = 20 * RESOURCES_MAX;
 
 pub(super) fn too_many(what: &str) -> String {
     format!("a host can have at most {RESOURCES_MAX} {what}")
@@ -41,6 +46,58 @@ enum Owner {
     Frame(usize),
 }
 
+/// A resource that stands for a failed declaration. It always fails, so it needs no predecessors.
+/// Edges to it could close a cycle that the real resources do not have.
+struct Failed {
+    id: ResourceId,
+    /// The names that the declaration could have.
+    patterns: Vec<Pattern>,
+    /// The roles that the declaration would use, also through other roles.
+    roles: BTreeSet<usize>,
+}
+
+impl Failed {
+    fn new(id: ResourceId, declaration: &Declaration, walk: &Walk<'_>) -> Self {
+        let mut failed = Failed { id, patterns: Vec::new(), roles: BTreeSet::new() };
+        let mut open = vec![declaration];
+        while let Some(declaration) = open.pop() {
+            failed.patterns.extend(patterns(declaration));
+            if let Some(role) = declaration.role().filter(|role| failed.roles.insert(*role)) {
+                open.extend(&walk.source.roles[role].declarations);
+            }
+        }
+        failed
+    }
+}
+
+/// The names that `hosts` and `if` have removed.
+struct Removed {
+    /// The names that these declarations can have on any host.
+    anywhere: Vec<Pattern>,
+    /// The names that they would have with the values of this host.
+    here: Vec<Pattern>,
+}
+
+impl Removed {
+    fn of(walk: &Walk<'_>) -> Self {
+        let partial = walk.placed.iter().filter(|placed| placed.expanded.is_partial);
+        let all = partial.map(|it| (it.declaration, it.frame)).chain(walk.skipped.iter().copied());
+        let mut removed = Removed { anywhere: Vec::new(), here: Vec::new() };
+        let (mut seen, mut unknown, mut work) = (BTreeSet::new(), BTreeSet::new(), Work::default());
+        for (declaration, frame) in all {
+            if seen.insert(declaration.span) {
+                removed.anywhere.extend(patterns(declaration));
+            }
+            match patterns_here(declaration, walk.scope(frame), &mut work) {
+                Some(names) if removed.here.len() < RESOURCES_MAX => removed.here.extend(names),
+                _ if unknown.insert(declaration.span) => removed.here.extend(patterns(declaration)),
+                _ => {}
+            }
+        }
+        removed
+    }
+}
+
 struct Assembler<'w> {
     walk: &'w Walk<'w>,
     program: Program,
@@ -55,11 +112,17 @@ struct Assembler<'w> {
     uses: BTreeMap<usize, BTreeMap<&'w str, Vec<usize>>>,
     /// The list `refresh` of each frame that has one.
     refreshes: HashMap<usize, &'w [Link]>,
-    /// The resources that stand for a failed declaration, with the names that it could have.
-    failures: Vec<(ResourceId, Vec<Pattern>)>,
-    /// The names that `hosts` and `if` may have removed. Computed when an end is missing.
-    removed: Option<Vec<Pattern>>,
+    /// The failed declarations, by their place.
+    failures: BTreeMap<Span, Failed>,
+    /// The places of the links with [`Target::Like`] that have their edges.
+    searched: BTreeSet<Span>,
+    /// Computed when an end is missing.
+    removed: Option<Removed>,
     edges: usize,
+    /// See [`NAMED_MAX`].
+    named: usize,
+    /// Whether a limit for edges is exceeded.
+    is_full: bool,
     sink: Findings,
 }
 
@@ -75,9 +138,12 @@ pub(super) fn of(walk: &Walk<'_>) -> Expansion {
         members: vec![Vec::new(); walk.frames.len()],
         uses: BTreeMap::new(),
         refreshes: HashMap::new(),
-        failures: Vec::new(),
+        failures: BTreeMap::new(),
+        searched: BTreeSet::new(),
         removed: None,
         edges: 0,
+        named: 0,
+        is_full: false,
         sink: Findings::expanded(),
     };
     for (at, Frame { role, name, .. }) in walk.frames.iter().enumerate() {
@@ -96,7 +162,9 @@ pub(super) fn of(walk: &Walk<'_>) -> Expansion {
         }
     }
     for (placed, item, owner) in linked {
-        assembler.link(placed, item, owner);
+        if !assembler.is_full {
+            assembler.link(placed, item, owner);
+        }
     }
     let (program, sink) = assembler.finish();
     expansion.is_whole = !program.resources.iter().any(ResourceSpec::is_stand_in);
@@ -134,9 +202,9 @@ impl<'w> Assembler<'w> {
         let member = match &item.made {
             Made::Resource(spec) => self.add_resource(spec, placed.frame)?,
             Made::Failure(spec) => {
-                if self.failures.last().is_none_or(|(id, _)| *id != spec.id) {
-                    self.failures.push((spec.id.clone(), patterns(placed.declaration)));
-                }
+                let (declaration, walk) = (placed.declaration, self.walk);
+                let new = || Failed::new(spec.id.clone(), declaration, walk);
+                self.failures.entry(declaration.span).or_insert_with(new);
                 self.add_resource(spec, placed.frame)?
             }
             Made::Rule(rule) => self.add_rule(rule)?,
@@ -227,7 +295,9 @@ impl<'w> Assembler<'w> {
         if let Made::Edge(edge) = &item.made {
             let ends = [(&edge.from, edge.from_span), (&edge.to, edge.to_span)];
             let ends = ends.map(|(id, span)| self.resource(&self.walk.qualified(frame, id), span));
-            if let [Some(Member::Resource(from)), Some(Member::Resource(to))] = ends {
+            if let [Some(Member::Resource(from)), Some(Member::Resource(to))] = ends
+                && !self.is_failure(&to)
+            {
                 self.program.edges.push(EdgeSpec { from, to, ..edge.clone() });
             }
         }
@@ -237,7 +307,22 @@ impl<'w> Assembler<'w> {
             None => Vec::new(),
         };
         for link in &item.links {
-            let others = self.members_of(link, frame);
+            let others = match (&link.target, &item.made) {
+                _ if self.is_full => return,
+                // The `if` of a failed declaration might be false, so a missing end is no error.
+                (_, Made::Failure(_)) => {
+                    let sink = std::mem::take(&mut self.sink);
+                    let others = self.members_of(link, frame);
+                    self.sink = sink;
+                    others
+                }
+                (Target::Role(role, None), _) if own.is_empty() => {
+                    let found = self.walk.source.role_at(role, link.relation, link.span).err();
+                    found.into_iter().for_each(|found| self.sink.add(found));
+                    continue;
+                }
+                _ => self.members_of(link, frame),
+            };
             match link.relation {
                 Relation::After => self.connect((&others, link.span), (&own, own_span), false),
                 Relation::Before => self.connect((&own, own_span), (&others, link.span), false),
@@ -252,6 +337,10 @@ impl<'w> Assembler<'w> {
         }
     }
 
+    fn is_failure(&self, id: &ResourceId) -> bool {
+        self.failures.values().any(|failed| failed.id == *id)
+    }
+
     /// Finds what a link names on this host.
     fn members_of(&mut self, link: &Link, frame: usize) -> Vec<Member> {
         let found = match &link.target {
@@ -261,23 +350,32 @@ impl<'w> Assembler<'w> {
                 Some(at) => Some(Member::Rule(at)),
                 None => self.missing(&rule_id(name), link.span),
             },
-            Target::Role(..) => {
-                let frames = self.frames_of(link);
-                return frames.iter().flat_map(|frame| &self.members[*frame]).cloned().collect();
+            Target::Role(..) => return self.members_of_role(link),
+            Target::Like(pattern) if self.searched.insert(link.span) => {
+                let applied = self.program.resources.iter().filter(|spec| !is_hidden(spec));
+                let ids = applied.map(|spec| &spec.id).filter(|id| pattern.matches(id));
+                return ids.cloned().map(Member::Resource).collect();
             }
+            Target::Like(_) => None,
         };
         found.into_iter().collect()
     }
 
     /// Finds what a `notify` reaches. The `refresh` of a role can name another role.
     fn refreshed_by(&mut self, link: &Link, frame: usize, depth: usize) -> Vec<Member> {
-        let Target::Role(..) = &link.target else { return self.members_of(link, frame) };
-        let mut all = Vec::new();
-        // Only the roles inside a role can pass a refresh on, so this ends.
-        let is_inside = |inner: &usize| {
-            depth == 0 || self.walk.frames[*inner].parent.is_some_and(|it| it.0 == frame)
+        let Target::Role(role, name) = &link.target else { return self.members_of(link, frame) };
+        let (walk, mut all) = (self.walk, Vec::new());
+        let parent = |inner: usize| walk.frames[inner].parent.map(|(outer, _)| outer);
+        let is_meant = |inner: &usize| {
+            let used = &walk.frames[*inner];
+            parent(*inner) == Some(frame)
+                && walk.source.roles[used.role].name == *role
+                && name.as_ref().is_none_or(|name| *name == used.name)
         };
-        let frames: Vec<usize> = self.frames_of_role(link).into_iter().filter(is_inside).collect();
+        // Only the roles inside a role can pass a refresh on, so this ends. Their frames follow it.
+        let inside = (frame + 1..walk.frames.len()).take_while(|at| parent(*at) >= Some(frame));
+        let frames =
+            if depth == 0 { self.frames_of_role(link) } else { inside.filter(is_meant).collect() };
         for inner in frames {
             for link in self.refreshes.get(&inner).copied().unwrap_or_default() {
                 all.extend(self.refreshed_by(link, inner, depth + 1));
@@ -297,24 +395,32 @@ impl<'w> Assembler<'w> {
         }
     }
 
-    /// Like [`Self::frames_of_role`], but reports a role or a name that cannot be meant.
-    fn frames_of(&mut self, link: &Link) -> Vec<usize> {
+    /// The members of the uses that a link names, and the failures that stand for such a use.
+    /// Reports a role or a name that cannot be meant.
+    fn members_of_role(&mut self, link: &Link) -> Vec<Member> {
         let (frames, walk) = (self.frames_of_role(link), self.walk);
-        let Target::Role(role, name) = &link.target else { return frames };
-        match (walk.source.role_at(role, link.relation, link.span), name) {
-            (Err(found), _) => self.sink.add(found),
-            (Ok(at), Some(name)) if frames.is_empty() && self.uses.contains_key(&at) => {
-                let is_short =
-                    |it: &&Placed<'_>| it.expanded.is_partial || it.expanded.error().is_some();
-                let short = walk.placed.iter().filter(is_short).map(|it| it.declaration);
-                if !short.chain(walk.skipped.iter().copied()).any(|it| it.role() == Some(at)) {
-                    let message = format!("role {role} has no use with the name `{name}`");
-                    self.sink.add(Diagnostic::error(link.span, message));
-                }
-            }
-            _ => {}
+        let Target::Role(role, name) = &link.target else { return Vec::new() };
+        let at = walk.source.role_at(role, link.relation, link.span);
+        let Ok(at) = at.map_err(|found| self.sink.add(found)) else { return Vec::new() };
+        self.named += frames.len();
+        let mut members: Vec<Member> =
+            frames.iter().flat_map(|frame| &self.members[*frame]).cloned().collect();
+        if name.is_none() || frames.is_empty() {
+            let failed = self.failures.values().filter(|failed| failed.roles.contains(&at));
+            members.extend(failed.map(|failed| Member::Resource(failed.id.clone())));
         }
-        frames
+        if let Some(name) = name
+            && (frames.is_empty() && members.is_empty() && self.uses.contains_key(&at))
+        {
+            let is_short =
+                |it: &&Placed<'_>| it.expanded.is_partial || it.expanded.error().is_some();
+            let short = walk.placed.iter().filter(is_short).map(|it| it.declaration);
+            if !short.chain(walk.skipped.iter().map(|it| it.0)).any(|it| it.role() == Some(at)) {
+                let message = format!("role {role} has no use with the name `{name}`");
+                self.sink.add(Diagnostic::error(link.span, message));
+            }
+        }
+        members
     }
 
     fn resource(&mut self, id: &ResourceId, span: Span) -> Option<Member> {
@@ -337,8 +443,8 @@ impl<'w> Assembler<'w> {
     fn missing(&mut self, id: &ResourceId, span: Span) -> Option<Member> {
         let (walk, index) = (self.walk, &*self.walk.source.ends);
         let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(id));
-        if let Some((failure, _)) = self.failures.iter().find(|(_, patterns)| matches(patterns)) {
-            return Some(Member::Resource(failure.clone()));
+        if let Some(failed) = self.failures.values().find(|failed| matches(&failed.patterns)) {
+            return Some(Member::Resource(failed.id.clone()));
         }
         let in_other_role = |(role, pattern): &(usize, Pattern)| {
             !self.uses.contains_key(role) && !pattern.is_vague() && pattern.matches(id)
@@ -346,14 +452,14 @@ impl<'w> Assembler<'w> {
         if index.exact.contains(id) || index.open.iter().any(in_other_role) {
             return None;
         }
-        let removed = self.removed.get_or_insert_with(|| {
-            let partial = walk.placed.iter().filter(|placed| placed.expanded.is_partial);
-            let all = partial.map(|placed| placed.declaration).chain(walk.skipped.iter().copied());
-            let mut seen = BTreeSet::new();
-            all.filter(|it| seen.insert(it.span)).flat_map(patterns).collect()
-        });
-        if !matches(removed) {
+        let removed = self.removed.get_or_insert_with(|| Removed::of(walk));
+        if !matches(&removed.anywhere) {
             index.report(id, span, self.applied.keys(), &mut self.sink);
+        } else if !matches(&removed.here) {
+            // With the values of another host, the end may exist.
+            let message = format!("{id} is not declared for this host, so the edge is dropped");
+            let help = "correct the name, or limit the edge with `hosts` or `if`";
+            self.sink.add(Diagnostic::warning(span, message).with_help(help));
         }
         None
     }
@@ -362,15 +468,18 @@ impl<'w> Assembler<'w> {
     /// `from`.
     fn connect(&mut self, from: (&[Member], Span), to: (&[Member], Span), notify: bool) {
         let ((from, from_span), (to, to_span)) = (from, to);
+        self.named += from.len() + to.len();
         let mut seen = HashSet::new();
         let from: Vec<&Member> = from.iter().filter(|member| seen.insert(*member)).collect();
-        let to: Vec<&Member> = to.iter().filter(|member| seen.insert(*member)).collect();
-        let was_below = self.edges <= RESOURCES_MAX;
+        let can_run = |it: &&Member| !matches!(it, Member::Resource(id) if self.is_failure(id));
+        let to: Vec<&Member> = to.iter().filter(can_run).filter(|it| seen.insert(*it)).collect();
         self.edges = self.edges.saturating_add(from.len().saturating_mul(to.len()));
-        if self.edges > RESOURCES_MAX {
-            let help = "an edge between two roles counts once for each pair of their resources";
-            let found = Diagnostic::error(from_span, too_many("edges")).with_help(help);
-            return was_below.then_some(found).into_iter().for_each(|found| self.sink.add(found));
+        if self.edges > RESOURCES_MAX || self.named > NAMED_MAX {
+            if !std::mem::replace(&mut self.is_full, true) {
+                let help = "an edge between two roles counts once for each pair of their resources";
+                self.sink.add(Diagnostic::error(from_span, too_many("edges")).with_help(help));
+            }
+            return;
         }
         for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))) {
             let reference = |member: &Member| match member {

@@ -121,6 +121,7 @@ impl Reader<'_> {
         entries: &[Entry],
         body: impl FnOnce(&mut Self) -> Form,
     ) -> Declaration {
+        self.check_not_empty(entries);
         let selector = find(entries, "hosts").and_then(|hosts| self.selector(hosts));
         let for_each = find(entries, "for_each").map(|value| match &value.data {
             Data::Scalar { .. } if !has_templates(value) => {

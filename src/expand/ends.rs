@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashSet};
 
 use super::Source;
 use super::declaration::{Body, Declaration, Open, Relation, What, field_of};
-use super::evaluate::Names;
-use super::fill::Made;
+use super::evaluate::{Names, Scope};
+use super::fill::{Link, Made, items_of};
 use super::form::{Form, Shape};
 use super::read::Role;
 use super::values::{brief, one_line};
@@ -30,9 +30,21 @@ pub(super) enum Target {
     Rule(String),
     /// All uses of a role, or those with this name.
     Role(String, Option<String>),
+    /// All resources that a template without a result could have named.
+    Like(Pattern),
 }
 
 impl Target {
+    /// What a template with this fixed start and end could name.
+    fn like([start, end]: [&str; 2]) -> Option<Self> {
+        if let Some(role) = start.strip_prefix("role:") {
+            return Some(Target::Role(role.split_once('/')?.0.trim().to_owned(), None));
+        }
+        let (kind, start) = start.split_once('[')?;
+        let ends = [start, end.strip_suffix(']')?].map(str::to_owned);
+        Some(Target::Like(Pattern::Open(kind.to_owned(), ends)))
+    }
+
     pub(super) fn parse(value: &Value, span: Span) -> Result<Self, Diagnostic> {
         let text = if let Value::Str(text) = value { text.trim() } else { "" };
         if let Some(rule) = text.strip_prefix(RULE) {
@@ -61,6 +73,7 @@ pub(super) fn rule_id(name: &str) -> ResourceId {
 }
 
 /// The names that one declaration can have.
+#[derive(Clone, Debug)]
 pub(super) enum Pattern {
     Exact(ResourceId),
     /// A kind, and the fixed start and end of the name.
@@ -141,6 +154,57 @@ pub(super) fn patterns(declaration: &Declaration) -> Vec<Pattern> {
         }
         What::Edge | What::Use(_) | What::Refresh => Vec::new(),
     }
+}
+
+/// The resources that a declaration would make on this host without its `hosts` and `if`. `None` if
+/// this host cannot compute them.
+pub(super) fn patterns_here(
+    declaration: &Declaration,
+    scope: Scope<'_>,
+    work: &mut Work,
+) -> Option<Vec<Pattern>> {
+    let (What::Resource(kind), Body::Open(open)) = (declaration.what, &declaration.body) else {
+        return None;
+    };
+    let items = match &open.for_each {
+        Some(list) => items_of(list, scope, work).ok()?.into_iter().map(Some).collect(),
+        None => vec![None],
+    };
+    let named = |item: &Option<Value>| {
+        let name =
+            Scope { item: item.as_ref(), ..scope }.value(open.field("name")?, work).ok()?.0?;
+        Some(Pattern::Exact(ResourceId::new(kind.name(), name_of(&name))))
+    };
+    items.iter().map(named).collect()
+}
+
+/// The links to all that would run after a declaration that has failed.
+pub(super) fn successors(open: &Open, scope: Scope<'_>, work: &mut Work) -> Vec<Link> {
+    let mut links = Vec::new();
+    let mut add = |target, span| links.push(Link { relation: Relation::Before, target, span });
+    let later = open.links.iter().filter(|(relation, _)| *relation != Relation::After);
+    for form in later.flat_map(|(_, form)| form.items()) {
+        let parsed = |value: &Value| Target::parse(value, form.span).ok();
+        let targets: Vec<Target> = match (scope.value(form, work), &form.shape) {
+            (Ok((Some(Value::List(values)), _)), _) => values.iter().filter_map(parsed).collect(),
+            (Ok((value, _)), _) => value.iter().filter_map(parsed).collect(),
+            (Err(_), Shape::Text(text)) => Vec::from_iter(Target::like(text.template.ends())),
+            (Err(_), _) => Vec::new(),
+        };
+        targets.into_iter().for_each(|target| add(target, form.span));
+    }
+    // Only an entry of `edges` has such a map.
+    if let Some(to) = open.field("to")
+        && let Some(kind) = field_of(to, "kind").and_then(Form::constant)
+    {
+        for pattern in patterns_of(&name_of(&kind), field_of(to, "name"), open) {
+            match pattern {
+                Pattern::Exact(id) => add(Target::Resource(id), to.span),
+                Pattern::Open(..) => add(Target::Like(pattern), to.span),
+            }
+        }
+    }
+    links
 }
 
 /// The names that any host can have.
@@ -225,12 +289,7 @@ impl Source {
         for declaration in self.roles.iter().flat_map(|role| &role.declarations) {
             let Body::Open(open) = &declaration.body else { continue };
             for (relation, form) in &open.links {
-                let forms = if let Shape::List(all) = &form.shape {
-                    all
-                } else {
-                    std::slice::from_ref(form)
-                };
-                forms.iter().for_each(|form| self.check_end(*relation, form, sink));
+                form.items().iter().for_each(|form| self.check_end(*relation, form, sink));
             }
         }
     }
@@ -243,6 +302,7 @@ impl Source {
                 let found = self.role_at(&name, relation, form.span).err();
                 return found.into_iter().for_each(|found| sink.add(found));
             }
+            Ok(Target::Like(_)) => return,
             Ok(Target::Rule(name)) => rule_id(&name),
             Ok(Target::Resource(id) | Target::Output(id)) => id,
         };

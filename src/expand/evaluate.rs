@@ -244,6 +244,10 @@ impl<'a> Scope<'a> {
         let name = match error {
             TemplateError::Omitted => return Ok(None),
             TemplateError::Undefined(name) => name,
+            TemplateError::Segment(_) if self.taint(text).is_ok_and(|it| !it.is_empty()) => {
+                let hidden = TemplateError::Segment("***".to_owned());
+                return Err(Failure::Other(Diagnostic::error(at_line(), hidden.to_string())));
+            }
             other => return Err(Failure::Other(Diagnostic::error(at_line(), other.to_string()))),
         };
         let line_of = |read: &Read| text.source[..read.offset].matches('\n').count() + 1;

@@ -250,7 +250,7 @@ impl Walk<'_> {
         let id = match target {
             Target::Resource(id) | Target::Output(id) => Some(id.clone()),
             Target::Rule(name) => Some(super::ends::rule_id(name)),
-            Target::Role(..) => None,
+            Target::Role(..) | Target::Like(_) => None,
         };
         let is_meant = |declaration: &Declaration| match (target, &id) {
             (Target::Role(name, _), _) => {

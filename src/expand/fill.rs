@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::assemble::RULES_MAX;
 use super::declaration::{Declaration, Open, Relation, What};
-use super::ends::Target;
+use super::ends::{Target, successors};
 use super::evaluate::{Failure, Names, Scope, Taint};
 use super::form::{Consumer, Field, Form, Shape, Text, Usage, entry, hash, node, scalar, typed};
 use super::read::Role;
@@ -214,7 +214,8 @@ pub(super) fn expand(
             Box::new(items.into_iter().map(Some))
         }
         Some(Err(found)) => {
-            all.items.push(Item::new(failure(declaration, &found, sources)));
+            let links = successors(open, context.scope, work);
+            all.items.push(Item { links, ..Item::new(failure(declaration, &found, sources)) });
             all.findings.push(found);
             return all;
         }
@@ -225,7 +226,12 @@ pub(super) fn expand(
         let made = filler.item(declaration, open);
         let Filler { sink, links, taint, .. } = filler;
         let error = sink.found.iter().find(|found| found.is_error());
-        let made = made.or_else(|| error.map(|found| failure(declaration, found, sources)));
+        let (made, links) = match (made, error) {
+            (None, Some(found)) => {
+                (Some(failure(declaration, found, sources)), successors(open, scope, work))
+            }
+            (made, _) => (made, links),
+        };
         for mut found in
             sink.found.into_iter().take(FINDINGS_MAX - all.findings.len().min(FINDINGS_MAX - 1))
         {
@@ -252,7 +258,11 @@ pub(super) fn expand(
     all
 }
 
-fn items_of(list: &Form, scope: Scope<'_>, work: &mut Work) -> Result<Vec<Value>, Diagnostic> {
+pub(super) fn items_of(
+    list: &Form,
+    scope: Scope<'_>,
+    work: &mut Work,
+) -> Result<Vec<Value>, Diagnostic> {
     let pair = |(key, value)| {
         Value::Map(BTreeMap::from([("key".into(), Value::Str(key)), ("value".into(), value)]))
     };
@@ -327,7 +337,8 @@ impl<'a> Filler<'a> {
         result.map_err(|failure| self.sink.add(failure.into())).ok()
     }
 
-    /// Returns `None` if `if` leaves the item out, or if an error leaves it without a name.
+    /// Returns `None` if `if` leaves the item out, or if an error leaves it without a name or an
+    /// edge.
     fn item(&mut self, declaration: &Declaration, open: &Open) -> Option<Made> {
         if let Some(test) = &open.test {
             let holds = self.context.scope.holds(test, self.work);
@@ -336,6 +347,7 @@ impl<'a> Filler<'a> {
         for (relation, form) in &open.links {
             self.link(*relation, form);
         }
+        let has_links = self.sink.errors == 0;
         let made = match declaration.what {
             What::Resource(kind) => self.resource(kind, open).map(Made::Resource),
             What::Edge => self.edge(open).map(Made::Edge),
@@ -346,7 +358,9 @@ impl<'a> Filler<'a> {
         let (relation, span) = (Relation::After, declaration.span);
         let outputs = self.taint.outputs.iter().cloned().map(Target::Output);
         self.links.extend(outputs.map(|target| Link { relation, target, span }));
-        made.filter(|made| self.sink.errors == 0 || matches!(made, Made::Resource(_)))
+        made.filter(|made| {
+            self.sink.errors == 0 || (has_links && matches!(made, Made::Resource(_)))
+        })
     }
 
     fn link(&mut self, relation: Relation, form: &Form) {
@@ -476,11 +490,14 @@ impl<'a> Filler<'a> {
         self.add_about_fields(read.found.into_iter().filter(|_| !has_failed), open);
         let (mut spec, is_damaged) = spec?;
         let Context { source, role, is_preview, .. } = self.context;
-        let is_damaged = is_damaged || has_failed || self.taint.is_unknown;
+        let is_damaged = is_damaged || has_failed;
         let found = build(kind, &mut spec, is_damaged, (&*source.files, &role.folder));
         self.add_about_fields(found.filter(|_| !has_failed), open);
         self.check_export(&spec);
-        self.check_mode(&spec.id, spec.span, open.field("mode").is_some(), Consumer::Resource);
+        // After an error, a declared mode can be missing.
+        let has_mode =
+            spec.fields.contains_key("mode") || (is_damaged && open.field("mode").is_some());
+        self.check_mode(&spec.id, spec.span, has_mode, Consumer::Resource);
         let error = self.sink.found.iter().find(|found| found.is_error());
         if let Some(error) = error {
             stand_in(&mut spec, Some(&one_line(error, self.context.scope.sources)), false);
@@ -545,7 +562,8 @@ impl<'a> Filler<'a> {
                 (id, &rule.set, crate::matching::Scope::Export)
             }
         };
-        self.check_mode(&id, rule.span, fields.contains_key("mode"), Consumer::Rule(scope));
+        let has_mode = fields.contains_key("mode") && !rule.unset.iter().any(|it| it == "mode");
+        self.check_mode(&id, rule.span, has_mode, Consumer::Rule(scope));
         Some(rule)
     }
 

@@ -162,14 +162,19 @@ impl Form {
         }
     }
 
+    /// The items of a list, or else the value itself.
+    pub(super) fn items(&self) -> &[Form] {
+        if let Shape::List(items) = &self.shape { items } else { std::slice::from_ref(self) }
+    }
+
     pub(super) fn reads(&self) -> Vec<&Read> {
         let mut reads = Vec::new();
         self.each_text(&mut |text| reads.extend(&text.template.reads));
         reads
     }
 
-    /// Computes the value. `template` evaluates each template. A list or a map leaves out the
-    /// entries that have no value.
+    /// Computes the value. `template` evaluates each template. A list or a map leaves out
+    /// `omit`. A key without a value stays in its map, with an empty text.
     pub(super) fn value<E>(
         &self,
         template: &mut impl FnMut(&Text) -> Result<Option<Value>, E>,
@@ -184,7 +189,10 @@ impl Form {
             Shape::Map(fields) => {
                 let mut map = BTreeMap::new();
                 for Field { key, form, .. } in fields {
-                    map.extend(form.value(template)?.map(|value| (key.clone(), value)));
+                    let is_scalar = matches!(form.shape, Shape::Scalar { .. });
+                    let value =
+                        form.value(template)?.or(is_scalar.then_some(Value::Str(String::new())));
+                    map.extend(value.map(|value| (key.clone(), value)));
                 }
                 Value::Map(map)
             }

@@ -43,7 +43,20 @@ pub(super) fn groups_of<'g>(groups: &'g Groups, me: &ThisHost) -> Vec<&'g str> {
     own.map(|(name, _)| name.as_str()).collect()
 }
 
+fn empty(key: &str, span: Span) -> Diagnostic {
+    Diagnostic::error(span, format!("`{key}` is empty")).with_help("give it a value, or remove it")
+}
+
 impl Reader<'_> {
+    /// Reports an empty `hosts`, `if` or `for_each`, which would apply to every host.
+    pub(super) fn check_not_empty(&mut self, entries: &[Entry]) {
+        for Entry { key, value } in entries {
+            if matches!(&*key.text, "hosts" | "if" | "for_each") && value.is_null() {
+                self.sink.add(empty(&key.text, key.span));
+            }
+        }
+    }
+
     /// Reads the value of `groups`.
     pub(super) fn read_groups(&mut self, value: &Rc<Node>) {
         for Entry { key, value } in self.entries("groups", value) {
@@ -78,6 +91,9 @@ impl Reader<'_> {
         let (mut groups, mut rest) = (Vec::new(), Some(value.clone()));
         if let Data::Map(entries) = &value.data {
             rest = None;
+            if entries.is_empty() {
+                self.sink.add(empty("hosts", value.span));
+            }
             for entry in entries {
                 match &*entry.key.text {
                     "groups" => groups = self.group_names(&entry.value),

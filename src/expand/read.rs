@@ -114,6 +114,16 @@ pub(super) fn find<'e>(entries: &'e [Entry], key: &str) -> Option<&'e Rc<Node>> 
     found.map(|entry| &entry.value).filter(|value| !value.is_null())
 }
 
+/// The error for a template without quotes, if `inner` starts at its second brace.
+fn unquoted(text: &str, inner: Span) -> Option<Diagnostic> {
+    let start = inner.start.checked_sub(1)?;
+    text.get(start..)?.starts_with("{{").then(|| {
+        let span = Span { start, end: start + 2, column: inner.column.saturating_sub(1), ..inner };
+        let found = Diagnostic::error(span, "a value that starts with `{{` needs quotes");
+        found.with_help("write \"{{ … }}\"")
+    })
+}
+
 fn shifted(span: Span, by: usize) -> Span {
     Span { start: span.start + by, end: span.end + by, ..span }
 }
@@ -142,7 +152,13 @@ impl Reader<'_> {
 
     /// Parses a file that [`Reader::add`] has added.
     fn parse(&mut self, file: Span) -> Option<Rc<Node>> {
-        let (root, findings) = yaml::parse_tree(self.sources.locate(file).1);
+        let text = self.sources.locate(file).1;
+        let (mut root, mut findings) = yaml::parse_tree(text);
+        let unquoted: Vec<_> = findings.iter().filter_map(|it| unquoted(text, it.span)).collect();
+        if !unquoted.is_empty() {
+            // YAML has read a map in a map, which would cause further errors.
+            (root, findings) = (None, unquoted);
+        }
         for mut found in findings {
             found.span = shifted(found.span, file.start);
             found.related.iter_mut().for_each(|(span, _)| *span = shifted(*span, file.start));
@@ -331,6 +347,7 @@ impl Reader<'_> {
     fn one_override(&mut self, item: &Node, variables: &Variables) -> Option<Override> {
         let entries = expect::map(item, "an override", "with `hosts` and `set`", &mut self.sink)?;
         self.check_keys(entries, " in an override", &OVERRIDE_KEYS);
+        self.check_not_empty(entries);
         let selector = find(entries, "hosts").and_then(|hosts| self.selector(hosts));
         self.frame.has_vars = false;
         let purpose = Purpose::new("if", Usage::Structure);

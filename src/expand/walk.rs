@@ -58,8 +58,8 @@ pub(super) struct Walk<'s> {
     pub(super) values: HostValues<'s>,
     pub(super) frames: Vec<Frame>,
     pub(super) placed: Vec<Placed<'s>>,
-    /// The declarations that `hosts` has left out.
-    pub(super) skipped: Vec<&'s Declaration>,
+    /// The declarations that `hosts` has left out, each with its frame.
+    pub(super) skipped: Vec<(&'s Declaration, usize)>,
     work: Work,
     items: usize,
 }
@@ -139,9 +139,21 @@ impl Walk<'_> {
     pub(super) fn qualified(&self, frame: usize, id: &ResourceId) -> ResourceId {
         let own = &self.source.roles[self.frames[frame].role].outputs;
         if frame > 0 && id.kind() == OUTPUT && own.contains(id.name()) {
-            return ResourceId::new(OUTPUT, format!("{}/{}", self.path(frame), id.name()));
+            return ResourceId::new(OUTPUT, format!("{}/{}", self.owner(frame), id.name()));
         }
         id.clone()
+    }
+
+    /// The start of the names of a frame's outputs. Parameters can make uses with the same name
+    /// differ, so a role with parameters also names the uses around it.
+    fn owner(&self, frame: usize) -> String {
+        let Frame { role, parent, .. } = &self.frames[frame];
+        match parent {
+            Some((outer @ 1.., _)) if !self.source.roles[*role].params.is_empty() => {
+                format!("{}/{}", self.owner(*outer), self.path(frame))
+            }
+            _ => self.path(frame),
+        }
     }
 
     /// Expands the declarations of a frame. `key` identifies the frame in the memo.
@@ -158,7 +170,7 @@ impl Walk<'_> {
         for (at, declaration) in declarations.iter().enumerate() {
             if declaration.selector.as_ref().is_some_and(|it| !it.has(host.me, &self.values.groups))
             {
-                self.skipped.push(declaration);
+                self.skipped.push((declaration, frame));
                 continue;
             }
             let expanded = match &declaration.body {

@@ -40,7 +40,6 @@ const FIELDS: &[FieldDef] = &[
 /// The kind `output`.
 pub(super) static KIND: Kind = Kind {
     sends: &[FieldDef::text("value", "the text, without its last line break")],
-    sealable: &["value"],
     power: Power::Powerful,
     warnings: |id, fields| match super::fields::text(fields, "cmd") {
         Some(_) => (exec::KIND.warnings)(id, fields),

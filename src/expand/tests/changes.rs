@@ -169,3 +169,44 @@ resources: {value: [{name: v, any: \"{{ me.host }}{{ vars.n }}{% if me.host == '
         ["h1", "h2", "h3", "h4"].map(|it| source.signatures(Machine::new(it).preview(), memo));
     assert_eq!(all.each_ref().map(|own| *own == all[0]), [true, true, false, false]);
 }
+
+/// The edges on a host that lacks the label `x`.
+fn edges_after_a_failure(text: &str) -> Vec<String> {
+    let (host, private) = (Machine::new("h1"), Private::default());
+    let expansion = site(text).for_host(host.with(&private), &mut Memo::default());
+    edges(&expansion.program.unwrap_or_else(|| panic!("{:?}", expansion.findings)))
+}
+
+#[test]
+fn failed_use_of_a_role_blocks_its_successors() {
+    let text = "
+roles: [{role: outer, if: me.labels.x == 'y'}]
+resources:
+  noop:
+  - {name: a, after: 'role:outer'}
+  - {name: b, after: 'role:inner/x'}
+  - {name: c, after: 'noop[first]', before: 'noop[second]'}
+--- roles/outer/role.yaml
+roles: [{role: inner, name: x}]
+--- roles/inner/role.yaml
+resources: {noop: [{name: first}, {name: second}]}
+";
+    let wanted = ["a", "b", "c"].map(|name| format!("site.yaml:3 -> {name}"));
+    assert_eq!(edges_after_a_failure(text), wanted);
+}
+
+#[test]
+fn failed_loop_or_condition_keeps_its_successors() {
+    let text = "
+resources:
+  noop:
+  - {name: a, if: me.labels.x == 'y', before: 'noop[one]'}
+  - {name: '{{ item }}', for_each: me.labels.x | split, notify: ['noop[one]', 'noop[x{{ item }}]']}
+  - {name: b, before: 'noop[x{{ me.labels.x }}]'}
+  - name: one
+  - name: x1
+edges: [{from: {kind: noop, name: x1}, to: {kind: noop, name: one}, if: me.labels.x == 'y'}]
+";
+    let wanted = ["10 -> one", "5 -> one", "6 -> one", "6 -> x1", "7 -> x1"];
+    assert_eq!(edges_after_a_failure(text), wanted.map(|edge| format!("site.yaml:{edge}")));
+}

@@ -237,3 +237,104 @@ fn secret_goes_only_where_it_stays_hidden() {
         ),
     ]);
 }
+
+#[track_caller]
+fn expect_error_with_secret(cases: &[(&str, &str)]) {
+    for (resources, wanted) in cases {
+        let found = findings(&format!(
+            "vars: {{pw: }}\noverrides: [{{hosts: [h1], secrets: {{pw: s.age}}}}]\n{resources}\n\
+             --- s.age\n"
+        ));
+        assert!(found.contains(wanted), "{resources}\n=> {found}");
+    }
+}
+
+#[test]
+fn secret_cannot_escape_its_tracking() {
+    let exec = |cmd| format!("resources: {{exec: [{{name: e, cmd: '{cmd}'}}]}}");
+    expect_error_with_secret(&[
+        (
+            "resources: {output: [{name: o, value: '{{ vars.pw }}'}]}",
+            "`value` cannot contain the secret pw",
+        ),
+        (
+            &exec("{% if false %}{% set vars = 1 %}{% endif %}a {{ vars.pw }}"),
+            "a template cannot assign `vars`; choose another name",
+        ),
+        (&exec("{% set item = 1 %}"), "cannot assign `item`"),
+        (&exec("{% for me in [1] %}{% endfor %}"), "cannot assign `me`"),
+    ]);
+    expect(&[(&exec("a{% for item in [1] %} {{ item }}{% endfor %}"), "")]);
+}
+
+#[test]
+fn mode_without_a_value_does_not_protect_a_secret() {
+    for mode in ["", "'{{ me.labels.mode | default(omit) }}'"] {
+        let fields = format!("content: '{{{{ vars.pw }}}}', mode: {mode}");
+        let rule = "kind: value, gather: {kind: file, name: f, path: /a/f";
+        expect_error_with_secret(&[
+            (&format!("resources: {{file: [{{name: /f, {fields} }}]}}"), "has no mode"),
+            (&format!("collect: [{{{rule}, {fields} }}}}]"), "mode"),
+        ]);
+    }
+}
+
+#[test]
+fn missing_field_is_found_beside_a_secret() {
+    expect_error_with_secret(&[
+        ("resources: {setting: [{name: k, value: '{{ vars.pw }}'}]}", "needs `file`"),
+        ("resources: {'ssh:authorized_key': [{name: k, key: '{{ vars.pw }}'}]}", "`user` is miss"),
+    ]);
+}
+
+#[test]
+fn length_of_a_shell_variable_starts_no_comment() {
+    let file = |content| format!("resources: {{file: [{{name: /f, content: '{content}'}}]}}");
+    let found = findings(&file("echo ${#a} ${b%#}"));
+    assert!(found.contains("the `{#` in `${#` starts a comment; to keep the braces"), "{found}");
+    let program = program(&file("{% raw %}${#a} #}{% endraw %}{# c #}"), "h1");
+    assert_eq!(field(&program, "file[/f]", "content").unwrap(), "${#a} #}");
+}
+
+#[test]
+fn empty_selection_is_an_error() {
+    let empty =
+        |place, key| format!("site.yaml:{place}: `{key}` is empty; give it a value, or remove it");
+    expect(&[
+        ("resources: {noop: [{name: a, hosts: }]}", &empty("3:30", "hosts")),
+        ("resources: {noop: [{name: a, hosts: {}}]}", &empty("3:37", "hosts")),
+        ("resources: {noop: [{name: a, if: }]}", &empty("3:30", "if")),
+        ("overrides: [{hosts: }]", &empty("3:14", "hosts")),
+    ]);
+}
+
+#[test]
+fn template_without_quotes_gives_one_error() {
+    let file = |content| format!("resources:\n  file:\n  - name: /f\n    content: {content}\n");
+    let wanted = "site.yaml:6:14: a value that starts with `{{` needs quotes; write \"{{ … }}\"";
+    expect(&[(&file("{{ me.host }}"), wanted), (&file("{{ me.host }} and more"), wanted)]);
+}
+
+#[test]
+fn misspelt_end_beside_a_removed_loop_gets_a_warning() {
+    let text = |end| {
+        format!(
+            "vars: {{all: [nginx]}}\nresources:\n  \
+             pkg: [{{name: '{{{{ item }}}}', for_each: vars.all, hosts: [h2]}}]\n  \
+             noop: [{{name: a, after: 'pkg[{end}]'}}]"
+        )
+    };
+    let wanted = "site.yaml:6:27: pkg[ngnix] is not declared for this host, so the edge is \
+                  dropped; correct the name, or limit the edge with `hosts` or `if`";
+    expect(&[(&text("nginx"), ""), (&text("ngnix"), wanted)]);
+}
+
+#[test]
+fn links_between_large_roles_are_stopped_early() {
+    // All members are in both ends, so these links give no edges.
+    let found = findings(
+        "roles: [{role: r, name: '{{ item }}', for_each: range(2000), after: 'role:r'}]\n\
+         --- roles/r/role.yaml\nresources: {noop: [{name: a}]}",
+    );
+    assert!(found.contains("a host can have at most 100000 edges"), "{found}");
+}

@@ -163,3 +163,27 @@ resources: {noop: [{name: c}]}
         assert_eq!(json!(story), json!({"absent": [wanted]}));
     }
 }
+
+#[test]
+fn key_without_a_value_stays_in_its_map() {
+    let text = "
+vars: {users: {ann: , bob: {shell: zsh}}}
+resources: {noop: [{name: \"{{ item.key }}-{{ item.value.shell | default('sh') }}\", for_each: \
+    vars.users}]}
+";
+    assert_eq!(ids(&program(text, "h1")), ["noop[ann-sh]", "noop[bob-zsh]"]);
+}
+
+#[test]
+fn nested_uses_with_one_name_have_their_own_outputs() {
+    let text = "
+roles: [{role: outer, name: '{{ item }}', for_each: [a, b]}]
+--- roles/outer/role.yaml
+roles: [{role: inner, params: {path: '/{{ params.name }}'}}]
+--- roles/inner/role.yaml
+params: {path: }
+resources: {output: [{name: key, file: '{{ params.path }}'}]}
+";
+    let wanted = ["output[outer/a/inner/key]", "output[outer/b/inner/key]"];
+    assert_eq!(ids(&program(text, "h1")), wanted);
+}

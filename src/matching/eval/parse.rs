@@ -270,6 +270,14 @@ fn measure(
             _ => {}
         }
         is_keyword = matches!(token, Token::BlockStart);
+        // The shell's `${#name}` would start a comment, and the text up to a `#}` would vanish.
+        if is_site
+            && matches!(token, Token::TemplateData(text) if text.ends_with('$'))
+            && source.get(span.end_offset as usize..).is_some_and(|rest| rest.starts_with("{#"))
+        {
+            let error = CompileError::Syntax("the `{#` in `${#` starts a comment".to_owned());
+            return Err(AtLine { line, error });
+        }
         if tokens > TOKENS_MAX {
             return Err(at(line, format!("an expression may have at most {TOKENS_MAX} tokens")));
         }
@@ -342,7 +350,11 @@ impl<'s> Reader<'s> {
             ),
             ast::Stmt::Set(set) => {
                 let value = self.expr(&set.expr)?;
-                Part::Set(self.declare(&set.target)?, value)
+                let name = self.declare(&set.target)?;
+                if self.is_site && name == "item" {
+                    return Err(reserved(&name).into());
+                }
+                Part::Set(name, value)
             }
             ast::Stmt::ForLoop(all) if !all.recursive => {
                 let (list, outer) = (self.expr(&all.iter)?, self.names.len());
@@ -370,6 +382,10 @@ impl<'s> Reader<'s> {
         let ast::Expr::Var(name) = target else {
             return Err("`for` and `set` can assign only one variable".to_owned());
         };
+        // A read of such a name must count as a read of the site, which may be a secret.
+        if self.is_site && ["vars", "params", "outputs", "me"].contains(&name.id) {
+            return Err(reserved(name.id));
+        }
         self.names.push(name.id);
         Ok(name.id.to_owned())
     }
@@ -588,6 +604,10 @@ impl<'s> Reader<'s> {
             false => Err(filter.usage().into()),
         }
     }
+}
+
+fn reserved(name: &str) -> String {
+    format!("a template cannot assign `{name}`; choose another name")
 }
 
 /// The line on which a statement starts.
