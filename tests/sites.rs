@@ -275,3 +275,16 @@ fn log_on_a_terminal_gets_the_plain_diagnostic() {
     assert!(!log().contains("\\x1b") && !log().contains("hunter2"), "{}", log());
     agent.stop(Signal::SIGTERM);
 }
+
+#[test]
+fn messages_of_a_reader_hide_the_output() {
+    let site = site(
+        "resources:\n  output: [{name: token, file: DIR/token}]\n  exec:\n  \
+         - {name: whole, cmd: '/bin/false x{{ outputs.token }}'}\n  \
+         - {name: part, cmd: '/bin/ls /{{ (outputs.token | split)[1] }}'}\n",
+    );
+    site.write("token", "hunter2 hunter3\n");
+    let agent = start(&site);
+    let shown = agent.status().errors() + &agent.log();
+    assert!(shown.contains("***") && !shown.contains("hunter"), "{shown}");
+}

@@ -328,7 +328,8 @@ impl Agent {
         let Exchange { me, site, .. } = &self.exchange;
         let own = planner::exports(self.graph_file.program(), me, &site.policy);
         let engine = &self.executor.engine;
-        self.exchange.publish(own, |id| engine.was_run(id));
+        self.exchange
+            .publish(own, self.graph_file.source.lacks_a_result(), |id| engine.was_run(id));
         self.executor.report_turns(self.exchange.awaited() > 0);
         self.exchange.follow(self.graph_file.program());
     }

@@ -13,6 +13,26 @@ use crate::expand::OUTPUT;
 use crate::kind::Outcome;
 use crate::spec::Value;
 
+/// A shorter text is not hidden. It would also match exit codes and the message's own words.
+const HIDDEN_BYTES_MIN: usize = 4;
+
+/// Replaces `value` in a message by `***`. A template or a command can cut the value, so the same
+/// happens to each word of the message that is a part of the value.
+fn without(message: &str, value: &str) -> String {
+    let value = value.trim();
+    if value.len() < HIDDEN_BYTES_MIN {
+        return message.to_owned();
+    }
+    let ends_word = |c: char| !c.is_alphanumeric();
+    let mut shown = String::new();
+    for part in message.replace(value, "***").split_inclusive(ends_word) {
+        let word = part.trim_end_matches(ends_word);
+        let is_hidden = word.len() >= HIDDEN_BYTES_MIN && value.contains(word);
+        shown.extend([if is_hidden { "***" } else { word }, &part[word.len()..]]);
+    }
+    shown
+}
+
 impl Agent {
     /// Expands the site, and returns whether its program has changed. Does nothing for a file that
     /// is no site.
@@ -60,6 +80,7 @@ impl Agent {
     /// Gives the values of finished outputs to their readers. Call this before the engine learns
     /// that the runs have ended. It would otherwise start the readers with the old values.
     pub(super) async fn take_outputs(&mut self, ended: &mut [RunEnd]) {
+        ended.iter_mut().for_each(|run| self.hide_outputs(run));
         let mut is_any_new = false;
         for run in ended.iter_mut().filter(|run| run.vertex.resource.kind() == OUTPUT) {
             let (Ok(outcome), Some(Value::Str(value))) = (&mut run.result, run.sent.get("value"))
@@ -74,6 +95,23 @@ impl Agent {
         }
         if is_any_new && self.expand_again().await {
             self.apply_desired().await;
+        }
+    }
+
+    /// Hides the outputs that a resource reads in the message of its run.
+    fn hide_outputs(&self, run: &mut RunEnd) {
+        let (Err(message)
+        | Ok(
+            Outcome::Changed(message) | Outcome::WouldChange(message) | Outcome::NotYet(message),
+        )) = &mut run.result
+        else {
+            return;
+        };
+        let edges = &self.executor.running.graph.edges;
+        for (output, value) in &self.graph_file.outputs {
+            if edges.contains_key(&(output.clone(), run.vertex.resource.clone())) {
+                *message = without(message, value);
+            }
         }
     }
 

@@ -128,9 +128,12 @@ impl Exchange {
     /// Publishes the exports in `own`. An export that is tied to a local resource is delayed until
     /// that resource starts to run. The callback `had_its_turn` says whether a resource has already
     /// started. If a resource starts later, the caller must call [`Exchange::turns_came`].
+    ///
+    /// If `own` `may_lack_exports`, the stored exports that it does not name stay.
     pub(in crate::agent) fn publish(
         &mut self,
         mut own: Vec<WantedExport>,
+        may_lack_exports: bool,
         had_its_turn: impl Fn(&ResourceId) -> bool,
     ) {
         // The list can contain the same export twice. The store holds it only once, so count it
@@ -142,6 +145,7 @@ impl Exchange {
             one.awaits = one.awaits.take().filter(|id| !had_its_turn(id));
             self.awaited.extend(one.awaits.clone().map(|id| (id, at)));
         }
+        own.extend(may_lack_exports.then(WantedExport::all_others));
         // Publish nothing until the export policy has been read, so that a forbidden export never
         // reaches the store.
         let own = self.site.complete.then_some(own);

@@ -167,6 +167,7 @@ impl Publisher {
                 own.own.doubt_before(since);
             }
             let wanted = latest(&mut self.wanted, &mut state.clean);
+            let wanted = wanted.map(|wanted| own.own.resolve(&self.host, wanted));
             let sealed = wanted.map(|wanted| sealer.seal(wanted, since, &mut state.clean));
             if let Some(None) = sealed {
                 state.exported_at = Some(Instant::now());

@@ -142,6 +142,12 @@ impl ParsedFile {
         self.site.as_ref().is_none_or(|site| site.last.as_ref().is_some_and(|last| last.is_whole))
     }
 
+    /// Whether a declaration has failed without a last result, so that its exports are not known.
+    pub(crate) fn lacks_a_result(&self) -> bool {
+        let last = self.site.as_ref().and_then(|site| site.last.as_ref());
+        last.is_some_and(|last| !last.is_whole && last.findings.iter().any(Diagnostic::is_error))
+    }
+
     /// The errors because of which the program, or a part of it, is that of an earlier expansion.
     pub(crate) fn stale(&self) -> impl Iterator<Item = &String> {
         let kept = self.site.iter().flat_map(|site| &site.last).flat_map(|last| &last.kept);

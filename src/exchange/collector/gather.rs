@@ -153,7 +153,7 @@ fn make(
     check_fields(kind, &fields)?;
     consent_to_fields(&rule.declared, kind, &given, &fields)?;
     rule.contains(kind, id, (&Fields::new(), &fields))?;
-    let (built, target) = build(kind, id, &fields)?;
+    let (built, target) = build(kind, id, &fields).map_err(|why| rule.hide(why))?;
     Ok((fields, built, target))
 }
 

@@ -93,6 +93,12 @@ impl CompiledRule {
         Arc::ptr_eq(&self.declared, rule) || same(rule)
     }
 
+    /// Hides the reason why a resource cannot be built, if it could quote a secret or an output.
+    pub(super) fn hide(&self, (code, text): (ReasonCode, String)) -> (ReasonCode, String) {
+        let hidden = "a field is not valid; the details could reveal a secret or an output";
+        (code, if self.has_hidden_values { hidden.to_owned() } else { text })
+    }
+
     /// Checks that the resource's path is inside the rule's target directory. `given` holds the
     /// fields that the exporting host chose.
     pub(super) fn contains(
@@ -361,7 +367,7 @@ fn make(
     check_fields(kind, &fields)?;
     consent_to_fields(said, kind, &given, &fields)?;
     rule.contains(kind, id, (&given, &fields))?;
-    let (built, target) = build(kind, id, &fields)?;
+    let (built, target) = build(kind, id, &fields).map_err(|why| rule.hide(why))?;
     if let Some(within) = &rule.within
         && target.is_some()
     {

@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::plan::{OwnRecord, StoredExports};
 use crate::exchange::records::record;
 use crate::exchange::records::record::{About, Life, Seal, shown};
 use crate::exchange::site::policy::{Judge, Policy, Ruling};
-use crate::exchange::{Address, ExportTopic};
+use crate::exchange::{Address, DEFAULT_CHANNEL, ExportTopic};
 use crate::graph::{Program, ResourceSpec};
 use crate::ident::{HostName, ResourceId};
 use crate::kind::{self, FieldType};
@@ -75,6 +76,14 @@ impl WantedExport {
         }
     }
 
+    /// Stands for all stored exports that a list does not name, so that they are not withdrawn.
+    /// [`StoredExports::resolve`] replaces it.
+    pub(crate) fn all_others() -> Self {
+        // No resource has this ID, so the wait never ends.
+        let awaits = Some(ResourceId::new(kind::WAITS, ""));
+        WantedExport { awaits, ..WantedExport::plain(DEFAULT_CHANNEL, "noop", "", Fields::new()) }
+    }
+
     /// Says which fields are encrypted, and for which hosts. `None` if nothing is encrypted yet.
     pub(crate) fn seal(&self) -> Option<&Seal> {
         match &self.sealing {
@@ -98,6 +107,27 @@ impl WantedExport {
     /// The topic (channel and kind) of the export.
     pub fn slot(&self) -> ExportTopic {
         ExportTopic::new(&self.channel, &self.kind)
+    }
+}
+
+impl StoredExports {
+    /// Replaces a final [`WantedExport::all_others`] by an entry for each export that it keeps.
+    pub(crate) fn resolve(
+        &self,
+        me: &HostName,
+        mut wanted: Vec<WantedExport>,
+    ) -> Vec<WantedExport> {
+        let Some(others) = wanted.pop_if(|last| *last == WantedExport::all_others()) else {
+            return wanted;
+        };
+        let named: BTreeSet<Address> = wanted.iter().map(|export| export.address(me)).collect();
+        let kept = |(address, record): (&Address, &OwnRecord)| WantedExport {
+            life: record.life,
+            awaits: others.awaits.clone(),
+            ..WantedExport::plain(&address.channel, &address.kind, &address.name, Fields::new())
+        };
+        wanted.extend(self.records.iter().filter(|(at, _)| !named.contains(at)).map(kept));
+        wanted
     }
 }
 
