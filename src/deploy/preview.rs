@@ -18,7 +18,7 @@ use crate::diag::Diagnostic;
 use crate::exchange::collector::KnownExports;
 use crate::exchange::publish::plan::WantedExport;
 use crate::exchange::{Content, Export, Exports, Site};
-use crate::graph::{EdgeOrigin, Graph, Program, ResourceSpec, Vertex};
+use crate::graph::{self, EdgeOrigin, EdgeSpec, Graph, Program, ResourceSpec, Vertex};
 use crate::ident::{HostName, ResourceId};
 use crate::kind::file::template;
 use crate::matching::ThisHost;
@@ -119,23 +119,40 @@ pub type HostChanges = Result<HostPreview, Vec<Diagnostic>>;
 
 /// Computes how the deploy would change the resources of each host.
 pub fn changes(scene: &Scene) -> BTreeMap<HostName, HostChanges> {
-    let before = exports(scene, |one| &one.before);
-    let after = exports(scene, |one| &one.after);
-    let one = |(host, programs): (&HostName, &Programs)| {
-        (host.clone(), host_changes(scene, host, programs, [&before, &after]))
-    };
-    scene.hosts.iter().map(one).collect()
+    let preview = Preview::of(scene);
+    scene.hosts.keys().map(|host| (host.clone(), preview.changes(host))).collect()
 }
 
 /// Like [`changes`], but only finds errors and problems, which is faster.
 pub fn problems(scene: &Scene) -> BTreeMap<HostName, HostChanges> {
-    let after = exports(scene, |one| &one.after);
-    let one = |(host, programs): (&HostName, &Programs)| {
-        let planner = &mut Planner::default();
-        let new = settled(planner, scene, host, &programs.after, &after, Duration::ZERO);
-        (host.clone(), new.map(|(_, problems)| HostPreview { problems, ..HostPreview::default() }))
-    };
-    scene.hosts.iter().map(one).collect()
+    let preview = Preview::of(scene);
+    scene.hosts.keys().map(|host| (host.clone(), preview.problems(host))).collect()
+}
+
+/// A scene with the exports of all its hosts. The hosts can then be previewed independently.
+pub(crate) struct Preview<'s> {
+    scene: &'s Scene,
+    before: Vec<Arc<Export>>,
+    after: Vec<Arc<Export>>,
+}
+
+impl<'s> Preview<'s> {
+    pub(crate) fn of(scene: &'s Scene) -> Self {
+        let before = exports(scene, |programs| &programs.before);
+        Preview { scene, before, after: exports(scene, |programs| &programs.after) }
+    }
+
+    /// Like [`changes`], for one host of the scene.
+    pub(crate) fn changes(&self, host: &HostName) -> HostChanges {
+        host_changes(self.scene, host, &self.scene.hosts[host], [&self.before, &self.after])
+    }
+
+    /// Like [`problems`], for one host of the scene.
+    pub(crate) fn problems(&self, host: &HostName) -> HostChanges {
+        let (planner, program) = (&mut Planner::default(), &self.scene.hosts[host].after);
+        let new = settled(planner, self.scene, host, program, &self.after, Duration::ZERO);
+        new.map(|(_, problems)| HostPreview { problems, ..HostPreview::default() })
+    }
 }
 
 /// Returns the changes that each host tries by switching to the deploy: those of its resources and
@@ -236,9 +253,17 @@ fn host_changes(
     let mut planner = Planner::default();
     // If the old graph file has errors, the host never ran it. Use an empty graph as the old graph
     // in that case.
-    let old = settled(&mut planner, scene, host, &programs.before, before, Duration::ZERO);
-    let (old, _) = old.unwrap_or_default();
+    let compile_old = |planner: &mut Planner| {
+        settled(planner, scene, host, &programs.before, before, Duration::ZERO)
+            .unwrap_or_default()
+            .0
+    };
+    // Only collect rules make the new graph depend on the old one.
+    let collects = !(programs.before.collect.is_empty() && programs.after.collect.is_empty());
+    let old = collects.then(|| compile_old(&mut planner));
     let (new, mut problems) = settled(&mut planner, scene, host, &programs.after, after, LATER)?;
+    let old = old.or_else(|| graph::amend(&new, &edited(programs)?));
+    let old = old.unwrap_or_else(|| compile_old(&mut Planner::default()));
     problems.extend(below_files(&new));
     let removed: BTreeSet<&ResourceId> =
         planner.collected().iter().filter(|one| one.gone).map(|one| &one.id).collect();
@@ -247,6 +272,28 @@ fn host_changes(
     let added = added.map(|vertex| (vertex.id.clone(), vertex.fields.clone())).collect();
     let changes = differences([&old, &new], &removed, &me, &scene.inputs);
     Ok(HostPreview { changes, problems, added })
+}
+
+/// The old versions of the resources that differ, if both programs have the same resources and
+/// edges. The old graph can then be made from the new one, which is faster than compiling it.
+fn edited(Programs { before, after }: &Programs) -> Option<Vec<ResourceSpec>> {
+    let is_same_edge = |(old, new): (&EdgeSpec, &EdgeSpec)| {
+        (&old.from, &old.to, old.notify, &old.name) == (&new.from, &new.to, new.notify, &new.name)
+    };
+    let is_same_resource = |(old, new): (&ResourceSpec, &ResourceSpec)| {
+        (&old.id, &old.export) == (&new.id, &new.export)
+            && old.hosts.is_none()
+            && new.hosts.is_none()
+    };
+    let pairs = || before.resources.iter().zip(&after.resources);
+    let is_alike = before.resources.len() == after.resources.len()
+        && before.edges.len() == after.edges.len()
+        && pairs().all(is_same_resource)
+        && before.edges.iter().zip(&after.edges).all(is_same_edge);
+    let differing = pairs().filter(|(old, new)| {
+        (&old.fields, &old.meta, &old.receives) != (&new.fields, &new.meta, &new.receives)
+    });
+    is_alike.then(|| differing.map(|(old, _)| old.clone()).collect())
 }
 
 /// Computes the host's graph from its graph file and from `exports`, and the problems with exports.
@@ -290,7 +337,9 @@ fn differences(
             Some(Difference::Added { purges: new.resource.depends_on_managed_paths() })
         }
         (Some(_), None) => Some(fates.remove(id).unwrap_or(Difference::Dropped)),
-        (Some(old), Some(new)) => changed(old, new, me, inputs)
+        (Some(old), Some(new)) => (!Arc::ptr_eq(old, new))
+            .then(|| changed(old, new, me, inputs))
+            .flatten()
             .or_else(|| reordered.contains(id).then_some(Difference::Reordered)),
         (None, None) => None,
     };
@@ -304,6 +353,9 @@ fn differences(
 
 /// The targets of the declared edges that only one graph has, between resources that both have.
 fn reordered<'g>(old: &'g Graph, new: &'g Graph) -> BTreeSet<&'g ResourceId> {
+    if old.edges == new.edges {
+        return BTreeSet::new();
+    }
     let only_in = |(one, other): (&'g Graph, &'g Graph)| {
         let edges = one.edges.iter().filter(move |(ends @ (from, _), edge)| {
             edge.origin == EdgeOrigin::Declared

@@ -328,3 +328,72 @@ fn case_22_new_host_gets_the_secret_with_the_next_deploy() {
     cluster.deploy(&[&age.flag()]).exits(1).says("pass `--accept-new-key h4`");
     cluster.deploy(&[&age.flag(), "--accept-new-key", "h4"]).exits(0);
 }
+
+#[test]
+fn failed_declaration_keeps_its_exports_after_a_restart() {
+    let mut cluster = Cluster::new();
+    let label = |cluster: &Cluster, label| {
+        cluster.host("h1").ask(&["host", "label", "h3", label]).exits(0);
+    };
+    label(&cluster, "names=a.b");
+    site(
+        &cluster,
+        "resources: {value: [{name: '{{ item }}', hosts: [h3], any: x, for_each: \
+         \"me.labels.names | split('.')\", export: {lifetime: permanent}}]}\n\
+         collect: [{kind: value, gather: {kind: file, name: all, path: 'HOME/all', content: \
+         \"{{ exports | join(' ', 'name') }}\"}}]\n",
+    );
+    cluster.deploy(&[]).exits(0);
+    cluster.gets("h2", "all", "a b");
+    let revision = cluster.revision();
+    cluster.agents.remove("h3").expect("an agent").stop(nix::sys::signal::Signal::SIGTERM);
+    label(&cluster, "names-");
+    cluster.start(&["h3"]);
+    cluster.agent("h3").until(|status| {
+        status.converged && status.errors().contains("no label `names`") && status.exports == 2
+    });
+    assert_eq!(cluster.changes("/quorate/1/x/", revision), []);
+    label(&cluster, "names=b");
+    cluster.gets("h2", "all", "b");
+}
+
+#[test]
+fn private_key_in_the_site_is_not_deployed() {
+    let cluster = Cluster::new();
+    site(&cluster, "");
+    write(&cluster, "key", "# public key: age1\nAGE-SECRET-KEY-1QQQQ\n");
+    cluster.deploy(&[]).exits(1).says("cannot deploy key: it is a private key");
+    write(&cluster, "key", "-----BEGIN OPENSSH PRIVATE KEY-----\n");
+    let flag = format!("--age-identity={}", cluster.directory().join("key").display());
+    cluster.deploy(&[&flag]).exits(1).says("cannot deploy key: it is a private key");
+}
+
+#[test]
+fn failing_gather_template_stops_the_deploy() {
+    let cluster = Cluster::new();
+    let gather = |content: &str| {
+        let rule = format!("{{kind: file, name: all, path: 'HOME/all', content: '{content}'}}");
+        let text = format!(
+            "vars: {{unset: }}\ncollect: [{{kind: value, gather: {rule}}}]\nresources:\n  \
+             value: [{{name: v, any: '{{{{ outputs.n }}}}', export: true}}]\n  \
+             output: [{{name: n, value: a b c d}}]\n"
+        );
+        site(&cluster, &text);
+        cluster.deploy(&["plan"])
+    };
+    let place = format!("--> {}:4:", cluster.directory().join("site.yaml").display());
+    let said = gather("{% for e in exports %}{{ vars.unset }}{% endfor %}").exits(1);
+    said.says("template of file[all] fails: vars.unset").says(&place).says("  for h1, h2, h3\n");
+    // Only the placeholder has too few words.
+    gather("{% for e in exports %}{{ (e.fields.any | split)[3] }}{% endfor %}").exits(0);
+    site(&cluster, &KEYS.replace("{{ outputs.key }}", "x").replace("join(' ', 'host')", "first"));
+    cluster.deploy(&[]).exits(1).says("the `gather` template of file[hosts] fails");
+}
+
+#[test]
+fn unknown_host_in_a_group_or_an_export_gets_a_warning() {
+    let cluster = Cluster::new();
+    let export = "resources: {value: [{name: v, any: x, export: {to: [h2, lb1]}}]}";
+    site(&cluster, &format!("groups: {{web: [h1, wbe2, 'db*']}}\n{export}"));
+    cluster.deploy(&["plan"]).exits(0).says("names an unknown host: lb1, wbe2; see");
+}

@@ -39,6 +39,7 @@ pub(super) async fn run(
     let git = tokio::task::spawn_blocking(move || source::checkout(&folder));
     let known = Known::read(&*connected.store).await?;
     let mut source = read_source(path, &submit.on, submit.allow_incomplete, &known)?;
+    submit.age_identity.iter().try_for_each(|identity| source.must_lack(identity))?;
     some_host_follows(&known, connected)?;
     let (on, steps) = (chosen(&submit.on, &source, &known)?, std::mem::take(&mut submit.steps));
     let secrets = Secrets::of(&source, &known, &*connected.store).await?;

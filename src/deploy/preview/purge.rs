@@ -1,7 +1,9 @@
 //! Finds the files that a host stops managing and that another resource then deletes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::{Difference, Inputs, ResourceChange};
 use crate::graph::{Graph, Vertex};
@@ -9,6 +11,7 @@ use crate::ident::ResourceId;
 use crate::spec::Value;
 
 /// What happens to the paths that only the old graph manages.
+#[derive(Default)]
 pub(super) struct Deleted {
     /// The dropped resources that are not simply left in place.
     pub(super) fates: BTreeMap<ResourceId, Difference>,
@@ -18,6 +21,15 @@ pub(super) struct Deleted {
 }
 
 pub(super) fn deleted(old: &Graph, new: &Graph, inputs: &Inputs) -> Deleted {
+    let keeps_its_paths = |vertex: &Arc<Vertex>| {
+        let is_in_place = |now: &Arc<Vertex>| {
+            Arc::ptr_eq(now, vertex) || now.resource.hints().path == vertex.resource.hints().path
+        };
+        !vertex.resource.copies_directory() && new.vertices.get(&vertex.id).is_some_and(is_in_place)
+    };
+    if old.vertices.values().all(keeps_its_paths) {
+        return Deleted::default();
+    }
     let mut after = After::default();
     for (path, vertex) in paths(new) {
         if !vertex.meta.noop {
@@ -104,13 +116,16 @@ pub(super) fn below_files(graph: &Graph) -> Vec<String> {
             && !vertex.resource.copies_directory()
             && fields.iter().any(|field| vertex.fields.contains_key(field))
     };
-    let present = || paths(graph).filter(|(_, vertex)| !is_absent(vertex) && !vertex.meta.noop);
-    let files: BTreeMap<PathBuf, &Vertex> = present().filter(|(_, it)| has_text(it)).collect();
-    let problem = |(path, vertex): (PathBuf, &Vertex)| {
-        let file = path.ancestors().skip(1).find_map(|above| files.get(above))?;
+    let present = paths(graph).filter(|(_, vertex)| !is_absent(vertex) && !vertex.meta.noop);
+    let present: Vec<(PathBuf, &Vertex)> = present.collect();
+    // The paths are normalised. Comparing them as text is much faster than by components.
+    let files = present.iter().filter(|(_, vertex)| has_text(vertex));
+    let files: HashMap<&OsStr, &Vertex> = files.map(|(path, it)| (path.as_os_str(), *it)).collect();
+    let problem = |(path, vertex): &(PathBuf, &Vertex)| {
+        let file = path.ancestors().skip(1).find_map(|above| files.get(above.as_os_str()))?;
         Some(format!("{} will fail, because {} is no directory", vertex.id, file.id))
     };
-    present().filter_map(problem).collect()
+    present.iter().filter_map(problem).collect()
 }
 
 fn paths(graph: &Graph) -> impl Iterator<Item = (PathBuf, &Vertex)> {

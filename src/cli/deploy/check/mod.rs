@@ -2,9 +2,12 @@
 //! graph from deploys. It compiles the graph of each such host, and computes what would change.
 
 mod describe;
+mod gather;
+mod parallel;
 mod parts;
 mod warnings;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::parts::Parts;
@@ -14,7 +17,9 @@ use super::site::{Known, read_directory};
 use super::source::Source;
 use crate::cli::findings::{Findings, Mistake};
 use crate::cli::site::CommandError;
-use crate::deploy::preview::{self, HostPreview, Inputs, Programs, ResourceChange, Scene};
+use crate::deploy::preview::{
+    self, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
+};
 use crate::deploy::progress::grouped;
 use crate::deploy::{Changes, Deploys};
 use crate::diag::Diagnostic;
@@ -92,11 +97,14 @@ pub(super) async fn check(
         let gets_none = change.new.is_some_and(|(_, new)| new.directory.graph_file(host).is_none());
         [switch.before.filter(|_| gets_none || change.depth != Depth::Mistakes), switch.after]
     };
-    let parts = |id: u64, directory| {
+    let parts = |id: u64, directory, local| {
         let users = switches.iter().filter(|switch| needed(*switch).contains(&Some(id)));
-        (id, Parts::of(directory, &hosts, &users.map(|(host, _)| *host).collect::<Vec<_>>(), known))
+        let users: Vec<&HostName> = users.map(|(host, _)| *host).collect();
+        (id, Parts::of(directory, local, &hosts, &users, known))
     };
-    let new = change.new.map(|(id, source)| parts(id, source.directory.clone()));
+    let new = change
+        .new
+        .map(|(id, source)| parts(id, source.directory.clone(), Some(source.path.as_path())));
     let mut deploys: BTreeMap<u64, Parts> = new.into_iter().collect();
     let (mut unreadable, mut damaged) = (String::new(), BTreeSet::new());
     for id in switches.iter().flat_map(needed).flatten().collect::<BTreeSet<u64>>() {
@@ -104,7 +112,7 @@ pub(super) async fn check(
             continue;
         }
         match read_directory(store, &known.deploys, id).await? {
-            Ok(directory) => deploys.extend([parts(id, directory)]),
+            Ok(directory) => deploys.extend([parts(id, directory, None)]),
             Err(why) => {
                 unreadable += &format!("warning: cannot compare with deploy {id}: {why}\n");
                 damaged.insert(id);
@@ -166,16 +174,20 @@ fn compare(
             None => emptied.extend(part(before, host).map(|_| host.clone())),
         }
     }
-    let results = match change.depth {
-        Depth::Changes => preview::changes(&scene),
-        Depth::Mistakes | Depth::Steps { .. } => preview::problems(&scene),
-    };
     let (mut problems, mut today) = (Vec::new(), None);
-    for (host, result) in results {
+    let with_placeholders = LazyCell::new(|| gather::kinds_with_placeholders(&scene));
+    for (host, result) in previews(&scene, change.depth) {
         let Switch { after, is_target, .. } = switches[&host];
         match (result, deploys.get(&after.unwrap_or_default()).and_then(|it| it.of_host(&host))) {
-            (Ok(HostPreview { changes, problems: texts, added }), _) => {
-                problems.extend(texts.into_iter().map(|text| (host.to_string(), text)));
+            (Ok(HostPreview { changes, problems: texts, added }), part) => {
+                let part = part.filter(|_| is_target && change.new.is_some());
+                let program = &scene.hosts[&host].after;
+                for text in texts {
+                    match part.zip(gather::error(&text, program, &with_placeholders)) {
+                        Some((part, error)) => found.add(Some(&host), &part.sources, [&error]),
+                        None => problems.push((host.to_string(), text)),
+                    }
+                }
                 checked.added.insert(host.clone(), added);
                 checked.changes.insert(host, changes);
             }
@@ -213,6 +225,15 @@ fn compare(
             &format!("warning: on {hosts}: {}\n", shown_up_to(&problem, PROBLEM_MAX));
     }
     Checked { inputs: scene.inputs, ..checked }
+}
+
+/// Previews the change on each host, in the order of their names.
+fn previews(scene: &Scene, depth: Depth) -> Vec<(HostName, HostChanges)> {
+    let (preview, hosts) = (Preview::of(scene), Vec::from_iter(scene.hosts.keys()));
+    parallel::map(&hosts, |(): &mut (), &host| match depth {
+        Depth::Changes => (host.clone(), preview.changes(host)),
+        Depth::Mistakes | Depth::Steps { .. } => (host.clone(), preview.problems(host)),
+    })
 }
 
 /// Whether the graph of a host that keeps its deploy has errors without the change. `cache` keeps

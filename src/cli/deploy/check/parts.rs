@@ -1,9 +1,10 @@
 //! Parses the graph files of a deploy, and checks them against the deploy's other files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use super::parallel;
 use crate::agent::graph_file::read;
 use crate::cli::check::{diagnostics, template_of};
 use crate::cli::deploy::site::Known;
@@ -11,7 +12,7 @@ use crate::cli::deploy::source::shown_path;
 use crate::deploy::preview::Inputs;
 use crate::deploy::{DeployedFiles, Directory, Input};
 use crate::diag::{Diagnostic, Sources, Span};
-use crate::expand::{Expansion, Files as _, Memo, Roles, Source, is_site};
+use crate::expand::{Expansion, Files, Memo, Roles, Source, is_site};
 use crate::facts::LANGUAGE;
 use crate::graph::{Program, ResourceSpec};
 use crate::ident::{HostName, ResourceId};
@@ -56,6 +57,32 @@ impl Part {
     }
 }
 
+/// The files of a new deploy. Messages name them as the user's shell would.
+struct LocalFiles {
+    files: Arc<DeployedFiles>,
+    /// The directory or the single file, as the user has named it.
+    path: PathBuf,
+}
+
+impl Files for LocalFiles {
+    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
+        self.files.read(path)
+    }
+
+    fn roles(&self) -> Vec<String> {
+        self.files.roles()
+    }
+
+    fn locate(&self, path: &str) -> Result<String, String> {
+        self.files.locate(path)
+    }
+
+    fn shown(&self, path: &str) -> String {
+        let whole = if self.path.is_dir() { self.path.join(path) } else { self.path.clone() };
+        whole.strip_prefix(".").unwrap_or(&whole).display().to_string()
+    }
+}
+
 /// Expands a site for a host. Without facts, the result would be a guess.
 fn expand(source: &Source, memo: &mut Memo, host: &HostName, known: &Known) -> Expansion {
     let first_line = Span { start: 0, end: 0, line: 1, column: 1 };
@@ -75,8 +102,10 @@ fn expand(source: &Source, memo: &mut Memo, host: &HostName, known: &Known) -> E
 
 impl Parts {
     /// Reads the graph files of all `hosts`. A site is expanded only for the `users` among them.
+    /// `local` is the path of a deploy that is not stored yet.
     pub(super) fn of(
         directory: Directory,
+        local: Option<&Path>,
         hosts: &[HostName],
         users: &[&HostName],
         known: &Known,
@@ -94,6 +123,10 @@ impl Parts {
             Ok(place)
         };
         let deployed = Arc::new(DeployedFiles::new(directory.clone(), Box::new(place)));
+        let site_files: Arc<dyn Files> = match local {
+            Some(path) => Arc::new(LocalFiles { files: deployed.clone(), path: path.to_owned() }),
+            None => deployed.clone(),
+        };
         let (mut files, mut sites) = (BTreeMap::new(), BTreeMap::new());
         let names: BTreeSet<&str> =
             hosts.iter().filter_map(|host| directory.graph_file(host)).collect();
@@ -101,7 +134,7 @@ impl Parts {
             let bytes = directory.read(name).unwrap_or_default().to_vec();
             let (sources, program, findings) = match read::text(Path::new(name), bytes) {
                 Ok(text) if is_site(&text) => {
-                    let reading = Source::read(name, text, deployed.clone(), Roles::Used);
+                    let reading = Source::read(name, text, site_files.clone(), Roles::Used);
                     sites.extend(reading.source.map(|source| (name.to_owned(), source)));
                     (reading.sources, None, reading.findings)
                 }
@@ -124,13 +157,16 @@ impl Parts {
         }
         let mut expanded = BTreeMap::new();
         for (name, source) in &sites {
-            let mut memo = Memo::default();
-            for &host in users.iter().filter(|host| directory.graph_file(host) == Some(name)) {
-                let Expansion { program, findings, .. } = expand(source, &mut memo, host, known);
+            let mut users = users.to_vec();
+            users.retain(|host| directory.graph_file(host) == Some(name));
+            // A memo has only the results of the previous host, so similar hosts must be adjacent.
+            users.sort_by_cached_key(|host| known.site.labels(host));
+            expanded.extend(parallel::map(&users, |memo: &mut Memo, &host| {
+                let Expansion { program, findings, .. } = expand(source, memo, host, known);
                 let (name, sources) = (name.clone(), source.sources().clone());
                 let findings = [&files[&name].findings[..], &findings].concat();
-                expanded.insert(host.clone(), Part { name, sources, program, findings });
-            }
+                (host.clone(), Part { name, sources, program, findings })
+            }));
         }
         let (inputs, origins) =
             std::mem::take(&mut *found.lock().unwrap_or_else(PoisonError::into_inner));

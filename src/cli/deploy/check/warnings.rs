@@ -11,7 +11,7 @@ use crate::deploy::sealed::SEALED_FILE;
 use crate::graph::ResourceSpec;
 use crate::ident::{HostName, counted, shown};
 use crate::matching::ThisHost;
-use crate::spec::Value;
+use crate::spec::{HostSelector, Value};
 
 /// Returns the warnings as lines for a terminal. `private` lists the files that other users cannot
 /// read on this machine.
@@ -23,7 +23,11 @@ pub(super) fn of(parts: &Parts, private: &BTreeSet<String>, known: &Known) -> St
     let used: BTreeSet<&str> = used.chain([SEALED_FILE]).collect();
     let is_unused = |path: &&str| !used.contains(path) && !parts.files.contains_key(*path);
     let unused: Vec<&str> = parts.directory.paths().filter(is_unused).collect();
-    let files = [opened_files(parts, private), stored_secrets(parts, &unused, private)];
+    let files = [
+        opened_files(parts, private),
+        stored_secrets(parts, &unused, private),
+        unknown_hosts(parts, known),
+    ];
     let unused = unused.iter().map(|path| unused_graph(parts, path, known));
     graphs.chain(files).chain(unused).flatten().collect()
 }
@@ -47,6 +51,29 @@ fn unused_entries(part: &Part, known: &Known) -> Option<String> {
          host list`\n",
         shown(&part.name)
     ))
+}
+
+/// Warns about the names in the groups and in `export.to` of a site that no host has.
+fn unknown_hosts(parts: &Parts, known: &Known) -> Option<String> {
+    let groups = parts.sites.values().flat_map(|site| site.groups()).flat_map(|(_, names)| names);
+    let programs = parts.expanded.values().filter_map(|part| part.program.as_ref());
+    let exports = programs.flat_map(|it| &it.resources).filter_map(|spec| spec.export.as_ref());
+    let recipients = exports.flat_map(|export| match &export.terms.to {
+        HostSelector::Names(names) => names.as_slice(),
+        HostSelector::Labels(_) => &[],
+    });
+    // A pattern is no host name. A host that is offline may be known only by its facts.
+    let is_unknown = |name: &&String| {
+        HostName::parse(name)
+            .is_ok_and(|it| !known.hosts.contains_key(&it) && !known.facts.contains_key(&it))
+    };
+    let names: BTreeSet<&String> = groups.chain(recipients).filter(is_unknown).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "warning: a group or `export.to` names an unknown host: {}; see `quorate host list`\n",
+            paths(names)
+        )
+    })
 }
 
 /// Returns a warning for the first resource that uses `seal` to encrypt exported fields. In a

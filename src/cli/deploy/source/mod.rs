@@ -8,7 +8,7 @@ mod walk;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use self::git::Tracked;
@@ -31,9 +31,34 @@ pub(super) struct Source {
     pub(super) directory: Directory,
     /// The files that other users cannot read on this machine.
     pub(super) private: BTreeSet<String>,
+    /// The directory or the single file, as the user has named it.
+    pub(super) path: PathBuf,
+}
+
+/// Why a private key is rejected.
+const IS_KEY: &str = "it is a private key, and every host can read a deploy; move it out of the \
+                      directory";
+
+/// Whether a file has a private key of age.
+fn has_age_key(bytes: &[u8]) -> bool {
+    let is_key = |line: &[u8]| {
+        let is_word = line.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
+        is_word && (line.starts_with(b"AGE-SECRET-KEY-") || line.starts_with(b"AGE-PLUGIN-"))
+    };
+    bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).any(is_key)
 }
 
 impl Source {
+    /// Fails if the deploy contains the file of `--age-identity`, or a copy of it.
+    pub(super) fn must_lack(&self, identity: &Path) -> Result<(), CommandError> {
+        // A pipe can be read only once, and `age` needs it.
+        let key = identity.is_file().then(|| content(identity).ok()).flatten().unwrap_or_default();
+        let is_key = |path: &&str| !key.is_empty() && self.directory.read(path) == Some(&key[..]);
+        let copies = self.directory.paths().filter(is_key);
+        rejection(&copies.map(|path| (path.to_owned(), IS_KEY.to_owned())).collect())
+            .map_or(Ok(()), Err)
+    }
+
     /// The graph files that are sites without errors, by name. Their input files are not checked.
     pub(super) fn sites(&self) -> BTreeMap<&str, expand::Source> {
         let place =
@@ -66,7 +91,7 @@ pub(super) fn read<'a>(
         let bytes = content(path).map_err(|why| unreadable(path, &why))?;
         let file = SourceFile { path: SITE_FILE.to_owned(), executable: false, bytes };
         let directory = Directory::new(vec![file]).map_err(failed)?;
-        return Ok(Source { directory, private: BTreeSet::new() });
+        return Ok(Source { directory, private: BTreeSet::new(), path: path.to_owned() });
     }
     let root = path.canonicalize().map_err(|why| unreadable(path, &why))?;
     let listing = Listing::of(root.clone(), hosts);
@@ -111,8 +136,15 @@ pub(super) fn read<'a>(
             None => {}
         }
     }
+    let is_site = |file: &SourceFile| {
+        !file.path.contains('/') && str::from_utf8(&file.bytes).is_ok_and(expand::is_site)
+    };
+    if files.iter().any(is_site) {
+        let keys = files.iter().filter(|file| has_age_key(&file.bytes));
+        rejected.extend(keys.map(|file| (file.path.clone(), IS_KEY.to_owned())));
+    }
     rejection(&rejected).map_or(Ok(()), Err)?;
-    Ok(Source { directory: Directory::new(files).map_err(failed)?, private })
+    Ok(Source { directory: Directory::new(files).map_err(failed)?, private, path: path.to_owned() })
 }
 
 /// Reads at most one byte more than a deploy may have. A pipe has no size to check beforehand.

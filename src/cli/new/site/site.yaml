@@ -5,7 +5,7 @@ graph: site
 # Host names and patterns. A host can be in several groups.
 groups:
   web: ["*"]                      # every host for now; later, for example, ["web*"]
-  small: [web07, "test*"]
+  small: ["web07*", "test*"]
 
 # Every variable, with its default. Templates read them as `vars.NAME`.
 vars:
