@@ -389,7 +389,9 @@ mod tests {
 
     #[test]
     fn voter_that_answers_counts_during_an_election() {
-        let voter = |host, up, answers| json!({"host": host, "role": "voter", "up": up, "answers": answers});
+        let voter = |host, up, answers| -> Value {
+            json!({"host": host, "role": "voter", "up": up, "answers": answers})
+        };
         let members =
             [voter("h1", false, false), voter("h2", false, true), voter("h3", true, true)];
         let shown = rendered(&json!({"cluster": {"members": members}}));
