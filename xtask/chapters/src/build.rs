@@ -5,11 +5,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use anyhow::Context as _;
+
 use super::checks::{browser, links, shown};
 use super::library::Library;
+use super::limit::{self, Limit};
 use super::progress::Progress;
 use super::provenance;
 use lab::paths::Exit;
+
+/// The file among the pages that lists the files of the last build.
+const BUILT: &str = ".built-files";
 
 /// The options of `build`.
 #[derive(Clone, Debug, clap::Args)]
@@ -32,7 +38,8 @@ pub struct Build {
     /// Take four screenshots of each page and save them in this directory; implies --browser
     #[arg(long, value_name = "DIR")]
     pictures: Option<PathBuf>,
-    /// Also run `mdbook build` directly, and check that it produces the same files
+    /// Also run `mdbook build` directly, and check that it produces the same files. This runs the
+    /// `command` in book.toml on this machine, so use it only for a book that you trust
     #[arg(long)]
     plain: bool,
 }
@@ -41,7 +48,7 @@ impl Build {
     /// The folder for the built pages.
     pub fn folder(&self, library: &Library) -> anyhow::Result<PathBuf> {
         let folder = self.out.clone().unwrap_or_else(|| library.work().join("html"));
-        Ok(std::path::absolute(folder)?)
+        Ok(limit::resolved(&folder)?)
     }
 }
 
@@ -60,16 +67,20 @@ pub fn run(library: &Library, args: &Build, mdbook: MdBook) -> anyhow::Result<Ex
     }
     let out = output(library, args)?;
     let progress = Progress::begin("building the pages from the records", 0);
-    mdbook(library, Some(super::pages::render_all(library, false)?), &out)?;
+    // mdBook empties its directory, and would delete the user's files in `out`.
+    let staging = tempfile::tempdir()?;
+    let pages = staging.path();
+    mdbook(library, Some(super::pages::render_all(library, false)?), pages)?;
     drop(progress);
-    let mut wrong = if args.plain { plain(library, &out, mdbook)? } else { Vec::new() };
+    let mut wrong = if args.plain { plain(library, pages, mdbook)? } else { Vec::new() };
     if stamp.is_some() {
-        fs::copy(library.work().join(provenance::FILE), out.join(provenance::FILE))?;
+        fs::copy(library.work().join(provenance::FILE), pages.join(provenance::FILE))?;
     }
-    wrong.extend(check(&out)?);
-    wrong.extend(unlike_record(library, &out)?);
+    publish(library, pages, &out)?;
+    wrong.extend(check(pages)?);
+    wrong.extend(unlike_record(library, pages)?);
     if args.browser || args.pictures.is_some() {
-        wrong.extend(browser::check(library, &out, args.pictures.as_deref())?);
+        wrong.extend(browser::check(library, pages, args.pictures.as_deref())?);
     }
     if !wrong.is_empty() {
         return Err(Exit::error(Exit::FAILED, wrong.join("\n       ")));
@@ -80,7 +91,37 @@ pub fn run(library: &Library, args: &Build, mdbook: MdBook) -> anyhow::Result<Ex
 
 /// Builds the pages for an author who is still writing. Blocks without a record say so.
 pub fn draft(library: &Library, args: &Build, mdbook: MdBook) -> anyhow::Result<()> {
-    mdbook(library, Some(super::pages::render_all(library, true)?), &output(library, args)?)
+    let out = output(library, args)?;
+    let staging = tempfile::tempdir()?;
+    mdbook(library, Some(super::pages::render_all(library, true)?), staging.path())?;
+    publish(library, staging.path(), &out)
+}
+
+/// Copies the pages to `out`, and removes what is left of the last build. Other files stay.
+fn publish(library: &Library, pages: &Path, out: &Path) -> anyhow::Result<()> {
+    if is_default(library, out) && out.exists() {
+        fs::remove_dir_all(out)?;
+    }
+    let limit = Limit(out.to_owned());
+    let mut names = files(pages)?;
+    names.retain(|name| name.split('/').all(|part| part != ".git"));
+    let before = limit.read_text(&out.join(BUILT)).unwrap_or_default();
+    for name in before.lines().filter(|name| !names.contains(*name)) {
+        if let Some(file) = limit.resolve(&out.join(name)).ok().filter(|file| file.is_file()) {
+            fs::remove_file(file)?;
+        }
+    }
+    let write = |name: &str, bytes: &[u8]| {
+        let file = out.join(name);
+        limit.write(&file, bytes).with_context(|| format!("cannot write {}", file.display()))
+    };
+    names.iter().try_for_each(|name| write(name, &fs::read(pages.join(name))?))?;
+    write(BUILT, names.iter().flat_map(|name| [name, "\n"]).collect::<String>().as_bytes())
+}
+
+/// Whether `out` is the directory in the cache, to which only this tool writes.
+fn is_default(library: &Library, out: &Path) -> bool {
+    limit::resolved(&library.work().join("html")).is_ok_and(|default| default == out)
 }
 
 /// Says why the book must be checked before it is published. `None` if it was checked.
@@ -96,24 +137,27 @@ fn unchecked(library: &Library) -> anyhow::Result<Option<String>> {
     Ok(page.map(|page| format!("{} has not passed as it is; run {check} --no-cache", page.path)))
 }
 
-/// The directory for the pages. The build deletes its contents, so this function rejects one that
-/// may hold the user's files.
+/// The directory for the pages. Rejects one in which the build could overwrite the user's work.
 fn output(library: &Library, args: &Build) -> anyhow::Result<PathBuf> {
     let out = args.folder(library)?;
-    // Only this tool writes to the default folder, and an interrupted build may have left files.
-    if out != library.work().join("html") && !replaceable(&out) {
-        let text = format!(
-            "{} contains files other than built pages, and the build would delete them. Choose a \
-             new directory with --out",
-            out.display()
-        );
-        return Err(Exit::error(Exit::CONFLICT, text));
+    for named in args.out.iter().chain(&args.pictures) {
+        library.limit().check_result(named)?;
     }
-    Ok(out)
+    let sources = limit::resolved(&library.sources())?;
+    let why = if library.folder().starts_with(&out) || sources.starts_with(&out) {
+        "contains the book"
+    } else if out.starts_with(sources) {
+        "is in the directory of the chapters"
+    } else if is_default(library, &out) || replaceable(&out) {
+        return Ok(out);
+    } else {
+        "contains files other than built pages, and the build could overwrite them"
+    };
+    let text = format!("{} {why}. Choose a new directory with --out", out.display());
+    Err(Exit::error(Exit::CONFLICT, text))
 }
 
-/// Whether mdBook may safely empty this folder before it builds. That is safe if the folder is
-/// already empty, or if it contains an earlier build and no `.git`.
+/// Whether this folder is empty, or contains an earlier build and no `.git`.
 fn replaceable(out: &Path) -> bool {
     let empty = fs::read_dir(out).map_or(true, |mut entries| entries.next().is_none());
     let has = |name: &str| out.join(name).exists();
@@ -212,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn only_folders_of_built_pages_are_emptied() {
+    fn only_folders_of_built_pages_are_overwritten() {
         let folder = tempfile::tempdir().expect("a folder");
         let folder = folder.path();
         assert!(super::replaceable(&folder.join("new")) && super::replaceable(folder));

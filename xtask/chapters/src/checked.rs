@@ -30,7 +30,7 @@ struct Note {
     software: String,
 }
 
-/// A digest of a chapter's settings, text, files and record.
+/// A digest of a chapter's settings, text, files and record, and of the book's rules.
 pub(crate) fn inputs(library: &Library, chapter: &Chapter) -> String {
     let mut parts = vec![format!("{:?}", chapter.header), digest(&chapter.source.lines)];
     parts.extend(library.files(chapter).into_values().map(|file| file.digest));
@@ -38,7 +38,13 @@ pub(crate) fn inputs(library: &Library, chapter: &Chapter) -> String {
         parts.push(sum(&library.read_input(chapter, path).unwrap_or_default()));
     }
     parts.push(library.read(&library.record_path(&chapter.name)).unwrap_or_default());
+    parts.extend(library.rules_text().ok().flatten());
     digest(&parts)
+}
+
+/// Describes the nodes for a record, such as "web, db with Debian 13 and nginx".
+pub(crate) fn nodes(header: &Header) -> String {
+    format!("{} with {}", header.names.join(", "), software(header, None))
 }
 
 /// Names the software on the nodes, such as "Debian 13 and nginx". With `stage`, asks the first

@@ -13,6 +13,7 @@ pub mod chapter;
 mod checked;
 mod checks;
 pub mod library;
+pub mod limit;
 pub mod list;
 pub mod live;
 mod output;

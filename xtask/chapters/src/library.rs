@@ -10,8 +10,9 @@ use pulldown_cmark::{Event, Parser, Tag};
 use super::chapter::block::{Action, Block, Chapter};
 use super::chapter::header::Language;
 use super::chapter::source::{self, Source};
+use super::limit::Limit;
 use super::problem::{self, Problem};
-use super::records::compare::Drift;
+use super::records::compare::{self, Drift};
 use super::records::{ChapterRecord, FileRecord};
 use super::runner::redact::Rules;
 use super::settings::{self, Settings};
@@ -30,8 +31,8 @@ pub struct Library {
     folder: String,
     /// The folder for generated files: built pages, `provenance.json`, cache and logs.
     work: PathBuf,
-    /// No file of a chapter of version 2 may lie outside this directory.
-    limit: PathBuf,
+    /// The repository. Outside git, the parent of the book's directory.
+    limit: Limit,
     settings: Settings,
     /// Whether this is quorate's own book.
     is_own: bool,
@@ -98,7 +99,9 @@ impl Library {
         let (parent, name) =
             parts.ok_or_else(|| absent("has no parent folder or no valid name"))?;
         let file = folder.join("book.toml");
-        let text = match fs::read_to_string(&file) {
+        let repository = full.ancestors().find(|folder| folder.join(".git").exists());
+        let limit = Limit(repository.unwrap_or(parent).to_owned());
+        let text = match limit.read_text(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             read => read.with_context(|| format!("cannot read {}", file.display()))?,
         };
@@ -113,7 +116,6 @@ impl Library {
         };
         let inner = full.strip_prefix(&root).ok().filter(|_| root.is_absolute());
         let inner = inner.ok_or_else(|| absent("is not below the `root` of its book.toml"))?;
-        let repository = full.ancestors().find(|folder| folder.join(".git").exists());
         let surroundings = surroundings::get();
         let own =
             surroundings.toolkit.as_ref().and(fs::canonicalize(paths::root().join("book")).ok());
@@ -125,7 +127,7 @@ impl Library {
         Ok(Library {
             folder: inner.iter().map(|part| format!("{}/", part.to_string_lossy())).collect(),
             work: std::path::absolute(surroundings.cache.join(work))?,
-            limit: repository.unwrap_or(parent).to_owned(),
+            limit,
             allows_systemd: own.is_some_and(|own| full.starts_with(own)),
             needs_flag: !is_own,
             root,
@@ -186,14 +188,30 @@ impl Library {
         self.inside(&format!("verified/{chapter}.json"))
     }
 
+    /// The directory that the book's files may not leave.
+    pub fn limit(&self) -> &Limit {
+        &self.limit
+    }
+
+    /// Whether a build may run the programs that `book.toml` names. The toolkit has always done so
+    /// for a book of version 1.
+    pub fn allows_plugins(&self) -> bool {
+        surroundings::get().toolkit.is_some() && self.language() == Language::One
+    }
+
+    /// The directory with `.git`, if the project uses git.
+    pub(crate) fn checkout(&self) -> Option<&Path> {
+        self.root.ancestors().find(|folder| folder.join(".git").exists())
+    }
+
     /// The commit that is checked out, if the project uses git.
     pub(crate) fn commit(&self) -> Option<String> {
-        head(self.root.ancestors().find(|folder| folder.join(".git").exists())?)
+        head(self.checkout()?)
     }
 
     /// Reads a text file. `path` is relative to [`Self::root`].
     pub fn read(&self, path: &str) -> io::Result<String> {
-        fs::read_to_string(self.root.join(path))
+        self.limit.read_text(&self.root.join(path))
     }
 
     /// Writes `text` to the file at `path`, which is relative to [`Self::root`]. Does nothing if
@@ -202,11 +220,8 @@ impl Library {
         if self.read(path).is_ok_and(|old| old == text) {
             return Ok(());
         }
-        let full = self.root.join(path);
-        if let Some(parent) = full.parent() {
-            fs::create_dir_all(parent)?;
-        }
-        fs::write(&full, text).with_context(|| format!("cannot write {path}"))
+        let written = self.limit.write(&self.root.join(path), text.as_bytes());
+        written.with_context(|| format!("cannot write {path}"))
     }
 
     /// All pages of the book in the order of `SUMMARY.md`. If pages are invalid, the error lists
@@ -226,6 +241,50 @@ impl Library {
         problems.extend(chapter::duplicate_ids(&chapters));
         problem::refuse(&problems)?;
         Ok(pages)
+    }
+
+    /// Reports the chapters below `src` that the book does not use, because nothing would test
+    /// them. In a book of version 1, only warns.
+    pub(crate) fn check_listed(&self, pages: &[Page]) -> anyhow::Result<()> {
+        let src = self.limit.resolve(&self.sources()).context("cannot read the chapters")?;
+        let mut used = Vec::new();
+        for Page { path, chapter } in pages {
+            let starts = chapter.source.origins.iter().filter(|at| at.line == 1);
+            used.extend(starts.map(|at| self.root.join(&*at.file)));
+            used.extend(file_blocks(chapter).map(|(_, path)| self.input(chapter, path)));
+            let text = self.limit.read_text(&src.join(path)).unwrap_or_default();
+            used.extend(
+                source::directives(&text).map(|(_, to)| src.join(source::beside(path, to))),
+            );
+            used.push(src.join(path));
+        }
+        let used: Vec<_> = used.iter().filter_map(|file| fs::canonicalize(file).ok()).collect();
+        let is_unlisted = |file: &PathBuf| {
+            let has_header =
+                |text: String| text.trim_start_matches('\u{feff}').starts_with(CHAPTER_HEADER);
+            file.extension().is_some_and(|extension| extension == "md")
+                && fs::canonicalize(file).is_ok_and(|file| !used.contains(&file))
+                && self.limit.read_text(file).is_ok_and(has_header)
+        };
+        let folders = crate::live::folders(std::slice::from_ref(&src));
+        let entries = folders.iter().flat_map(fs::read_dir).flatten().flatten();
+        let mut problems = Vec::new();
+        for file in entries.map(|entry| entry.path()).filter(is_unlisted) {
+            let (page, folder) =
+                (file.strip_prefix(&src)?.display(), self.inside(&self.settings.src));
+            let at = problem::At { file: format!("{folder}/{page}").into(), line: 1 };
+            let text = format!(
+                "the file has a header but is not in {folder}/SUMMARY.md; add `- [Title]({page})`"
+            );
+            problems.push(Problem::new(at, text));
+        }
+        if self.language() == Language::Two {
+            return problem::refuse(&problems);
+        }
+        for problem in problems {
+            eprintln!("warning: {problem}");
+        }
+        Ok(())
     }
 
     /// The names of all examples: folders with a README.
@@ -255,6 +314,10 @@ impl Library {
             Err(problem) => self.ordinary_page(path).ok_or_else(|| vec![problem])?,
         };
         let name = name_of(page, &source.at(0).file);
+        if self.is_own && !source.lines[0].contains(CHAPTER_HEADER) {
+            // Each command in quorate's book must run. The rules of version 1 demand that.
+            chapter::chapter(&name, source.clone(), &toml::Table::new())?;
+        }
         let chapter = chapter::chapter(&name, source, &self.settings.defaults)?;
         let problems = self.check_files(&chapter);
         if problems.is_empty() { Ok(chapter) } else { Err(problems) }
@@ -263,7 +326,8 @@ impl Library {
     /// Stands for a page of a book of version 2 that has no header, and that only mdBook can read.
     /// It may be empty, or include a part of a file.
     fn ordinary_page(&self, path: &str) -> Option<Source> {
-        let text = self.read(path).ok().filter(|_| self.settings.language == Language::Two)?;
+        let is_allowed = self.settings.language == Language::Two && !self.is_own;
+        let text = self.read(path).ok().filter(|_| is_allowed)?;
         let first = text.lines().next().unwrap_or_default();
         let may_have_header = text.contains(CHAPTER_HEADER) || first.contains(".md}}");
         source::load(path, &|_| Ok("\n".to_owned())).ok().filter(|_| !may_have_header)
@@ -272,27 +336,21 @@ impl Library {
     /// Reports the files of a chapter that lie outside the repository, or that a page cannot show.
     fn check_files(&self, chapter: &Chapter) -> Vec<Problem> {
         let mut problems = Vec::new();
-        let mut check = |at: &problem::At, name: &str, file: PathBuf| {
-            let is_outside =
-                fs::canonicalize(file).is_ok_and(|full| !full.starts_with(&self.limit));
-            if is_outside && chapter.header.language == Language::Two {
-                let text =
-                    format!("{name} leads out of {}; copy the file there", self.limit.display());
-                problems.push(Problem::new(at.clone(), text));
+        let mut check = |at: &problem::At, name: &str, file: &Path| {
+            if let Err(why) = self.limit.resolve(file)
+                && why.kind() == io::ErrorKind::Other
+            {
+                problems.push(Problem::new(at.clone(), format!("{name} {why}")));
             }
-            !is_outside
         };
-        for at in chapter.source.origins.iter().filter(|at| at.line == 1) {
-            check(at, &at.file, self.root.join(&*at.file));
-        }
         for path in chapter.header.machines.iter().flat_map(|machines| &machines.package_files) {
-            check(&chapter.source.at(0), path, self.input(chapter, path));
+            check(&chapter.source.at(0), path, &self.input(chapter, path));
         }
         let mut binary = Vec::new();
         for (block, path) in file_blocks(chapter) {
             let file = self.input(chapter, path);
-            let is_text = || regular_file(&file).map_or(true, |bytes| records::is_text(&bytes));
-            if check(&block.at, path, file.clone()) && !block.hide && !is_text() {
+            check(&block.at, path, &file);
+            if !block.hide && self.limit.read(&file).is_ok_and(|bytes| !records::is_text(&bytes)) {
                 let text = format!("{path} is not text in UTF-8; to copy it unseen, add `hide`");
                 binary.push(Problem::new(block.at.clone(), text));
             }
@@ -308,7 +366,7 @@ impl Library {
 
     /// Reads the file that a chapter means by `path`.
     pub(crate) fn read_input(&self, chapter: &Chapter, path: &str) -> io::Result<Vec<u8>> {
-        regular_file(&self.input(chapter, path))
+        self.limit.read(&self.input(chapter, path))
     }
 
     /// The rules that replace values in the output of a chapter of this version.
@@ -349,6 +407,16 @@ impl Library {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(ChapterRecord::default()),
             Err(error) => Err(error).with_context(|| format!("cannot read {path}")),
         }
+    }
+
+    /// The ways in which a record no longer fits its chapter, its files or the rules.
+    pub(crate) fn stale(&self, chapter: &Chapter, record: &ChapterRecord) -> Vec<Drift> {
+        let mut drifts = compare::records(chapter, record, &self.files(chapter));
+        // Wrong rules are reported before a chapter runs.
+        if let Ok(rules) = self.rules(chapter.header.language) {
+            drifts.extend(compare::secrets(chapter, record, &rules));
+        }
+        drifts
     }
 
     /// The current texts of all files that a chapter shows or uploads. Missing files are skipped.
@@ -392,14 +460,6 @@ pub(crate) fn file_blocks(chapter: &Chapter) -> impl Iterator<Item = (&Block, &S
     })
 }
 
-/// Reads a file. Rejects a pipe or a device, because reading it might never end.
-fn regular_file(path: &Path) -> io::Result<Vec<u8>> {
-    if !fs::metadata(path)?.is_file() {
-        return Err(io::Error::other("not a regular file"));
-    }
-    fs::read(path)
-}
-
 /// The commit that is checked out. Reads the files in `.git` directly, so that building the book
 /// does not need to run git.
 fn head(root: &Path) -> Option<String> {
@@ -437,15 +497,22 @@ fn name_of(page: &str, first: &str) -> String {
 /// Returns the paths of the pages listed in `SUMMARY.md`, in order.
 fn linked(summary: &str) -> Vec<String> {
     let mut pages = Vec::new();
-    for event in Parser::new(summary) {
-        if let Event::Start(Tag::Link { dest_url, .. }) = event {
-            let path = dest_url.strip_prefix("./").unwrap_or(&dest_url).to_owned();
-            if path.ends_with(".md") && !pages.contains(&path) {
-                pages.push(path);
-            }
+    for link in links(summary) {
+        let path = link.strip_prefix("./").unwrap_or(&link).to_owned();
+        if path.ends_with(".md") && !pages.contains(&path) {
+            pages.push(path);
         }
     }
     pages
+}
+
+/// The targets of all links in a Markdown text.
+pub(crate) fn links(text: &str) -> Vec<String> {
+    let target = |event| match event {
+        Event::Start(Tag::Link { dest_url, .. }) => Some(dest_url.into_string()),
+        _ => None,
+    };
+    Parser::new(text).filter_map(target).collect()
 }
 
 #[cfg(test)]
@@ -503,5 +570,49 @@ mod tests {
         assert!(!library.is_own() && library.rules(Language::One).is_ok());
         assert!(Library::at(&paths::root().join("book")).is_ok_and(|own| own.is_own()));
         assert_ne!(library.work(), Library::own().unwrap().work());
+    }
+
+    /// A book in `book` with this `book.toml` and the page `a.md`.
+    fn book(settings: &str, page: &str) -> (tempfile::TempDir, Library) {
+        let parent = tempfile::tempdir().unwrap();
+        let folder = parent.path().join("repo/book");
+        fs::create_dir_all(folder.join("src")).unwrap();
+        fs::write(folder.join("book.toml"), format!("[preprocessor.quorate]\n{settings}")).unwrap();
+        fs::write(folder.join("src/SUMMARY.md"), "- [A](a.md)\n").unwrap();
+        fs::write(folder.join("src/a.md"), page).unwrap();
+        (parent, Library::at(&folder).unwrap())
+    }
+
+    #[test]
+    fn version_1_has_the_same_guards() {
+        let page = "<!-- quorate: nodes = 1 -->\n```text {file=secret}\n```\n";
+        let (parent, library) = book("root = '../..'", page);
+        fs::write(parent.path().join("secret"), "").unwrap();
+        assert!(library.pages().unwrap_err().to_string().contains("secret leads out of"));
+        let (_parent, library) = book("", "<!-- quorate: os = 'debian' -->\n");
+        let chapter = &library.pages().unwrap()[0].chapter;
+        let refusal = crate::runner::requirements::check_allowed(&library, chapter).unwrap_err();
+        assert!(refusal.to_string().contains("--allow-systemd"));
+    }
+
+    #[test]
+    fn page_without_a_header_is_strict_only_in_the_own_book() {
+        let (_parent, library) = book("language = 2", "```js {1,3}\n```\n```console\n$ ls\n```\n");
+        assert!(library.pages().unwrap()[0].chapter.blocks.is_empty());
+        let problems = Library { is_own: true, ..library }.pages().unwrap_err().to_string();
+        assert!(problems.contains("a.md:3: a console block needs"), "{problems}");
+    }
+
+    #[test]
+    fn chapter_that_the_summary_lacks_is_reported() {
+        let (_parent, library) = book("language = 2", "{{#include b.md}}\n");
+        let check = |name: &str| {
+            library.write(name, "<!-- quorate: nodes = 1 -->\n").unwrap();
+            library.check_listed(&library.pages().unwrap()).map_err(|error| error.to_string())
+        };
+        assert_eq!(check("src/b.md"), Ok(()));
+        let expected = "src/c.md:1: the file has a header but is not in src/SUMMARY.md; add \
+                        `- [Title](c.md)`";
+        assert_eq!(check("src/c.md"), Err(expected.to_owned()));
     }
 }

@@ -310,6 +310,9 @@ impl Author<'_> {
 /// block, or a block without attributes. In that case, the function returns the index of the next
 /// block that is in `chapter.blocks`, or the number of blocks if none follows.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
+    if record.has_other_nodes(&chapter.header) {
+        return 0;
+    }
     let same = chapter.fences.iter().zip(&record.fences);
     let same = same.take_while(|(now, then)| now.digest == **then).count();
     let changed = chapter.fences.len().max(record.fences.len()) > same;
@@ -336,7 +339,7 @@ fn shown<'a>(block: &Block, files: &'a Files) -> Option<&'a FileRecord> {
 }
 
 /// Returns the given folders and all folders below them.
-fn folders(of: &[PathBuf]) -> Vec<PathBuf> {
+pub(crate) fn folders(of: &[PathBuf]) -> Vec<PathBuf> {
     let mut all: Vec<PathBuf> = of.iter().filter(|folder| is_folder(folder)).cloned().collect();
     let mut next = 0;
     while let Some(folder) = all.get(next).cloned() {

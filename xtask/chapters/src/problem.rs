@@ -45,9 +45,22 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.at, self.message)?;
-        self.hint.as_ref().map_or(Ok(()), |hint| write!(f, "; {hint}"))
+        let hint = self.hint.as_ref().map_or_else(String::new, |hint| format!("; {hint}"));
+        f.write_str(&printable(&format!("{}: {}{hint}", self.at, self.message)))
     }
+}
+
+/// Escapes the control characters in a text from a book, so that a terminal does not obey them.
+pub(crate) fn printable(text: &str) -> String {
+    let mut shown = String::new();
+    for c in text.chars() {
+        if c.is_control() && !matches!(c, '\n' | '\t') {
+            shown.extend(c.escape_default());
+        } else {
+            shown.push(c);
+        }
+    }
+    shown
 }
 
 /// The name most similar to `word`, if any name is similar enough.

@@ -182,7 +182,12 @@ pub(crate) fn lacking(stamp: Option<&Stamp>, changed: bool) -> Option<String> {
 /// Whether git reports changes below a path. `None` if git cannot tell, for example outside a
 /// checkout.
 pub(crate) fn changed(library: &Library, path: &str) -> Option<bool> {
-    git(library, &["status", "--porcelain", "--", path]).map(|text| !text.is_empty())
+    // A directory of the book may look like a bare repository, whose settings could name a command.
+    let mut git = Command::new("git");
+    git.args(["-c", "safe.bareRepository=explicit", "-c", "core.fsmonitor=false"]);
+    git.args(["--literal-pathspecs", "status", "--porcelain", "--"]).arg(library.root().join(path));
+    let output = git.current_dir(library.checkout()?).output().ok()?;
+    output.status.success().then_some(!output.stdout.is_empty())
 }
 
 /// Whether the book's checkout has uncommitted changes. If `git status` fails in a checkout,
@@ -200,12 +205,6 @@ fn records(library: &Library) -> String {
 
 fn now() -> String {
     humantime::format_rfc3339_seconds(SystemTime::now()).to_string()
-}
-
-fn git(library: &Library, words: &[&str]) -> Option<String> {
-    let output = Command::new("git").current_dir(library.root()).args(words).output().ok()?;
-    let text = String::from_utf8(output.stdout).ok()?;
-    output.status.success().then(|| text.trim().to_owned())
 }
 
 #[cfg(test)]
@@ -257,5 +256,18 @@ mod tests {
             let why = lacking(stamp, changed).expect("refused");
             assert!(why.contains(wanted), "{why}");
         }
+    }
+
+    #[test]
+    fn settings_of_an_embedded_repository_are_ignored() {
+        let project = tempfile::tempdir().unwrap();
+        let script = r"git init -q; git init -q --bare book; cd book; mkdir src; : >src/SUMMARY.md
+            printf '[preprocessor.quorate]\nlanguage = 2\n' >book.toml
+            printf '[core]\nrepositoryformatversion = 0\nworktree = .\n' >config
+            echo fsmonitor = touch $PWD/ran >>config";
+        let made = Command::new("sh").args(["-ec", script]).current_dir(&project).status();
+        assert!(made.unwrap().success());
+        assert!(dirty(&Library::at(&project.path().join("book")).unwrap()));
+        assert!(!project.path().join("book/ran").exists());
     }
 }

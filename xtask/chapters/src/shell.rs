@@ -8,6 +8,7 @@ use lab::paths::Exit;
 
 use crate::chapter::block::Block;
 use crate::chapter::header::Making;
+use crate::chapter::sequence;
 use crate::library::Library;
 use crate::runner::stage::Real;
 use crate::runner::{self, Run, Stop};
@@ -48,11 +49,14 @@ pub fn run(library: &Library, args: &Args) -> anyhow::Result<ExitCode> {
             format!("several chapters have {node}; add --chapter with {}", names.join(" or "));
         return Err(Exit::error(Exit::USAGE, text));
     };
+    let at = chapter.blocks.iter().position(|block| args.at.is_some() && block.id == args.at);
+    let end = at.unwrap_or(chapter.blocks.len());
+    if let Some(why) = sequence::why_off(&chapter.header, &chapter.blocks[..end], &args.node) {
+        return Err(Exit::error(Exit::USAGE, format!("{why}; stop before that line with --at ID")));
+    }
     if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
         return Err(Exit::error(Exit::USAGE, "a shell needs a terminal"));
     }
-    let at = chapter.blocks.iter().position(|block| args.at.is_some() && block.id == args.at);
-    let end = at.unwrap_or(chapter.blocks.len());
     let run = Run {
         rules: &library.rules(chapter.header.language)?,
         read: &|path| library.read_input(chapter, path),

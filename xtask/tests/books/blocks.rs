@@ -59,6 +59,8 @@ fn engine_failed_commands_are_reported_with_their_line_and_a_hint() {
         book.set("nodes = 1", &format!("```console\n$ true\n$ {command}\n```\n"));
         assert_has(&book.run("accept --yes", 1), &["src/failing.md:5", expected]);
     }
+    book.set("nodes = 1", "```console {bg=a timeout=5s}\n$ seq 771 773; sleep 60\n...\nup\n```\n");
+    assert_has(&book.run("accept --yes", 1), &["did not appear within 5s", " 772\n"]);
     assert_eq!(book.containers(), "");
 }
 
@@ -79,4 +81,21 @@ fn engine_values_that_differ_pass_after_one_accept_and_are_shown() {
     for absent in ["[..]", "[TIME]", "unread"] {
         assert!(!page.contains(absent) && !record.contains(absent), "{absent}");
     }
+}
+
+#[test]
+fn engine_refused_accept_keeps_the_record() {
+    let body = "```console {id=a}\n$ true\n```\n```console {id=b}\n$ test 1\n```\n";
+    let book = Book::new("refused", "nodes = 1", body);
+    book.run("accept --yes", 0);
+    book.set("nodes = 1", &body.replace("test 1", "false"));
+    assert!(!book.run("accept --yes", 1).contains("recorded"));
+    book.set("nodes = 1", body);
+    book.page();
+}
+
+#[test]
+fn engine_shell_on_a_node_that_is_off_is_rejected() {
+    let book = Book::new("off", "nodes = 1", "```text {event=\"kill h1\"}\n```\n");
+    assert_has(&book.run("shell h1", 2), &["`h1` is off since src/off.md:3", "--at ID"]);
 }

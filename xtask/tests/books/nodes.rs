@@ -35,7 +35,7 @@ fn engine_changed_package_image_or_file_is_checked_again() {
         tar -C i -c . | docker import - $TAG";
     const FILE: &str = "echo $WORD >word";
     let tag = format!("quorate-test-book:{}", std::process::id());
-    let show = "```console\n$ cat /srv/word\n```\n";
+    let show = "```console\n$ cat /srv/word\nold\n```\n";
     let copy = format!("```text {{file=word to=/srv/word}}\n```\n{show}");
     for (header, body, make) in [
         ("packages = ['app.deb']".to_owned(), show, PACK),
@@ -45,9 +45,11 @@ fn engine_changed_package_image_or_file_is_checked_again() {
         let book = Book::new("inputs", &header, body);
         run(book.shell(make).env("WORD", "old").env("TAG", &tag), 0);
         book.run("accept --yes", 0);
-        book.run("check", 0);
+        // In CI, there is no cache.
+        let check = |code| run(book.shell("quorate-book check").env_remove("CI"), code);
+        check(0);
         run(book.shell(make).env("WORD", "new").env("TAG", &tag), 0);
-        assert_has(&book.run("check", 1), &["old", "new"]);
+        assert_has(&check(1), &["old", "new"]);
     }
     run(std::process::Command::new("docker").args(["rmi", &tag]), 0);
 }

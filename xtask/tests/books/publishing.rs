@@ -52,3 +52,39 @@ fn engine_package_has_the_program_and_its_manual() {
         usr/bin/quorate-book --version; ls usr/share/doc/quorate-book/manual";
     assert_has(&run(&mut book.shell(script), 0), &["uidmap", "quorate-book 0.", "reference.html"]);
 }
+
+#[test]
+fn engine_build_runs_no_program_and_stays_in_the_repository() {
+    let html = |keys: &str| format!("printf '[output.html]\\n{keys}\\n' >>book.toml");
+    for (script, expected) in [
+        ("echo -e '[preprocessor.x]\\ncommand=\"touch ran\"' >>book.toml", "run `mdbook build`"),
+        ("echo -e '[output.x]\\ncommand=\"touch ran\"' >>book.toml", "run `mdbook build`"),
+        ("echo \"a {{#include $PWD/../secret}}\" >src/a.md", "leads out of"),
+        ("ln -s ../../secret src/leak", "leads out of"),
+        ("echo '- [B](../../new.txt)' >>src/SUMMARY.md", "leads out of"),
+        ("mkdir theme; ln -s ../../secret theme/head.hbs", "leads out of"),
+        (&html("redirect={\"/../new.html\"=\"a.html\"}"), "leads out of"),
+        (&html("additional-css=[\"../secret\"]"), "leads out of"),
+        (&html("input-404=\"../../secret\""), "leads out of"),
+    ] {
+        let book = Book::new("a", "nodes = 1", "");
+        book.write("../secret", "secret");
+        run(&mut book.shell(&format!("mkdir .git; {script}")), 0);
+        assert_has(&book.run("build --out site", 1), &[expected]);
+        assert!(!book.path("ran").exists() && !book.path("../new.txt").exists(), "{script}");
+    }
+}
+
+#[test]
+fn engine_build_removes_only_its_own_files() {
+    let book = Book::new("a", "nodes = 1", "");
+    for out in ["nope/..", "src/site"] {
+        let mut refused = book.shell(&format!("! quorate-book build --out {out}"));
+        assert_has(&run(&mut refused, 0), &["Choose a new directory"]);
+    }
+    book.write("src/old.txt", "");
+    book.run("build --out site", 0);
+    run(&mut book.shell("rm src/old.txt; test -e site/old.txt; touch site/CNAME"), 0);
+    book.run("build --out site", 0);
+    assert!(book.path("site/CNAME").exists() && !book.path("site/old.txt").exists());
+}

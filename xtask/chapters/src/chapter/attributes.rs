@@ -54,6 +54,9 @@ pub(crate) fn parse(info: &str, at: &At) -> Result<Option<Vec<Attribute>>, Vec<P
     let Some(inner) = info[open + 1..].trim_end().strip_suffix('}') else {
         return Err(one("the attributes do not end with `}`"));
     };
+    if inner.contains(|c: char| c.is_control() && c != '\t') {
+        return Err(one("the attributes contain a control character"));
+    }
     let words = split(inner).ok_or_else(|| one("a quote is not closed"))?;
     let mut attributes: Vec<Attribute> = Vec::new();
     let mut problems = Vec::new();
@@ -70,6 +73,14 @@ pub(crate) fn parse(info: &str, at: &At) -> Result<Option<Vec<Attribute>>, Vec<P
         attributes.push(Attribute { key, value });
     }
     if problems.is_empty() { Ok(Some(attributes)) } else { Err(problems) }
+}
+
+/// Whether an info string has an attribute in braces. Other tools use braces too: `js {1,3}`.
+pub(super) fn has_known_word(info: &str) -> bool {
+    let inner = info.split_once('{').unwrap_or_default().1;
+    inner
+        .split([' ', '\t', '}'])
+        .any(|word| KNOWN.contains(&word.split('=').next().unwrap_or(word)))
 }
 
 /// Splits the text at spaces, except inside single or double quotes. Returns `None` if a quote is
@@ -120,6 +131,7 @@ mod tests {
         for (info, expected) in [
             ("console {nod=h1}", "a.md:7: unknown attribute `nod`; did you mean `node`?"),
             ("console {id=a id=b}", "a.md:7: attribute `id` appears twice"),
+            ("console {node=\u{1b}c}", "a.md:7: the attributes contain a control character"),
             ("console {id=a", "a.md:7: the attributes do not end with `}`"),
             ("console {caption=\"x}", "a.md:7: a quote is not closed"),
         ] {

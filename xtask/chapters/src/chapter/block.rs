@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::header::Header;
-use super::pattern::Match;
+use super::pattern::{Match, Pattern};
 use super::source::Source;
 use crate::output::generated::Made;
 use crate::output::picture::Picture;
@@ -153,6 +153,17 @@ pub struct Console {
     pub(crate) terminal: Option<(u16, u16)>,
     /// Extracts a value from the output for use in later commands.
     pub(crate) capture: Option<Capture>,
+    /// The lines that name a node, such as `web:`, if a block of version 2 has several nodes.
+    pub(crate) labels: Vec<String>,
+}
+
+impl Console {
+    /// Parses expected lines of this block. `None` if one of them is invalid.
+    pub(crate) fn pattern(&self, expected: &[String]) -> Option<Pattern> {
+        let pattern = Pattern::parse(expected).ok()?;
+        let skips_labels = matches!(self.how, Match::Subset | Match::Unordered);
+        Some(if skips_labels { pattern.for_each_node(&self.labels) } else { pattern })
+    }
 }
 
 /// A value that later commands of the chapter refer to as `${NAME}`.

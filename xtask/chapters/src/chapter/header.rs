@@ -167,6 +167,11 @@ impl Header {
 /// holds the keys from `book.toml`; they apply only to version 2.
 pub(crate) fn parse(line: &str, at: &At, defaults: &toml::Table) -> Result<Header, Vec<Problem>> {
     let Some(rest) = line.trim_start().strip_prefix(CHAPTER_HEADER) else {
+        let comment = line.trim_start().strip_prefix("<!--").unwrap_or_default();
+        if comment.trim_start().starts_with("quorate") && comment.contains('=') {
+            let text = format!("a chapter header must start with `{CHAPTER_HEADER}`");
+            return Err(vec![Problem::new(at.clone(), text)]);
+        }
         let language = defaults.get("language").and_then(|value| language(value).ok());
         return Ok(idle(language.unwrap_or(Language::One)));
     };
@@ -392,7 +397,14 @@ fn language(value: &toml::Value) -> Result<Language, String> {
 
 fn duration(value: &toml::Value) -> Result<Duration, String> {
     let text = value.as_str().ok_or("expected a duration in quotes, like \"90s\"")?;
-    humantime::parse_duration(text).map_err(|error| error.to_string())
+    parse_duration(text)
+}
+
+/// Reads a duration. Rejects one that is so long that a clock might overflow.
+pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
+    let duration = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let is_short = duration <= Duration::from_hours(366 * 24);
+    if is_short { Ok(duration) } else { Err("expected at most one year".into()) }
 }
 
 #[cfg(test)]
@@ -444,6 +456,7 @@ mod tests {
                 "<!-- quorate: agent = \"none\" -->",
                 "header key `agent`: expected auto or empty or manual",
             ),
+            ("<!-- quorate: timeout = '500000000000y' -->", "expected at most one year"),
             ("<!-- quorate: timeout = 3 -->", "expected a duration in quotes"),
             ("<!-- quorate: needs = \"loss\" -->", "`needs`: expected a list"),
             (
@@ -463,6 +476,7 @@ mod tests {
                 "<!-- quorate: cluster = \"page\", isolation = \"page\" -->",
                 "`cluster` and `isolation` mean the same; remove one",
             ),
+            ("<!-- quorate nodes = 3 -->", "must start with `<!-- quorate:`"),
             ("<!-- quorate: nodes = 3", "does not end with `-->`"),
             ("<!-- quorate: nodes = -->", "chapter header: "),
         ] {

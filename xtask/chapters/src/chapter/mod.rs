@@ -4,7 +4,7 @@ pub(crate) mod attributes;
 pub mod block;
 pub mod header;
 pub(crate) mod pattern;
-mod sequence;
+pub(crate) mod sequence;
 pub mod source;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -66,6 +66,10 @@ pub fn chapter(
     if !is_ordinary_page(&header) {
         problems.extend(unseen::problems(&source, &spans));
     }
+    // mdBook gets the other pages as they are, and expands their includes.
+    if header.language == Language::Two && !(is_ordinary_page(&header) && blocks.is_empty()) {
+        problems.extend(unseen::includes(&source, &blocks));
+    }
     problems.extend(sequence::resolve(&header, &mut blocks));
     let cuts = |block: &Block| {
         matches!(&block.action, Action::Event { event, .. }
@@ -123,6 +127,9 @@ fn block(
     let at = source.at(open);
     let language = info.split([' ', '{']).next().unwrap_or_default().to_owned();
     let is_console = info.trim().eq_ignore_ascii_case("console");
+    if is_ordinary_page(header) && !attributes::has_known_word(info) {
+        return Ok(None);
+    }
     let attributes = match attributes::parse(info, &at)? {
         Some(attributes) => attributes,
         None if is_ordinary_page(header) || !unseen::is_for_toolkit(info) => return Ok(None),
@@ -197,7 +204,7 @@ impl Reader<'_> {
         } else if self.flag("norun") {
             self.not_run()
         } else {
-            self.console()
+            self.console(&place)
         };
         let runs = action.has_output();
         // In version 2, `accept` adds the ID.
@@ -274,7 +281,7 @@ impl Reader<'_> {
 
     fn duration(&mut self, key: &str) -> Option<Duration> {
         let text = self.text(key)?;
-        match humantime::parse_duration(&text) {
+        match header::parse_duration(&text) {
             Ok(duration) => Some(duration),
             Err(error) => {
                 self.wrong(&format!("attribute `{key}`: {error}"));
@@ -423,7 +430,7 @@ impl Reader<'_> {
         }
     }
 
-    fn console(&mut self) -> Action {
+    fn console(&mut self, place: &Place) -> Action {
         let mode = match (self.text("bg"), self.text("stop")) {
             (Some(_), Some(_)) => {
                 self.wrong("a block cannot have both `bg` and `stop`");
@@ -469,6 +476,13 @@ impl Reader<'_> {
         } else if steps.len() != 1 && (eventually.is_some() || mode != Mode::Run) {
             self.wrong("`eventually`, `bg` and `stop` need exactly one command");
         }
+        let nodes = match place {
+            Place::Nodes(nodes) => nodes.as_slice(),
+            Place::All => &self.header.names,
+            Place::Host | Place::Nowhere => &[],
+        };
+        let has_labels = nodes.len() > 1 && self.header.language == Language::Two;
+        let labels = nodes.iter().filter(|_| has_labels).map(|node| format!("{node}:")).collect();
         Action::Console(Console {
             steps,
             mode,
@@ -479,6 +493,7 @@ impl Reader<'_> {
             stderr,
             capture,
             terminal,
+            labels,
         })
     }
 

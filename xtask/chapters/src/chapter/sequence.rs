@@ -12,6 +12,17 @@ use crate::problem::{At, Problem};
 /// Checks that the blocks are consistent with the chapter's header and with each other. Completes
 /// their places: `node=all` leaves out the nodes that are off, and `stop` runs where `bg` did.
 pub(super) fn resolve(header: &Header, blocks: &mut [Block]) -> Vec<Problem> {
+    follow(header, blocks).problems
+}
+
+/// Says why a node can run no command after these blocks, such as "`web` is off since a.md:9".
+pub(crate) fn why_off(header: &Header, blocks: &[Block], node: &str) -> Option<String> {
+    let (cause, since) = follow(header, &mut blocks.to_vec()).off.remove(node)?;
+    let state = if cause == Power::Pause { "paused" } else { "off" };
+    Some(format!("`{node}` is {state} since {since}"))
+}
+
+fn follow<'a>(header: &'a Header, blocks: &mut [Block]) -> Sequence<'a> {
     let mut sequence = Sequence {
         header,
         off: BTreeMap::new(),
@@ -19,7 +30,7 @@ pub(super) fn resolve(header: &Header, blocks: &mut [Block]) -> Vec<Problem> {
         problems: Vec::new(),
     };
     blocks.iter_mut().for_each(|block| sequence.block(block));
-    sequence.problems
+    sequence
 }
 
 struct Sequence<'a> {

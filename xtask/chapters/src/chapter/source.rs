@@ -2,7 +2,9 @@
 //! came from.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
+
+use regex::Regex;
 
 use crate::problem::{At, Problem};
 
@@ -25,6 +27,13 @@ impl Source {
     /// The text as one string, a newline after each line.
     pub fn text(&self) -> String {
         self.lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
+    }
+
+    /// Whether the lines from `first` to `last` are written one after the other, in one file.
+    pub(crate) fn is_in_one_piece(&self, (first, last): (usize, usize)) -> bool {
+        let follows =
+            |pair: &[At]| pair[0].file == pair[1].file && pair[0].line + 1 == pair[1].line;
+        self.origins[first..=last].windows(2).all(follows)
     }
 
     /// Returns the file and line number that `self.lines[index]` came from. If `index` is past the
@@ -77,6 +86,24 @@ fn append(
 /// Returns `PATH` if the line consists only of `{{#include PATH}}`.
 fn included(line: &str) -> Option<&str> {
     line.strip_prefix("{{#include ")?.strip_suffix("}}").map(str::trim)
+}
+
+/// Finds each place where mdBook might insert a file, even if it reads only some lines of `text`.
+/// Returns the start of the directive, and the path in it.
+pub(crate) fn directives(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    static DIRECTIVE: LazyLock<Regex> = LazyLock::new(|| {
+        let kinds = r"(?:rustdoc_)?include\s+([^}\s:]*)|play(?:ground|pen)\s+([^}\s]*)";
+        Regex::new(&format!(r"^\{{\{{(?:\s|.*ANCHOR.*\n)*#(?:{kinds})")).expect("a constant")
+    });
+    text.match_indices('{').filter_map(|(at, _)| {
+        let (before, rest) = text.split_at(at);
+        let found = DIRECTIVE.captures(rest)?;
+        let is_escaped = before.ends_with('\\')
+            && rest.starts_with("{{#")
+            && rest.lines().next()?.contains("}}");
+        let path = found.get(1).or(found.get(2)).filter(|_| !is_escaped)?;
+        Some((&rest[..path.end()], path.as_str()))
+    })
 }
 
 /// Resolves `target` relative to the folder of `path`. Also resolves `.` and `..` components.

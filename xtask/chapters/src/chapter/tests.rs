@@ -239,3 +239,15 @@ fn block_for_all_nodes_leaves_out_those_that_are_off() {
     let text = "```text {event=\"kill web\"}\n```\n```console {node=all}\n$ ls\n```\n";
     assert_eq!(second_version(text).unwrap().blocks[1].place, Place::Nodes(vec!["db".into()]));
 }
+
+#[test]
+fn include_inside_a_line_is_reported() {
+    let problems = second_version("See {{#include c.txt}}.\n").unwrap_err();
+    assert!(problems[0].starts_with("c.md:2: this page can only include"), "{problems:?}");
+}
+
+#[test]
+fn control_characters_in_a_problem_are_escaped() {
+    let problems = with_header("<!-- quorate: \"\\u001bc\" = 1 -->", "").unwrap_err();
+    assert_eq!(problems, ["c.md:1: unknown header key `\\u{1b}c`"]);
+}

@@ -2,7 +2,8 @@
 //! Without this check, the commands would be on the page although they never ran.
 
 use super::attributes::KNOWN;
-use super::source::Source;
+use super::block::Block;
+use super::source::{self, Source};
 use crate::problem::Problem;
 
 /// Reports each such place. `fences` holds the first and the last line of every fenced code block.
@@ -35,6 +36,19 @@ pub(super) fn problems(source: &Source, fences: &[(usize, usize)]) -> Vec<Proble
         Some(Problem::new(source.at(index), text))
     };
     source.lines.iter().enumerate().filter_map(problem).collect()
+}
+
+/// Reports the includes that a page would show as they are written. Inside a block, they are text.
+pub(super) fn includes(source: &Source, blocks: &[Block]) -> Vec<Problem> {
+    let is_left = |(index, line): &(usize, &String)| {
+        source::directives(line).next().is_some()
+            && !includes_markdown(line)
+            && !blocks.iter().any(|block| (block.span.0..=block.span.1).contains(index))
+    };
+    let text = "this page can only include a whole file, with `{{#include PATH}}` alone on a line; \
+                to show a part, use a block with `file=` and `lines=`";
+    let left = source.lines.iter().enumerate().filter(is_left);
+    left.map(|(index, _)| Problem::new(source.at(index), text)).collect()
 }
 
 /// Splits a line at its fence: the text before it, its backticks or tildes, and the info string.

@@ -43,7 +43,10 @@ fn pieces(line: &str) -> Vec<Piece<'_>> {
             pieces.push(Piece::Text(&rest[..at]));
         }
         rest = &rest[at + 1..];
-        let Some(inner) = rest.strip_prefix('[') else { continue };
+        let Some(inner) = rest.strip_prefix('[') else {
+            rest = after_sequence(rest).unwrap_or(rest);
+            continue;
+        };
         let end = inner.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(inner.len());
         let numbers = &inner[..end];
         let letter = inner[end..].chars().next();
@@ -56,6 +59,17 @@ fn pieces(line: &str) -> Vec<Piece<'_>> {
         pieces.push(Piece::Text(rest));
     }
     pieces
+}
+
+/// Skips the choice of a character set, such as `(B`, or a command such as a window's title.
+/// `text` starts after the escape character.
+fn after_sequence(text: &str) -> Option<&str> {
+    if let Some(set) = text.strip_prefix(['(', ')']) {
+        return set.get(1..);
+    }
+    let command = text.strip_prefix(']')?;
+    let end = &command[command.find(['\u{7}', '\u{1b}'])?..];
+    end.strip_prefix('\u{7}').or_else(|| end.strip_prefix("\u{1b}\\"))
 }
 
 /// Splits terminal output into lines. Keeps the text and the colour codes, and removes all other
@@ -123,7 +137,8 @@ mod tests {
         let lines = kept(text);
         assert_eq!(lines[0], "\u{1b}[1;31merror\u{1b}[0m: no x");
         assert_eq!(plain(&lines[0]), "error: no x");
-        assert_eq!(lines.len(), 2);
+        assert_eq!(lines[1..], ["ok"]);
+        assert_eq!(plain("\u{1b}]8;;url\u{1b}\\hi\u{1b}(B\u{1b}[m"), "hi");
     }
 
     #[test]

@@ -386,7 +386,7 @@ fn step_html(step: &StepRecord, language: Language, rules: &Rules) -> String {
     let inline = |text: &str, offset: usize| match language {
         Language::One => colour::html(text, &|text| marked(text, rules)),
         Language::Two if step.labels.iter().any(|line| starts.get(*line) == Some(&offset)) => {
-            format!("<span class=\"label\">{}</span>", escape(text))
+            format!("<span class=\"label\">{}</span>", underlined(text, offset, &varies))
         }
         Language::Two => underlined(text, offset, &varies),
     };

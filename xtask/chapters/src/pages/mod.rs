@@ -9,6 +9,7 @@ use super::chapter::header::Language;
 use super::library::Library;
 use super::provenance;
 use crate::checked;
+use crate::records::compare;
 use lab::paths::Exit;
 
 /// The characters around a part of a line that can differ between runs, while it is rendered.
@@ -20,7 +21,11 @@ pub(crate) const VARIES: [char; 2] = ['\u{f8f0}', '\u{f8f1}'];
 pub fn render_all(library: &Library, is_draft: bool) -> anyhow::Result<BTreeMap<String, String>> {
     let stamp = provenance::current(library);
     let rules = library.rules(Language::One)?;
+    let hiding = library.rules(Language::Two)?;
     let all = library.pages()?;
+    if !is_draft {
+        library.check_listed(&all)?;
+    }
     let mut texts = BTreeMap::new();
     let mut problems = Vec::new();
     // mdBook handles the other pages by itself.
@@ -33,6 +38,8 @@ pub fn render_all(library: &Library, is_draft: bool) -> anyhow::Result<BTreeMap<
         let record = library.record(&page.chapter.name)?;
         let files = library.files(&page.chapter);
         let (record, files) = (&record, &files);
+        let secrets = compare::secrets(&page.chapter, record, &hiding);
+        problems.extend(secrets.iter().map(|drift| library.report(drift)));
         let checked = checked::line(library, &page.chapter);
         let stamp = stamp.as_ref();
         let sources = chapter::Sources { record, files, rules: &rules, stamp, checked, is_draft };
@@ -126,8 +133,11 @@ mod tests {
 
     #[test]
     fn pages_show_their_records_with_working_links() {
-        let texts =
-            render_all(&Library::own().unwrap(), false).unwrap_or_else(|stale| panic!("{stale:#}"));
+        let library = Library::own().unwrap();
+        let mut texts = render_all(&library, false).unwrap_or_else(|stale| panic!("{stale:#}"));
+        for page in library.pages().unwrap() {
+            texts.entry(page.path).or_insert_with(|| page.chapter.source.text());
+        }
         let pages = texts.iter().map(|(path, text)| (path.replace(".md", ".html"), outline(text)));
         let mut pages: BTreeMap<String, String> = pages.collect();
         let files: BTreeSet<String> = pages.keys().cloned().collect();

@@ -10,7 +10,7 @@ use super::quote::{self, Frame};
 use super::{BlockRecord, ChapterRecord, FileRecord, StepRecord, real, varying};
 use crate::chapter::block::{Action, Block, Chapter, Console, Fence, Mode, Step};
 use crate::chapter::header::Language;
-use crate::chapter::pattern::{Match, Op, Pattern, json};
+use crate::chapter::pattern::{Match, Op, json};
 use crate::output::{timeline, topology};
 use crate::problem::At;
 use crate::runner::redact::Rules;
@@ -39,6 +39,9 @@ pub(crate) fn edits(
         let (Action::Console(console), Some(seen)) = (&block.action, seen.get(&index)) else {
             continue;
         };
+        if obstacle(chapter, block, seen, again.get(&index)).is_some() {
+            continue;
+        }
         for (number, (step, got)) in console.steps.iter().zip(&seen.steps).enumerate() {
             // If the exit code was unexpected, do not write the output into the chapter.
             if step.exit.is_some_and(|exit| exit != got.exit) {
@@ -63,6 +66,36 @@ pub(crate) fn edits(
         }
     }
     edits
+}
+
+/// Says why the output of a block must not be written into the chapter. `again` is its output in a
+/// second run.
+pub(crate) fn obstacle(
+    chapter: &Chapter,
+    block: &Block,
+    seen: &Seen,
+    again: Option<&Seen>,
+) -> Option<String> {
+    let Action::Console(console) = &block.action else { return None };
+    if !chapter.source.is_in_one_piece(block.span) {
+        return Some("the block contains `{{#include}}`, so edit its output by hand".to_owned());
+    }
+    let bare = |lines: &[String]| lines.iter().filter(|line| line.trim() == "[..]").count();
+    let mut steps = console.steps.iter().zip(&seen.steps).zip(&again?.steps);
+    let (one, other) = steps.find_map(|((step, got), second)| {
+        let is_right = [got, second].iter().all(|got| fits(console, step, &got.lines));
+        if is_right || got.exit != second.exit {
+            return None;
+        }
+        let lines = merged(console, step, &got.lines, &second.lines);
+        let loses_line = bare(&lines) > bare(&step.expected)
+            && step.expected.iter().any(|line| !lines.contains(line));
+        let mut pairs = got.lines.iter().zip(&second.lines).filter(|_| loses_line);
+        pairs.find(|(one, other)| one != other && varying::pattern(one, other).trim() == "[..]")
+    })?;
+    Some(format!(
+        "one run printed `{one}`, and the other `{other}`; if any line is right here, write `[..]`"
+    ))
 }
 
 /// Computes the edits that give an ID to each block that has run well and needs one. `taken` holds
@@ -119,15 +152,15 @@ pub(crate) fn merged(
         false => varying::pattern(one, other),
     };
     let all = |one: &[String], other: &[String]| one.iter().zip(other).map(both).collect();
-    let pattern = match (console.how, Pattern::parse(&step.expected)) {
+    let pattern = match (console.how, console.pattern(&step.expected)) {
         (Match::Json, _) => {
             let one = json(actual).unwrap_or_else(|| actual.to_vec());
             let other = json(second).filter(|other| other.len() == one.len());
             return all(&one, other.as_ref().unwrap_or(&one));
         }
         (Match::Unordered, _) => return all(actual, &in_order_of(actual, second)),
-        (_, Err(_)) => return all(actual, second),
-        (_, Ok(pattern)) => pattern,
+        (_, None) => return all(actual, second),
+        (_, Some(pattern)) => pattern,
     };
     let written = |line: usize| both((&actual[line], &second[line]));
     let was_empty = step.expected.is_empty();
@@ -215,7 +248,14 @@ pub(crate) fn record(
     }
     let fences = fences(chapter, seen, &old.fences);
     let schema = super::schema(chapter.header.language);
-    ChapterRecord { blocks, chapter: chapter.name.clone(), fences, files: files.clone(), schema }
+    ChapterRecord {
+        blocks,
+        chapter: chapter.name.clone(),
+        fences,
+        files: files.clone(),
+        nodes: old.nodes.clone(),
+        schema,
+    }
 }
 
 /// What the record keeps of a block's output.
@@ -230,26 +270,29 @@ fn steps(chapter: &Chapter, block: &Block, seen: &Seen) -> Vec<StepRecord> {
 }
 
 /// Drops the records of version 2 that this run must replace, although their blocks are unchanged.
-/// A rule may now hide one of their values. Or another block gets new IDs, and the page would show
-/// two IDs for one thing.
+/// The nodes may have changed, or a rule may now hide one of their values. Or another block gets
+/// new IDs, and the page would show two IDs for one thing. Also notes the nodes of this run.
 pub(crate) fn drop_outdated(
     chapter: &Chapter,
     seen: &BTreeMap<usize, Seen>,
     rules: &Rules,
     old: &mut ChapterRecord,
 ) {
-    if old.schema != super::schema(chapter.header.language) {
-        (old.blocks, old.fences) = (Vec::new(), Vec::new());
+    if old.schema != super::schema(chapter.header.language) || old.has_other_nodes(&chapter.header)
+    {
+        (old.blocks, old.fences, old.nodes) = (Vec::new(), Vec::new(), None);
     }
     if chapter.header.language == Language::One {
         return;
     }
     let ran = || seen.iter().map(|(index, seen)| (&chapter.blocks[*index], seen));
     let has_run = |record: &BlockRecord| ran().any(|(block, _)| block.digest == record.fence);
-    old.blocks.retain(|record| {
-        let mut lines = record.steps.iter().flat_map(|step| &step.lines);
-        !has_run(record) || !lines.any(|line| rules.hides(line, &[&chapter.name, &record.id]))
-    });
+    old.blocks.retain(|record| !has_run(record) || !record.has_secret(&chapter.name, rules));
+    let is_from_this_run =
+        |record: &BlockRecord| ran().any(|(block, _)| block.id.as_ref() == Some(&record.id));
+    if !seen.is_empty() && old.blocks.iter().all(is_from_this_run) {
+        old.nodes = Some(crate::checked::nodes(&chapter.header));
+    }
     let is_numbered = |name: &String| rules.is_numbered(name);
     let brings_ids = ran().any(|(block, seen)| {
         recorded(block)
@@ -322,7 +365,10 @@ fn still_good(chapter: &Chapter, block: &Block, record: &BlockRecord, seen: Opti
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chapter::tests::chapter;
+    use crate::chapter::source;
+    use crate::chapter::tests::{chapter, second_version};
+    use crate::records::compare;
+    use crate::runner::redact::Memory;
 
     #[test]
     fn changed_table_is_written_with_aligned_columns() {
@@ -330,5 +376,81 @@ mod tests {
         let Action::Console(console) = &chapter.blocks[0].action else { panic!("no console") };
         let actual = ["a     1", "long  2"].map(String::from);
         assert_eq!(merged(console, &console.steps[0], &actual, &actual), actual);
+    }
+
+    /// A run in which the first block has printed `text`. A line that ends with `:` is a label.
+    fn run(text: &str) -> BTreeMap<usize, Seen> {
+        let rules = Rules::parse("").unwrap();
+        let line = |line: &str| match line.strip_suffix(':') {
+            Some(node) => real::Line::label(node),
+            None => real::Line::of(rules.pieces(line, &[], &mut Memory::default())),
+        };
+        let lines = text.lines().map(str::to_owned).collect();
+        let steps = vec![StepRecord { lines, ..StepRecord::default() }];
+        let real = vec![text.lines().map(line).collect()];
+        BTreeMap::from([(0, Seen { steps, real, ..Seen::default() })])
+    }
+
+    fn block(words: &str, expected: &str) -> Chapter {
+        second_version(&format!("```console {{id=a {words}}}\n$ x\n{expected}```\n")).unwrap()
+    }
+
+    fn passes(chapter: &Chapter, text: &str) -> bool {
+        compare::run(chapter, &chapter.blocks[0], &run(text)[&0]).is_none()
+    }
+
+    #[test]
+    fn block_with_an_include_is_not_edited() {
+        let page =
+            "<!-- quorate: language = 2 -->\n```console\n$ x\n{{#include out}}\n```\nProse\n";
+        let read = |path: &str| Ok(if path == "out" { "1\n2\n3\n" } else { page }.to_owned());
+        let source = source::load("a.md", &read).unwrap();
+        let chapter = crate::chapter::chapter("a", source, &toml::Table::new()).unwrap();
+        assert_eq!(edits(&chapter, &run("new"), &BTreeMap::new()), []);
+    }
+
+    #[test]
+    fn written_line_is_not_replaced_with_a_bare_wildcard() {
+        let (one, other) = (run("yes"), run("no"));
+        let chapter = block("", "yes\n");
+        assert_eq!(edits(&chapter, &one, &other), []);
+        let why = obstacle(&chapter, &chapter.blocks[0], &one[&0], other.get(&0)).unwrap();
+        assert!(why.starts_with("one run printed `yes`, and the other `no`"), "{why}");
+        assert_eq!(edits(&block("", ""), &one, &other)[0].lines, ["[..]"]);
+    }
+
+    #[test]
+    fn json_with_a_number_that_differs_passes_after_accept() {
+        let edits = edits(&block("match=json", ""), &run("{\"pid\":1}"), &run("{\"pid\":2}"));
+        let chapter = block("match=json", &(edits[0].lines.join("\n") + "\n"));
+        assert!(passes(&chapter, "{\"pid\":3}") && !passes(&chapter, "{\"uid\":3}"));
+    }
+
+    #[test]
+    fn line_below_a_label_must_come_from_that_node() {
+        let (right, swapped) = ("web:\nprimary\ndb:\nreplica", "web:\nreplica\ndb:\nprimary");
+        for chapter in [
+            block("node=all match=subset", "web:\nprimary\n"),
+            block("node=web,db match=unordered", &format!("{right}\n")),
+        ] {
+            assert!(passes(&chapter, right) && !passes(&chapter, swapped));
+        }
+        let chapter = block("node=all match=subset", "primary\n");
+        let steps = steps(&chapter, &chapter.blocks[0], &run(right)[&0]);
+        assert_eq!(steps[0].varies, ["0:0..3", "2:0..2"]);
+    }
+
+    #[test]
+    fn record_is_stale_with_other_nodes_or_a_new_secret() {
+        let (mut chapter, seen) = (block("", "key [..]\n"), run("key 12"));
+        let (mut old, files) = (ChapterRecord::default(), BTreeMap::new());
+        drop_outdated(&chapter, &seen, &Rules::parse("").unwrap(), &mut old);
+        let record = record(&chapter, &seen, &old, &files);
+        assert_eq!(compare::records(&chapter, &record, &files), []);
+        let rule = "[[rule]]\nname = 'r'\nregex = 'key (.+)'\nstem = 'KEY'\nhide = true\n";
+        assert_eq!(compare::secrets(&chapter, &record, &Rules::parse(rule).unwrap()).len(), 1);
+        chapter.header.names.pop();
+        let drifts = compare::records(&chapter, &record, &files);
+        assert_eq!(drifts[0].what, "was recorded on other nodes: web, db with Debian 13");
     }
 }

@@ -11,8 +11,9 @@ use super::real::Line;
 use super::{BlockRecord, ChapterRecord, FileRecord, StepRecord};
 use crate::chapter::block::{Action, Block, Chapter, Console, Step};
 use crate::chapter::header::Language;
-use crate::chapter::pattern::{Match, Op, Pattern, json};
-use crate::problem::At;
+use crate::chapter::pattern::{Match, Op, json};
+use crate::problem::{At, printable};
+use crate::runner::redact::Rules;
 use lab::surroundings::Hint;
 
 /// The output of a chapter's code block in this run, after the redaction rules were applied.
@@ -58,7 +59,7 @@ impl Drift {
             text.push_str(&format!("{}\n", line.trim_end()));
         }
         text.push_str(&format!("  {}\n", self.next));
-        text
+        printable(&text)
     }
 }
 
@@ -154,7 +155,7 @@ pub(crate) fn unchecked(block: &Block, step: &Step) -> bool {
 
 /// Whether the actual output in `lines` matches the expected output of a step.
 pub(crate) fn fits(console: &Console, step: &Step, lines: &[String]) -> bool {
-    Pattern::parse(&step.expected).is_ok_and(|pattern| pattern.matches(lines, console.how))
+    console.pattern(&step.expected).is_some_and(|pattern| pattern.matches(lines, console.how))
 }
 
 fn accept(chapter: &Chapter, block: &Block) -> String {
@@ -180,8 +181,10 @@ fn difference(
     let (mut expected, mut actual) = (step.expected.clone(), actual.to_vec());
     match console.how {
         Match::Unordered => {
-            expected.sort();
-            actual.sort();
+            // Each node's lines stay below its label.
+            for lines in [&mut expected, &mut actual] {
+                lines.split_mut(|line| console.labels.contains(line)).for_each(<[_]>::sort);
+            }
         }
         Match::Json => {
             expected = json(&expected).unwrap_or(expected);
@@ -189,7 +192,7 @@ fn difference(
         }
         Match::Exact | Match::Subset => {}
     }
-    let ops = Pattern::parse(&expected).map(|pattern| pattern.align(&actual)).unwrap_or_default();
+    let ops = console.pattern(&expected).map(|pattern| pattern.align(&actual)).unwrap_or_default();
     let mut first = None;
     let number = |at: usize| chapter.source.at(step.first + at).line;
     for op in ops {
@@ -219,11 +222,18 @@ pub(crate) fn records(
     record: &ChapterRecord,
     files: &BTreeMap<String, FileRecord>,
 ) -> Vec<Drift> {
-    if !record.chapter.is_empty() && record.schema != super::schema(chapter.header.language) {
+    let outdated =
+        if !record.chapter.is_empty() && record.schema != super::schema(chapter.header.language) {
+            Some("was recorded in another version of the chapter format".to_owned())
+        } else {
+            let nodes = record.nodes.as_ref().filter(|_| record.has_other_nodes(&chapter.header));
+            nodes.map(|nodes| format!("was recorded on other nodes: {nodes}"))
+        };
+    if let Some(what) = outdated {
         return vec![Drift {
             at: chapter.source.at(0),
             label: format!("chapter {}", chapter.name),
-            what: "was recorded in another version of the chapter format".into(),
+            what,
             diff: Vec::new(),
             next: accept_chapter(chapter),
         }];
@@ -255,6 +265,24 @@ pub(crate) fn records(
         drifts.extend(fences(chapter, record, &drifts));
     }
     drifts
+}
+
+/// Reports the blocks whose record has a value that a rule now hides.
+pub(crate) fn secrets(chapter: &Chapter, record: &ChapterRecord, rules: &Rules) -> Vec<Drift> {
+    let has_secret = |block: &&Block| {
+        let own = record.blocks.iter().find(|own| Some(&own.id) == block.id.as_ref());
+        chapter.header.language == Language::Two
+            && matches!(block.action, Action::Console(_) | Action::Picture(_))
+            && own.is_some_and(|own| own.has_secret(&chapter.name, rules))
+    };
+    let drift = |block: &Block| Drift {
+        at: block.at.clone(),
+        label: format!("block {}", block.label()),
+        what: "has a record with a value that a rule now hides".to_owned(),
+        diff: Vec::new(),
+        next: accept_chapter(chapter),
+    };
+    chapter.blocks.iter().filter(has_secret).map(drift).collect()
 }
 
 fn accept_chapter(chapter: &Chapter) -> String {

@@ -20,8 +20,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::chapter::header::Language;
+use super::chapter::header::{Header, Language};
 use super::chapter::{digest, sum};
+use super::runner::redact::Rules;
 
 /// The format version of the record for a chapter of this version. Format 2 holds all output, with
 /// placeholders. Format 3 holds only the checked lines, with real values.
@@ -45,8 +46,18 @@ pub struct ChapterRecord {
     pub(crate) fences: Vec<String>,
     /// Every file that the chapter shows or uploads, by path.
     pub files: BTreeMap<String, FileRecord>,
+    /// The nodes that the chapter ran on, and their software. Older records do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) nodes: Option<String>,
     /// The version of the file format; see [`schema`].
     pub(crate) schema: u32,
+}
+
+impl ChapterRecord {
+    /// Whether the chapter was recorded on other nodes than this header asks for.
+    pub(crate) fn has_other_nodes(&self, header: &Header) -> bool {
+        self.nodes.as_ref().is_some_and(|nodes| *nodes != crate::checked::nodes(header))
+    }
 }
 
 /// The recorded output of a block.
@@ -120,6 +131,16 @@ pub(crate) fn is_text(bytes: &[u8]) -> bool {
 }
 
 impl BlockRecord {
+    /// Whether the output has a value that a rule now hides.
+    pub(crate) fn has_secret(&self, chapter: &str, rules: &Rules) -> bool {
+        self.steps.iter().any(|step| {
+            let lines = step.lines.iter().enumerate();
+            let mut printed =
+                lines.filter(|(at, line)| !step.labels.contains(at) && *line != "...");
+            printed.any(|(_, line)| rules.hides(line, &[chapter, &self.id]))
+        })
+    }
+
     /// Computes the digest for the `output` field.
     pub(crate) fn output_digest(steps: &[StepRecord]) -> String {
         let parts = steps.iter().flat_map(|step| {

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::StepRecord;
 use crate::chapter::block::{Console, Step};
-use crate::chapter::pattern::{Checked, Pattern};
+use crate::chapter::pattern::Checked;
 use crate::output::colour;
 use crate::runner::redact::{Piece, PieceKind};
 
@@ -45,8 +45,15 @@ struct Shown {
     varies: Vec<Range<usize>>,
 }
 
-/// The nodes that have printed the same, and their lines. `None` stands for unchecked lines.
-type Group = (Vec<String>, Vec<Option<Shown>>);
+/// The nodes that have printed the same, and their lines.
+#[derive(Default)]
+struct Group {
+    nodes: Vec<String>,
+    /// Whether a check would accept these lines from another node too.
+    may_move: bool,
+    /// `None` stands for unchecked lines.
+    lines: Vec<Option<Shown>>,
+}
 
 /// The record of a command. `got` and `real` are its result, before and after redaction.
 pub(crate) fn record(
@@ -58,10 +65,12 @@ pub(crate) fn record(
     let mut record =
         StepRecord { command: got.command.clone(), exit: got.exit, ..StepRecord::default() };
     let mut texts = Vec::new();
-    for (nodes, lines) in groups(console, step, got, real) {
+    for Group { nodes, may_move, lines } in groups(console, step, got, real) {
         if !nodes.is_empty() {
+            let names = nodes.join(", ");
+            record.varies.extend(may_move.then(|| format!("{}:0..{}", texts.len(), names.len())));
             record.labels.push(texts.len());
-            texts.push(format!("{}:", nodes.join(", ")));
+            texts.push(format!("{names}:"));
         }
         for line in lines {
             let Shown { text, varies } =
@@ -86,13 +95,19 @@ pub(crate) fn place(entry: &str) -> Option<(usize, Range<usize>)> {
 }
 
 fn groups(console: &Console, step: &Step, got: &StepRecord, real: &[Line]) -> Vec<Group> {
-    let Ok(pattern) = Pattern::parse(&step.expected) else { return Vec::new() };
+    let Some(pattern) = console.pattern(&step.expected) else { return Vec::new() };
     let checks = pattern.pairs(&got.lines, console.how).unwrap_or_default();
     let mut groups: Vec<Group> = vec![Group::default()];
     for ((line, compared), check) in real.iter().zip(&got.lines).zip(checks) {
         let shown = match (line, check) {
             (Line::Label(node), _) => {
-                groups.push((vec![node.clone()], Vec::new()));
+                let is_named =
+                    matches!(check, Checked::By(at) if step.expected[at].trim_end() == compared);
+                groups.push(Group {
+                    nodes: vec![node.clone()],
+                    may_move: !is_named,
+                    lines: vec![],
+                });
                 continue;
             }
             (Line::Printed(_), Checked::Not) => None,
@@ -101,16 +116,21 @@ fn groups(console: &Console, step: &Step, got: &StepRecord, real: &[Line]) -> Ve
                 Some(shown(pieces, &pattern.wildcards(at, compared)))
             }
         };
-        let Some((_, lines)) = groups.last_mut() else { continue };
+        let Some(Group { lines, .. }) = groups.last_mut() else { continue };
         if shown.is_some() || lines.last() != Some(&None) {
             lines.push(shown);
         }
     }
     let mut merged: Vec<Group> = Vec::new();
-    for (nodes, lines) in groups {
-        match merged.iter_mut().find(|other| !other.0.is_empty() && other.1 == lines) {
-            Some(other) => other.0.extend(nodes),
-            None => merged.push((nodes, lines)),
+    for group in groups {
+        let is_same = |other: &&mut Group| {
+            !other.nodes.is_empty()
+                && other.may_move == group.may_move
+                && other.lines == group.lines
+        };
+        match merged.iter_mut().find(is_same) {
+            Some(other) => other.nodes.extend(group.nodes),
+            None => merged.push(group),
         }
     }
     merged

@@ -49,7 +49,7 @@ impl Kept {
     }
 }
 
-/// All chapters of the book, as they are checked in.
+/// All chapters of the book, as they are checked in. A page that runs nothing has no record.
 fn kept() -> Vec<Kept> {
     let library = Library::own().unwrap();
     let one = |page: Page| {
@@ -57,7 +57,8 @@ fn kept() -> Vec<Kept> {
         let files = library.files(&page.chapter);
         Kept { chapter: page.chapter, record, files }
     };
-    library.pages().expect("the book is read").into_iter().map(one).collect()
+    let pages = library.pages().expect("the book is read").into_iter();
+    pages.filter(|page| !page.chapter.blocks.is_empty()).map(one).collect()
 }
 
 /// The tests edit only every 23rd code block of the book. Each edit requires parsing the chapter

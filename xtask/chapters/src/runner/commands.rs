@@ -10,6 +10,7 @@ use anyhow::{Context as _, anyhow, bail};
 use super::session::{Progress, Script, Session};
 use super::{ASK, Player, captured_values};
 use crate::chapter::block::{Block, Console, Mode, Place, Stderr, Step};
+use crate::chapter::pattern::Match;
 use crate::output::colour;
 use crate::output::picture::Picture;
 use crate::records::StepRecord;
@@ -180,9 +181,13 @@ impl Player<'_> {
     }
 
     fn line(&mut self, block: &Block, text: &str, has_colours: bool) -> Line {
-        let text = if has_colours { text.to_owned() } else { colour::plain(text) };
-        let text = self.stage.generalise(&text);
         let places = [self.chapter.name.as_str(), block.id.as_deref().unwrap_or_default()];
+        let text = if has_colours {
+            self.run.rules.safely_coloured(text, &places)
+        } else {
+            colour::plain(text)
+        };
+        let text = self.stage.generalise(&text);
         Line::of(self.run.rules.pieces(text.trim_end(), &places, &mut self.left.memory))
     }
 
@@ -226,6 +231,14 @@ impl Player<'_> {
         let end =
             if matches!(progress, Progress::Exited(_)) { progress } else { Progress::Done(0) };
         self.left.background.insert(name.to_owned(), Arc::new(Mutex::new(session)));
+        // A diff would leave out the lines that any text matches, and they often say what is wrong.
+        let skips_lines =
+            console.how == Match::Subset || step.expected.iter().any(|it| it == "...");
+        if progress == Progress::Late && !is_new && skips_lines {
+            seen.unfinished = compared;
+            let limit = humantime::format_duration(console.eventually.unwrap_or(console.timeout));
+            bail!("the expected lines did not appear within {limit}");
+        }
         self.note(block, console, step, &[(end, lines)], seen)
     }
 
@@ -309,7 +322,7 @@ fn exit_code(end: Progress, console: &Console) -> anyhow::Result<i64> {
             let code = code.map_or_else(String::new, |code| format!(" with exit code {code}"));
             Err(anyhow!("the command ended the shell{code}; run it in a subshell, like `(exit 3)`"))
         }
-        Progress::TooMuch => Err(anyhow!("the command printed more than 8 MiB; add `| head`")),
+        Progress::TooMuch => Err(anyhow!("the block printed more than 8 MiB; add `| head`")),
         Progress::Late | Progress::Printed => Err(anyhow!(
             "timed out after {}; allow more with `timeout=`, or keep it running with `bg=NAME`",
             humantime::format_duration(console.timeout)

@@ -315,6 +315,7 @@ impl Player<'_> {
     fn redact(&mut self, block: &Block, line: &str) -> String {
         let line = self.stage.generalise(line);
         let places = [self.chapter.name.as_str(), block.id.as_deref().unwrap_or_default()];
+        let line = self.run.rules.safely_coloured(&line, &places);
         self.run.rules.line(line.trim_end(), &places, &mut self.left.memory)
     }
 

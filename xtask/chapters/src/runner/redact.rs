@@ -11,6 +11,7 @@ use regex::Regex;
 use serde::Deserialize;
 
 use crate::chapter::header::Language;
+use crate::output::colour;
 
 /// One rule of `book/redactions.toml`.
 #[derive(Clone, Debug)]
@@ -159,8 +160,24 @@ impl Rules {
 
     /// Whether the line has a value that no page may show.
     pub(crate) fn hides(&self, line: &str, places: &[&str]) -> bool {
+        self.shown(line, places) != line
+    }
+
+    /// Drops the colours of a line if they keep a rule from hiding a value.
+    pub(crate) fn safely_coloured(&self, line: &str, places: &[&str]) -> String {
+        let plain = colour::plain(line);
+        let is_safe =
+            plain == line || colour::plain(&self.shown(line, places)) == self.shown(&plain, places);
+        if is_safe { line.to_owned() } else { plain }
+    }
+
+    /// The line as a page of version 2 shows it.
+    fn shown(&self, line: &str, places: &[&str]) -> String {
+        if !self.rules.iter().any(|rule| rule.hide) {
+            return line.to_owned();
+        }
         let pieces = self.pieces(line, places, &mut Memory::default());
-        pieces.iter().map(|piece| piece.shown.as_str()).collect::<String>() != line
+        pieces.into_iter().map(|piece| piece.shown).collect()
     }
 
     /// Returns a regular expression that matches the placeholders of these rules, such as `[ID1]`.
@@ -314,6 +331,14 @@ mod tests {
         ] {
             assert_eq!(rules.line(line, &[], &mut Memory::default()), expected);
         }
+    }
+
+    #[test]
+    fn colours_that_split_a_secret_are_dropped() {
+        let rule = "[[rule]]\nname = 'r'\nregex = 'key: (\\w+)'\nstem = 'KEY'\nhide = true\n";
+        let rules = Rules::parse(rule).unwrap();
+        assert_eq!(rules.safely_coloured("key: ab\u{1b}[1mcd", &[]), "key: abcd");
+        assert_eq!(rules.safely_coloured("\u{1b}[1mkey: abcd", &[]), "\u{1b}[1mkey: abcd");
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub(crate) fn check_allowed(library: &Library, chapter: &Chapter) -> anyhow::Res
         );
         return Err(Exit::error(Exit::MISSING, text));
     }
-    if header.has_systemd() && header.language == Language::Two && !library.allows_systemd {
+    if header.has_systemd() && !library.allows_systemd {
         let text = format!(
             "{at}: nodes with systemd get the right SYS_ADMIN, with which their commands could \
              control this machine; if you trust the book, pass --allow-systemd"

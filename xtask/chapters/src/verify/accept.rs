@@ -12,6 +12,7 @@ use super::{Options, Played, Purpose, chosen, held, note, play, prepare};
 use crate::chapter::block::Chapter;
 use crate::chapter::header::Language;
 use crate::library::{Files, Library, Page};
+use crate::problem::printable;
 use crate::records::{bless, compare};
 use crate::runner::{Outcome, parallel};
 use crate::{provenance, records};
@@ -107,7 +108,7 @@ pub(crate) fn accept(
         let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
         println!("{path}");
         for line in compare::unified(&lines(&library.read(path)?), &lines(new)) {
-            println!("{line}");
+            println!("{}", printable(&line));
         }
     }
     // The author may edit the chapter while the question is open.
@@ -124,9 +125,13 @@ pub(crate) fn accept(
     };
     let pages = if texts.is_empty() { pages } else { library.pages()? };
     let Some(page) = pages.into_iter().find(is_same) else { return Ok(None) };
-    let is_whole = drop_unacceptable(library, &page.chapter, &mut outcome);
+    let refusals = drop_unacceptable(library, &page.chapter, &mut outcome);
+    let is_whole = refusals.is_empty();
     // A chapter may show its own source, which has just changed.
-    record(library, &page.chapter, &outcome, &library.files(&page.chapter), manner)?;
+    record(library, &page.chapter, &outcome, &library.files(&page.chapter), manner, is_whole)?;
+    for refusal in refusals {
+        eprintln!("cannot be accepted: {}", refusal.trim_end());
+    }
     Ok(Some(Accepted { page, is_whole }))
 }
 
@@ -149,10 +154,10 @@ fn edited_texts(
     paths.into_iter().map(text).collect()
 }
 
-/// Reports the blocks whose output does not match the written chapter, and removes them from
-/// `outcome`. Returns whether there are none.
-fn drop_unacceptable(library: &Library, chapter: &Chapter, outcome: &mut Outcome) -> bool {
-    let before = outcome.seen.len();
+/// Removes the blocks whose output does not match the written chapter from `outcome`. Returns a
+/// report for each.
+fn drop_unacceptable(library: &Library, chapter: &Chapter, outcome: &mut Outcome) -> Vec<String> {
+    let mut refusals = Vec::new();
     outcome.seen.retain(|index, seen| {
         let block = &chapter.blocks[*index];
         let second = || {
@@ -170,13 +175,17 @@ fn drop_unacceptable(library: &Library, chapter: &Chapter, outcome: &mut Outcome
             };
             Some(compare::Drift { next: next.to_owned(), ..drift })
         };
-        let drift = compare::run(chapter, block, seen).or_else(second);
-        if let Some(drift) = &drift {
-            eprintln!("cannot be accepted: {}", library.report(drift).trim_end());
+        let mut drift = compare::run(chapter, block, seen).or_else(second);
+        if let Some(drift) = &mut drift {
+            let obstacle = bless::obstacle(chapter, block, seen, outcome.again.get(index));
+            if let Some(why) = obstacle.filter(|_| !compare::has_failed(block, seen)) {
+                drift.next = why;
+            }
+            refusals.push(library.report(drift));
         }
         drift.is_none()
     });
-    outcome.seen.len() == before
+    refusals
 }
 
 fn record(
@@ -185,8 +194,10 @@ fn record(
     outcome: &Outcome,
     files: &Files,
     manner: Manner,
+    is_whole: bool,
 ) -> anyhow::Result<()> {
     let mut old = library.record(&chapter.name).unwrap_or_default();
+    let before = old.blocks.clone();
     bless::drop_outdated(
         chapter,
         &outcome.seen,
@@ -199,6 +210,10 @@ fn record(
         old.blocks.retain(|block| !has_run(&block.id));
     }
     let new = bless::record(chapter, &outcome.seen, &old, files);
+    // The old record is right again if the author undoes the edit that has failed.
+    if !is_whole && new.blocks.iter().all(|block| before.contains(block)) {
+        return Ok(());
+    }
     let is_needed = match chapter.header.language {
         Language::One => !new.fences.is_empty(),
         Language::Two => !chapter.blocks.is_empty(),
@@ -206,7 +221,7 @@ fn record(
     if is_needed || !old.chapter.is_empty() {
         let path = library.record_path(&chapter.name);
         library.write(&path, &records::print(&new))?;
-        println!("recorded {path}");
+        println!("recorded {path}{}", if is_whole { "" } else { " in part" });
     }
     Ok(())
 }

@@ -131,7 +131,7 @@ mod tests {
             "<testsuites tests=\"4\" failures=\"1\" errors=\"0\" skipped=\"2\">",
             "<testsuite name=\"c\" tests=\"4\" failures=\"1\" errors=\"0\" skipped=\"2\">",
             "name=\"a\" time=\"0.000\"><failure message=\"drift  c.md:4  block a  on h1",
-            "    4 - 1 &lt; 2\n      + 2 &gt; 1 \u{fffd}[1m\n",
+            "    4 - 1 &lt; 2\n      + 2 &gt; 1 \\u{1b}[1m\n",
             "name=\"b\" time=\"0.000\"></testcase>",
             "<skipped message=\"it is 'slow'\"/>",
             "name=\"d\" time=\"0.000\"><skipped message=\"not reached\"/>",

@@ -161,10 +161,14 @@ pub fn verify(
 ) -> anyhow::Result<ExitCode> {
     let started = Instant::now();
     if let Some(file) = &options.junit {
+        library.limit().check_result(file)?;
         // Check now that the JUnit file is writable, because running the chapters takes minutes. Do
         // not truncate the file: the old results should stay until there are new ones.
         let opened = fs::OpenOptions::new().create(true).append(true).open(file);
         opened.with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    if full {
+        library.check_listed(&library.pages()?)?;
     }
     prepare(library, pages, options)?;
     let stamp = Mutex::new(provenance::begin(library));
@@ -398,9 +402,9 @@ impl Memory {
         let key = if self.trusted { self.key(library, page, image) } else { None };
         let Some(key) = key else { return false };
         let Some(known) = self.cache.of(&chapter.name, &key).cloned() else { return false };
-        let recorded = library.record(&chapter.name).is_ok_and(|record| {
-            compare::records(chapter, &record, &library.files(chapter)).is_empty()
-        });
+        let recorded = library
+            .record(&chapter.name)
+            .is_ok_and(|record| library.stale(chapter, &record).is_empty());
         if recorded {
             self.fired.extend(known.fired);
             self.passed += 1;
@@ -436,7 +440,7 @@ const MADE: Same = |now, then| now == then;
 /// failed (see `played.drifts`).
 fn stored(library: &Library, played: &Played, record: &ChapterRecord) -> Vec<Drift> {
     let chapter = &played.page.chapter;
-    let mut drifts = compare::records(chapter, record, &library.files(chapter));
+    let mut drifts = library.stale(chapter, record);
     for (index, seen) in &played.outcome.seen {
         let block = &chapter.blocks[*index];
         let recorded = record.blocks.iter().find(|one| Some(&one.id) == block.id.as_ref());

@@ -55,6 +55,8 @@ enum Item {
 pub(crate) struct Pattern {
     items: Vec<Item>,
     texts: Vec<String>,
+    /// See [`Pattern::for_each_node`].
+    labels: Vec<String>,
 }
 
 /// One step in a diff between the expected and the actual lines. The numbers are line indices.
@@ -81,7 +83,32 @@ impl Pattern {
             .enumerate()
             .map(|(index, line)| item(line).map_err(|why| (index, why)))
             .collect::<Result<_, _>>()?;
-        Ok(Pattern { items, texts: lines.to_vec() })
+        Ok(Pattern { items, texts: lines.to_vec(), labels: Vec::new() })
+    }
+
+    /// Makes a line below one of these labels match only a line below the same label.
+    pub(crate) fn for_each_node(self, labels: &[String]) -> Pattern {
+        Pattern { labels: labels.to_vec(), ..self }
+    }
+
+    /// For each line, the index of the label that it is below. A label that comes again is output.
+    fn nodes(&self, lines: &[String]) -> Vec<Option<usize>> {
+        let mut passed = Vec::new();
+        let node = |line: &String| {
+            let label = self.labels.iter().position(|label| label == line.trim_end());
+            passed.extend(label.filter(|label| !passed.contains(label)));
+            passed.last().copied()
+        };
+        lines.iter().map(node).collect()
+    }
+
+    /// Returns a function that says whether an expected line matches an actual one, by their
+    /// indices.
+    fn matcher(&self, actual: &[String]) -> impl Fn(usize, usize) -> bool {
+        let (wanted, found) = (self.nodes(&self.texts), self.nodes(actual));
+        move |at, line| {
+            (wanted[at].is_none() || wanted[at] == found[line]) && self.fits(at, &actual[line])
+        }
     }
 
     /// Whether the actual lines match the expected lines.
@@ -96,8 +123,9 @@ impl Pattern {
             Match::Subset => self.subset(actual),
             Match::Unordered => self.unordered(actual),
             Match::Json => {
-                let pattern = Pattern::parse(&json(&self.texts)?).ok()?;
-                pattern.exact(&json(actual)?).map(|_| vec![Checked::Whole; actual.len()])
+                // With a wildcard in place of a number, the expected lines are not JSON.
+                let pattern = Pattern::parse(json(&self.texts).as_ref().unwrap_or(&self.texts));
+                pattern.ok()?.exact(&json(actual)?).map(|_| vec![Checked::Whole; actual.len()])
             }
         }
     }
@@ -153,9 +181,10 @@ impl Pattern {
 
     fn subset(&self, actual: &[String]) -> Option<Vec<Checked>> {
         let mut pairs = vec![Checked::Not; actual.len()];
-        let mut rest = actual.iter().zip(&mut pairs);
-        for (at, regex) in self.lines() {
-            *rest.find(|(line, _)| regex.is_match(line))?.1 = Checked::By(at);
+        let fits = self.matcher(actual);
+        let mut rest = 0..actual.len();
+        for (at, _) in self.lines() {
+            pairs[rest.find(|line| fits(at, *line))?] = Checked::By(at);
         }
         Some(pairs)
     }
@@ -166,9 +195,10 @@ impl Pattern {
         // an output line that a literal pattern needs.
         let mut wanted: Vec<(usize, &Regex)> = self.lines().collect();
         wanted.sort_by_key(|(_, regex)| regex.as_str().contains(".*"));
-        for (at, regex) in &wanted {
-            let mut left = actual.iter().zip(&mut pairs).filter(|(_, pair)| **pair == Checked::Not);
-            *left.find(|(line, _)| regex.is_match(line))?.1 = Checked::By(*at);
+        let fits = self.matcher(actual);
+        for (at, _) in &wanted {
+            let mut left = pairs.iter_mut().enumerate().filter(|(_, pair)| **pair == Checked::Not);
+            *left.find(|(line, _)| fits(*at, *line))?.1 = Checked::By(*at);
         }
         let has_gap = wanted.len() < self.items.len();
         (has_gap || wanted.len() == actual.len()).then_some(pairs)
@@ -179,16 +209,17 @@ impl Pattern {
     /// that still match.
     pub(crate) fn align(&self, actual: &[String]) -> Vec<Op> {
         let (rows, columns) = (self.items.len(), actual.len());
+        let fits = self.matcher(actual);
         let mut cost = vec![vec![0_u32; columns + 1]; rows + 1];
         for at in (0..=rows).rev() {
             for line in (0..=columns).rev() {
-                cost[at][line] = self.cheapest(&cost, at, line, actual).0;
+                cost[at][line] = self.cheapest(&cost, at, line, &fits).0;
             }
         }
         let mut ops = Vec::new();
         let (mut at, mut line) = (0, 0);
         while at < rows || line < columns {
-            let (_, op) = self.cheapest(&cost, at, line, actual);
+            let (_, op) = self.cheapest(&cost, at, line, &fits);
             match op {
                 Some(Op::Keep(..) | Op::Replace(..)) => (at, line) = (at + 1, line + 1),
                 Some(Op::Drop(_)) => at += 1,
@@ -219,9 +250,9 @@ impl Pattern {
         cost: &[Vec<u32>],
         at: usize,
         line: usize,
-        actual: &[String],
+        fits: &dyn Fn(usize, usize) -> bool,
     ) -> (u32, Option<Op>) {
-        let (rows, columns) = (self.items.len(), actual.len());
+        let (rows, columns) = (self.items.len(), cost[at].len() - 1);
         let mut best: (u32, Option<Op>) = (u32::MAX, None);
         let mut offer = |price: u32, op: Op| {
             if price < best.0 {
@@ -232,8 +263,8 @@ impl Pattern {
             return (0, None);
         }
         match self.items.get(at) {
-            Some(Item::Line(regex)) => {
-                if line < columns && regex.is_match(&actual[line]) {
+            Some(Item::Line(_)) => {
+                if line < columns && fits(at, line) {
                     offer(cost[at + 1][line + 1], Op::Keep(at, line));
                 } else if line < columns {
                     offer(cost[at + 1][line + 1] + 100, Op::Replace(at, line));
