@@ -157,7 +157,8 @@ pub(crate) fn resume(
         let has_failed = compare::has_failed(block, &seen);
         let is_judged = index >= run.blocks.start;
         // In version 2, a later block is pointless after a failure, even if nobody compares it.
-        if !is_judged && !(has_failed && chapter.header.language == Language::Two) {
+        let ends_run = has_failed && chapter.header.language == Language::Two;
+        if !is_judged && !ends_run {
             continue;
         }
         let drift = compare::run(chapter, block, &seen).filter(|_| has_failed || !is_new);

@@ -112,7 +112,9 @@ pub(crate) fn accept(
         }
     }
     // The author may edit the chapter while the question is open.
-    if !texts.is_empty() && !manner.yes && !(confirmed()? && is_unedited(&library.pages()?)) {
+    let may_write =
+        texts.is_empty() || manner.yes || (confirmed()? && is_unedited(&library.pages()?));
+    if !may_write {
         println!("nothing written");
         return Ok(None);
     }
