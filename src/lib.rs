@@ -51,12 +51,15 @@ pub mod diag;
 #[doc(hidden)]
 pub mod engine;
 #[doc(hidden)]
+pub mod events;
+#[doc(hidden)]
 pub mod exchange;
 pub mod expand;
 #[doc(hidden)]
 pub mod facts;
 pub mod graph;
 pub mod ident;
+mod journal;
 #[doc(hidden)]
 pub mod kind;
 #[doc(hidden)]
@@ -65,6 +68,8 @@ pub mod matching;
 pub mod metrics;
 pub mod picture;
 mod planner;
+#[doc(hidden)]
+pub mod questions;
 #[doc(hidden)]
 pub mod seal;
 pub mod spec;

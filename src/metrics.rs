@@ -41,6 +41,8 @@ pub const TABLE: &[Metric] = &[
         "1 while the graph file has errors and the agent keeps applying the previous graph.",
     ),
     gauge("quorate_converged", "1 when nothing is running or pending."),
+    gauge("quorate_paused", "1 while `quorate pause` keeps the agent from changing the host."),
+    gauge("quorate_drift", "Resources that differ and are left alone, because of a pause or noop."),
     gauge("quorate_exports", "Resources that this host has published for other hosts."),
     gauge("quorate_collected", "Resources that this host collects from exports."),
     gauge("quorate_cluster_role", "Always 1; the label gives this host's role in the cluster."),
@@ -109,6 +111,10 @@ pub struct Reading {
     pub refused: bool,
     /// Whether the agent has converged.
     pub converged: bool,
+    /// Whether the agent is paused.
+    pub paused: bool,
+    /// Number of resources that differ and are left alone.
+    pub drift: usize,
     /// Number of exported resources.
     pub exports: usize,
     /// Number of collected resources.
@@ -149,6 +155,8 @@ pub fn render(version: &str, counters: &Counters, now: &Reading) -> String {
     one("quorate_graph_start_time_seconds", &[], &now.graph_since.as_secs_f64());
     one("quorate_graph_refused", &[], &u8::from(now.refused));
     one("quorate_converged", &[], &u8::from(now.converged));
+    one("quorate_paused", &[], &u8::from(now.paused));
+    one("quorate_drift", &[], &now.drift);
     one("quorate_exports", &[], &now.exports);
     one("quorate_collected", &[], &now.collected);
     if let Some(cluster) = &now.cluster {

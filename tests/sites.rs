@@ -190,6 +190,9 @@ fn case_09_secret_arrives_byte_for_byte() {
     gets(&site, &agent, "f", secret);
     age.encrypt("new", &site.path("pw.age"));
     gets(&site, &agent, "f", "new");
+    write(&site, "f", "new, edited");
+    gets(&site, &agent, "f", "new");
+    assert!(!site.state().join("copies").exists(), "a file with a secret gets no copy");
 }
 
 #[test]

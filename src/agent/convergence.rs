@@ -15,6 +15,7 @@ use super::{EXIT_DONE, EXIT_PARTIAL};
 use crate::engine::{Event, State, VertexView};
 use crate::exchange::convergence::{ConvergenceRecord, DeployStatus, FAILED_MAX, Problem, WHY_MAX};
 use crate::ident::{counted, shown, shown_up_to};
+use crate::questions::Willingness;
 
 /// A busy host reports what it waits for after this delay. Finding the reason takes a look at all
 /// resources, which would be too slow after every event.
@@ -190,7 +191,9 @@ impl Agent {
         }
         self.update_wait();
         let (generation, digest) = (self.executor.running.generation, &self.desired.exports_digest);
-        let record = ConvergenceRecord::new(generation, digest, self.has_settled());
+        let mut record = ConvergenceRecord::new(generation, digest, self.has_settled());
+        let answers = if self.settings.answers() { Willingness::Yes } else { Willingness::No };
+        record.answers = Some(answers.into());
         self.exchange.publish_convergence(record.with_deploy(self.deploy_status()));
     }
 
@@ -249,6 +252,8 @@ impl Agent {
             failures,
             problem: self.problem().map(Into::into),
             waits: self.convergence.waits.clone(),
+            paused: self.pause.current.borrow().clone(),
+            drift: if self.has_settled() { engine.count(State::WouldChange) } else { 0 },
         }
     }
 

@@ -13,7 +13,9 @@ use super::desired::DesiredState;
 use super::exchange::{Exchange, ExchangeEvent};
 use super::executor::{Executor, ExecutorEvent, ExecutorNews};
 use super::graph_file::{GraphFile, Loaded};
+use super::pause::Pausing;
 use super::requests::Requests;
+use super::requests::operator::Control;
 use super::requests::socket::Request;
 use super::settings::Settings;
 use super::shutdown::signals::{SignalMeaning, Signals};
@@ -23,6 +25,7 @@ use super::{EXIT_FAILED, systemd};
 use crate::cluster::ClusterStatus;
 use crate::cluster::shell::AgentOrder;
 use crate::engine::Event;
+use crate::events::Cause;
 use crate::facts::Facts;
 use crate::store::Store;
 
@@ -58,6 +61,7 @@ pub(super) struct Agent {
     pub(super) requests: Requests,
 
     pub(super) signals: Signals,
+    pub(super) pause: Pausing,
     /// Commands to stop or restart, from other hosts and from operators.
     pub(super) orders: mpsc::Receiver<AgentOrder>,
 }
@@ -70,6 +74,7 @@ enum LoopEvent {
     Facts,
     Cluster,
     Request(Request),
+    Control(Control),
     Order(AgentOrder),
     Signal(SignalMeaning),
     Due,
@@ -79,6 +84,7 @@ impl Agent {
     /// Handles events until the executor has stopped, or until the shutdown reaches the stage
     /// `Killed`.
     pub(super) async fn run(&mut self) {
+        self.executor.set_paused(self.pause.ends.is_some()).await;
         if self.exchange.knows_site_within(self.graph_file.program(), SITE_PATIENCE).await {
             self.site_changed().await;
         }
@@ -96,7 +102,8 @@ impl Agent {
                 event = self.exchange.next() => LoopEvent::Exchange(event),
                 Ok(()) = self.facts.changed() => LoopEvent::Facts,
                 () = changed(&mut self.cluster) => LoopEvent::Cluster,
-                Some(request) = self.requests.next() => LoopEvent::Request(request),
+                Some(request) = self.requests.socket.requests.recv() => LoopEvent::Request(request),
+                Some(order) = self.requests.socket.controls.recv() => LoopEvent::Control(order),
                 Some(order) = self.orders.recv() => LoopEvent::Order(order),
                 signal = self.signals.next() => LoopEvent::Signal(signal),
                 () = until(due) => LoopEvent::Due,
@@ -119,10 +126,36 @@ impl Agent {
         }
     }
 
+    /// The cause of the graph that this event may lead to.
+    fn cause(&self, event: &LoopEvent) -> Option<Cause> {
+        match event {
+            LoopEvent::Deploy(DeployEvent::Prepared(new)) if new.is_resumed => Some(Cause::Start),
+            LoopEvent::Deploy(DeployEvent::Prepared(_)) => Some(Cause::Deploy),
+            // A site that has to wait for the labels keeps its cause.
+            _ if self.executor.running.generation == 0 || self.graph_file.waiting.is_some() => None,
+            LoopEvent::FileRead(_) => Some(Cause::Edit),
+            LoopEvent::Facts | LoopEvent::Executor(_) => Some(Cause::Fact),
+            LoopEvent::Exchange(ExchangeEvent::Site) => Some(Cause::Label),
+            _ => Some(Cause::Export),
+        }
+    }
+
+    /// Reads the graph file again, and retries the resources that have failed.
+    pub(super) async fn retry(&mut self) {
+        self.graph_file.read_again();
+        if !self.graph_file.revives_after_read() {
+            self.feed(Event::Revive).await;
+        }
+    }
+
     async fn handle(&mut self, event: LoopEvent) {
+        if let Some(cause) = self.cause(&event) {
+            self.executor.causes.input = cause;
+        }
         match event {
             LoopEvent::Executor(mut event) => {
                 if let ExecutorEvent::RunsEnded(ended) = &mut event {
+                    self.forget_secret_content(ended);
                     self.take_outputs(ended).await;
                 }
                 self.executor.take(event).await;
@@ -143,6 +176,7 @@ impl Agent {
                     self.exports_changed().await;
                 }
             }
+            LoopEvent::Control(control) => self.take_control(control).await,
             LoopEvent::Order(order) => self.take_order(order).await,
             LoopEvent::Signal(SignalMeaning::End(signal)) => {
                 if systemd::is_service() {
@@ -157,10 +191,7 @@ impl Agent {
                     "SIGHUP received: reloading the graph file and retrying the resources that \
                      failed"
                 );
-                self.graph_file.read_again();
-                if !self.graph_file.revives_after_read() {
-                    self.feed(Event::Revive).await;
-                }
+                self.retry().await;
             }
             LoopEvent::Due => self.time_came().await,
         }
@@ -170,7 +201,7 @@ impl Agent {
     fn next_due(&self) -> Option<Instant> {
         let look = self.desired.next_look(self.executor.clock.start);
         let waits = self.convergence.waits_due;
-        [self.executor.next_due(), look, waits, self.shutdown.deadline()]
+        [self.executor.next_due(), look, waits, self.shutdown.deadline(), self.pause.ends]
             .into_iter()
             .flatten()
             .min()
@@ -193,6 +224,9 @@ impl Agent {
         }
         if self.desired.next_look(self.executor.clock.start).is_some_and(|at| at <= now) {
             self.exports_changed().await;
+        }
+        if self.pause.ends.is_some_and(|at| at <= now) {
+            drop(self.set_pause(None).await);
         }
         self.executor.time_came(now).await;
         self.follow_up().await;
@@ -227,6 +261,7 @@ impl Agent {
             self.feed_all(event).await;
         }
         if !removed.is_empty() {
+            self.executor.causes.input = Cause::Export;
             self.desired.removed(removed);
             self.apply_desired().await;
         }

@@ -6,6 +6,7 @@
 
 mod apply;
 mod convergence;
+mod copies;
 pub(crate) mod deploys;
 mod desired;
 mod event_loop;
@@ -15,6 +16,7 @@ mod expansion;
 pub(crate) mod facts;
 pub mod graph_file;
 mod log_buffer;
+mod pause;
 pub mod requests;
 mod restart;
 mod settings;

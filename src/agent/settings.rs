@@ -33,6 +33,8 @@ pub struct Settings {
     pub follow: bool,
     /// Only report what would change.
     pub noop: bool,
+    /// Answer the questions of operators although the agent runs its own graph file.
+    pub answer_questions: bool,
     /// Report convergence only after all changes are on the disks.
     pub durable: bool,
     /// How many resources may run at the same time. `None` means no limit.
@@ -82,6 +84,12 @@ impl Settings {
             StopSignal::Interrupt => self.leave_on_int,
             StopSignal::Terminate => self.leave_on_term,
         }
+    }
+
+    /// Whether the agent answers questions that come through the store. Those who may ask may also
+    /// deploy, so a host that follows deploys gives them nothing new.
+    pub(super) fn answers(&self) -> bool {
+        self.cluster.is_some() && (self.input == Input::Empty || self.answer_questions)
     }
 
     /// The settings that apply to every resource.

@@ -18,9 +18,10 @@ use super::executor::threads::relay::Relay;
 use super::executor::{EventSources, Executor, RunSurroundings};
 use super::graph_file::read::{Extras, ParsedFile};
 use super::graph_file::{GraphFile, read};
+use super::pause::Pausing;
 use super::requests::site::SiteRequests;
 use super::requests::socket::Socket;
-use super::requests::{Requests, metrics};
+use super::requests::{Requests, metrics, remote};
 use super::settings::{ClusterSettings, Input, MetricsSettings, Settings, Surroundings, as_given};
 use super::shutdown::signals::{SignalMeaning, Signals};
 use super::shutdown::stages::ShutdownStage;
@@ -35,6 +36,7 @@ use crate::cluster::{ClusterStatus, shell as cluster};
 use crate::exchange::Site;
 use crate::exchange::convergence::ConvergenceRecord;
 use crate::ident::HostName;
+use crate::journal;
 use crate::kind::process::environment;
 use crate::store::follow::{self, FollowEvent};
 use crate::store::memory::MemoryStore;
@@ -243,7 +245,8 @@ impl RunningAgent {
         );
         log_start(&settings, &state_dir);
         let accepted = tasks.follower.accept.subscribe();
-        let following = (&source.program.collect[..], accepted);
+        let pause = Pausing::recall(&state_dir);
+        let following = (&source.program.collect[..], accepted, pause.current.subscribe());
         let cluster = membership.status();
         let deploys = DeployFollower::start(&settings, &store, &state_dir, following, cluster);
         let desired = DesiredState::recall(&*store, &state_dir, settings.rules.is_some());
@@ -275,6 +278,7 @@ impl RunningAgent {
             convergence: Convergence::default(),
             requests: Requests::new(socket, changes),
             signals,
+            pause,
             orders: membership.take_orders(),
             settings,
             store,
@@ -287,6 +291,11 @@ impl RunningAgent {
     /// run the cluster.
     async fn run(mut self) -> End {
         self.temporary.iter().for_each(TemporaryState::mark);
+        let Agent { settings, state_dir, store, requests, .. } = &self.agent;
+        journal::open(state_dir);
+        if settings.answers() {
+            remote::start(store.clone(), settings.host.clone(), requests.socket.answerer.clone());
+        }
         // The agent's loop is a future, and a `Relay` lets any thread poll that future. So after
         // applying a resource, a thread can run the loop itself to start the next resource. This
         // avoids waking another thread. The shutdown code below runs outside the `Relay`, on the
@@ -331,6 +340,7 @@ impl RunningAgent {
                 }
             }
         }
+        journal::close();
         // The process ends soon, so its memory need not be freed.
         std::mem::forget((executor.engine, executor.running, agent.graph_file));
         match (stage, shutdown.restart()) {

@@ -30,6 +30,13 @@ impl Which {
         self.find(Topic::Metrics).map(|(folder, _)| folder)
     }
 
+    /// Whether the user has selected an agent, or some agent answers.
+    pub(super) fn means_an_agent(&self) -> bool {
+        let answers = |folder: &PathBuf| socket::connect(folder).is_ok();
+        let is_selected = self.hostname.is_some() || self.prefix.is_some();
+        is_selected || socket_dirs(&Surroundings::read()).iter().any(answers)
+    }
+
     /// Returns the state directory of the agent, even if the agent is not running.
     pub(super) fn state_folder(&self) -> Result<PathBuf, String> {
         let around = Surroundings::read();

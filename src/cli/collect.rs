@@ -12,7 +12,9 @@ use clap::Subcommand;
 
 use super::agents::Which;
 use super::check;
+use super::connection::{Connection, Target, block_on};
 use super::inventory::Listed;
+use super::remote::Hosts;
 use super::site;
 use crate::agent::requests::socket;
 use crate::agent::requests::socket::{Accept, Accepted, Topic};
@@ -24,6 +26,7 @@ use crate::exchange::requests::{Answer, HostRow, PolicyView, Request, document};
 use crate::exchange::{HostInfo, Policy, Site};
 use crate::ident::HostName;
 use crate::matching::ThisHost;
+use crate::questions::Query;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -66,7 +69,7 @@ pub(super) struct Args {
 #[derive(Subcommand)]
 enum Verb {
     /// Show which rule collects each export, or why an export is not collected
-    Explain(ExplainArgs),
+    Explain(Box<ExplainArgs>),
     /// Tell the agent that missing exports are really gone, so that it stops waiting for them
     Accept(AcceptArgs),
 }
@@ -118,7 +121,7 @@ struct ExplainArgs {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
 }
 
 /// Runs the command.
@@ -129,9 +132,15 @@ pub(super) fn run(args: &Args) -> ExitCode {
     };
     let found = match (&args.exports, &args.graph, &args.on) {
         (Some(exports), Some(graph), Some(host)) => explain_files(exports, graph, host),
-        (None, Some(graph), Some(host)) => explain_current_exports(&args.which, graph, host),
-        (_, _, Some(host)) => explain_host(&args.which, host),
-        _ => explain_agent(&args.which),
+        (None, Some(graph), Some(host)) => explain_current_exports(&args.connection, graph, host),
+        (_, _, Some(host)) => explain_host(&args.connection, host),
+        _ => match args.connection.target() {
+            Ok(Target::Agent(_)) => explain_agent(&args.connection.which),
+            Ok(Target::Cluster(..)) => {
+                Err(Some("name the collecting host with --on HOST".to_owned()))
+            }
+            Err(error) => Err(Some(error.sentence)),
+        },
     };
     let chosen = found.and_then(|all| choose(all, args));
     let (all, in_full) = match chosen {
@@ -215,40 +224,44 @@ fn explain_agent(which: &Which) -> Result<Vec<Explained>, Failure> {
         .map_err(|why| Some(format!("{}: {why}", super::UNEXPECTED_ANSWER)))
 }
 
-/// Asks the local agent why it does or does not collect each export. Fails if `host` is another
-/// host, because an agent knows only its own collect rules.
-fn explain_host(which: &Which, host: &str) -> Result<Vec<Explained>, Failure> {
-    let status = which.answer(Topic::Status).map_err(Some)?;
-    if Status::parse(&status).is_ok_and(|status| status.host == host) {
-        return explain_agent(which);
+/// Asks the agent of `host` why it does or does not collect each export.
+fn explain_host(connection: &Connection, host: &str) -> Result<Vec<Explained>, Failure> {
+    if let Target::Agent(_) = connection.target().map_err(|error| error.sentence)? {
+        let status = connection.which.answer(Topic::Status)?;
+        if Status::parse(&status).is_ok_and(|status| status.host == host) {
+            return explain_agent(&connection.which);
+        }
     }
-    Err(Some(format!(
-        "this agent does not know the collect rules of {host}; pass that host's graph file with \
-         --graph, or run this command on {host}"
-    )))
+    block_on(Hosts::ask_one(connection, host, &Query::Collect)).map_err(|error| {
+        Some(format!(
+            "cannot get the collect rules of {host}; pass that host's graph file with --graph, or \
+             run this command on {host}. Cause: {}",
+            error.sentence
+        ))
+    })
 }
 
 /// Applies the collect rules of a graph file to the current exports.
 fn explain_current_exports(
-    which: &Which,
+    connection: &Connection,
     graph: &Path,
     host: &str,
 ) -> Result<Vec<Explained>, Failure> {
-    let text = which.answer(Topic::Exports).map_err(Some)?;
+    let text = site::exports(connection).map_err(|error| error.sentence)?;
     let mut site = document::parse(&text)
         .map_err(|why| Some(format!("{}: {why}", super::UNEXPECTED_ANSWER)))?;
     let known = |answer| match answer {
         Answer::Hosts(hosts) => Some(hosts),
         _ => None,
     };
-    let hosts = site::ask(which, &Request::Hosts).ok().and_then(known).unwrap_or_default();
+    let hosts = site::read(connection, &Request::Hosts).ok().and_then(known).unwrap_or_default();
     for row in hosts {
         let HostRow { host, labels, decommissioned, .. } = row;
         if let Ok(host) = HostName::parse(&host) {
             site.hosts.insert(host, HostInfo { labels, decommissioned, ..HostInfo::default() });
         }
     }
-    let policy = match site::ask(which, &Request::Policy) {
+    let policy = match site::read(connection, &Request::Policy) {
         Ok(Answer::Policy(PolicyView { policy: Some(policy), .. })) => {
             Policy::decode(policy.to_string().as_bytes())
         }
@@ -256,7 +269,7 @@ fn explain_current_exports(
     };
     let all =
         Request::Exports { from: None, channel: None, kind: None, name: None, in_full: false };
-    let proved = match site::ask(which, &all) {
+    let proved = match site::read(connection, &all) {
         Ok(Answer::Exports(found)) => {
             found.rows.iter().filter(|row| row.proved).map(|row| row.revision).min()
         }

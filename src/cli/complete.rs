@@ -13,8 +13,9 @@ use std::time::Duration;
 use clap_complete::Shell;
 
 use super::agents::Which;
+use super::connection::Connection;
 use super::deploy;
-use super::site::ask;
+use super::site::read;
 use crate::exchange::requests::{Answer, Request};
 
 /// How long shell completion waits for host names, export names or deploy numbers.
@@ -55,7 +56,7 @@ fn words(args: Args) -> BTreeSet<String> {
         }
         What::Deploys => return deploy::numbers(args.which),
     };
-    let all: Vec<String> = match ask(&args.which, &request) {
+    let all: Vec<String> = match read(&Connection::here(args.which), &request) {
         Ok(Answer::Hosts(hosts)) => hosts.into_iter().map(|row| row.host).collect(),
         Ok(Answer::Exports(listing)) => {
             listing.rows.iter().map(|row| format!("{}[{}]", row.kind, row.name)).collect()
@@ -84,6 +85,7 @@ pub(super) fn script(shell: Shell, command: &mut clap::Command) -> String {
         Shell::Zsh => script
             .replace(":HOST:_default", ":HOST:_quorate_hosts")
             .replace("':host -- The host:_default'", "':host -- The host:_quorate_hosts'")
+            .replace("such as web*:_default'", "such as web*:_quorate_hosts'")
             .replace(
                 "The number of the deploy:_default'",
                 "The number of the deploy:_quorate_deploys'",
@@ -127,7 +129,8 @@ function __quorate_words
 end
 set -l seen __fish_seen_subcommand_from
 complete -c quorate -n "$seen exports collect" -l from -x -a "(__quorate_words hosts)"
-complete -c quorate -n "$seen collect deploy" -l on -x -a "(__quorate_words hosts)"
+set -l asking collect deploy status events copy retry pause resume
+complete -c quorate -n "$seen $asking" -l on -x -a "(__quorate_words hosts)"
 complete -c quorate -n "$seen deploy; and $seen get rollback" -f -a "(__quorate_words deploys)"
 complete -c quorate -n "$seen label decommission" -f -a "(__quorate_words hosts)"
 complete -c quorate -n "not $seen deploy; and $seen get explain" -f -a "(__quorate_words exports)"

@@ -1,14 +1,17 @@
 //! `quorate host` can list hosts, set their labels, and decommission them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use clap::Subcommand;
 
 use super::agents::Which;
-use super::site::{CommandError, EXIT_CODES, ask, document, finish, request_change, table};
+use super::connection::Connection;
+use super::site::{CommandError, EXIT_CODES, ask, document, finish, read, request_change, table};
+use crate::agent::tell;
 use crate::exchange::records::record::shown;
 use crate::exchange::requests::{Answer, HostRow, Request};
+use crate::matching::Globs;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -62,20 +65,21 @@ enum Verb {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        which: Which,
+        connection: Connection,
     },
-    /// Set labels of a host (KEY=VALUE) or remove them (KEY-)
+    /// Set labels of hosts (KEY=VALUE) or remove them (KEY-)
     #[command(after_help = format!(
         "Examples:\n  quorate host label web1 role=web zone=a  set the labels `role` and `zone`\n  \
-         quorate host label web1 zone-            remove the label `zone`\n\n\
+         quorate host label web1 zone-            remove the label `zone`\n  \
+         quorate host label db1 'web*' env=prod   label several hosts\n\n\
          {EXIT_CODES}"
     ))]
     Label {
-        /// The host
+        /// The host, or a pattern such as web*
         host: String,
-        /// KEY=VALUE sets a label, KEY- removes it
-        #[arg(required = true, value_name = "LABEL", value_parser = parse_label_change)]
-        labels: Vec<Change>,
+        /// More hosts, and then the labels: KEY=VALUE sets a label, KEY- removes it
+        #[arg(required = true, value_name = "LABEL")]
+        labels: Vec<String>,
         /// Print one JSON document
         #[arg(long)]
         json: bool,
@@ -124,7 +128,7 @@ fn parse_label_change(text: &str) -> Result<Change, String> {
 /// Runs the command.
 pub(super) fn run(args: &Args) -> ExitCode {
     finish(match &args.verb {
-        Verb::List { json, which } => list(which, *json),
+        Verb::List { json, connection } => list(connection, *json),
         Verb::Label { host, labels, json, which } => label(which, host, labels, *json),
         Verb::Decommission { host, undo, json, which } => {
             let request = Request::Decommission { host: host.clone(), undo: *undo };
@@ -133,7 +137,41 @@ pub(super) fn run(args: &Args) -> ExitCode {
     })
 }
 
-fn label(which: &Which, host: &str, labels: &[Change], json: bool) -> Result<String, CommandError> {
+/// Returns the hosts that names and patterns select. A name needs no host yet.
+fn selected(which: &Which, words: &[&str]) -> Result<BTreeSet<String>, CommandError> {
+    let mut hosts = BTreeSet::new();
+    for &word in words {
+        if !word.contains(['*', '?', '[', '{']) {
+            hosts.extend(word.split(',').map(str::to_owned));
+            continue;
+        }
+        let pattern =
+            Globs::new(&[word.to_owned()]).map_err(|why| CommandError::failed(why.to_string()))?;
+        let Answer::Hosts(rows) = ask(which, &Request::Hosts)? else {
+            return Err(CommandError::unexpected());
+        };
+        let found =
+            rows.into_iter().filter(|row| !row.decommissioned && pattern.matches(&row.host));
+        let found: Vec<String> = found.map(|row| row.host).collect();
+        if found.is_empty() {
+            let why = format!("{} matches no host; see `quorate host list`", shown(word));
+            return Err(CommandError::failed(why));
+        }
+        hosts.extend(found);
+    }
+    Ok(hosts)
+}
+
+fn label(which: &Which, host: &str, words: &[String], json: bool) -> Result<String, CommandError> {
+    let is_host = |word: &&String| !word.contains('=') && !word.ends_with('-');
+    let (more, labels) =
+        words.split_at(words.iter().take_while(is_host).count().min(words.len() - 1));
+    let usage = |word: &str, why| CommandError {
+        code: super::EXIT_USAGE,
+        sentence: format!("invalid label `{}`: {why}", shown(word)),
+    };
+    let labels = labels.iter().map(|word| parse_label_change(word).map_err(|why| usage(word, why)));
+    let labels: Vec<Change> = labels.collect::<Result<_, _>>()?;
     let set: BTreeMap<String, String> = labels
         .iter()
         .filter_map(|Change(key, value)| Some((key.clone(), value.clone()?)))
@@ -145,11 +183,17 @@ fn label(which: &Which, host: &str, labels: &[Change], json: bool) -> Result<Str
             "cannot set and remove the label `{both}` at the same time"
         )));
     }
-    request_change(which, &Request::Label { host: host.to_owned(), set, unset }, json)
+    let words: Vec<&str> = [host].into_iter().chain(more.iter().map(String::as_str)).collect();
+    let mut said = String::new();
+    for host in selected(which, &words)? {
+        let request = Request::Label { host, set: set.clone(), unset: unset.clone() };
+        said += &request_change(which, &request, false).inspect_err(|_| tell(&said))?;
+    }
+    if json { document(&serde_json::json!({"v": 1, "said": said.trim_end()})) } else { Ok(said) }
 }
 
-fn list(which: &Which, json: bool) -> Result<String, CommandError> {
-    let Answer::Hosts(hosts) = ask(which, &Request::Hosts)? else {
+fn list(connection: &Connection, json: bool) -> Result<String, CommandError> {
+    let Answer::Hosts(hosts) = read(connection, &Request::Hosts)? else {
         return Err(CommandError::unexpected());
     };
     match json {

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::agent::tell;
+use crate::questions::Query;
 
 mod agents;
 mod arguments;
@@ -16,7 +17,11 @@ mod check;
 mod cluster;
 mod collect;
 mod complete;
+mod connection;
+mod control;
+mod copy;
 mod deploy;
+mod events;
 mod explain;
 mod exports;
 mod findings;
@@ -30,6 +35,7 @@ mod logging;
 mod man;
 mod mgmt;
 mod new;
+mod remote;
 mod run;
 mod schema;
 mod site;
@@ -71,6 +77,8 @@ Examples:
                                         join the cluster from another host
   quorate status                        show what this host's agent is doing
   quorate status --watch                show the status again after each change
+  quorate status --on all               show the state of all hosts
+  quorate events --since 1h --on all    list what has happened on them
   quorate cluster status                show hosts, members and pending changes
   quorate collect explain               explain which exports this host collects
   quorate exports list                  list the exports of all hosts
@@ -106,8 +114,18 @@ enum Command {
     Check(check::Args),
     /// Show where a variable or a resource of a site comes from
     Explain(explain::Args),
-    /// Show what the agent of this host is doing
+    /// Show what the agent of this host is doing, or those of other hosts
     Status(Box<status::Args>),
+    /// List what has changed or failed, and why
+    Events(Box<events::Args>),
+    /// Print the content of a file from before the agent replaced it
+    Copy(Box<copy::Args>),
+    /// Run the failed resources again
+    Retry(Box<control::Retry>),
+    /// Make the agent report drift for a while, without repairing it
+    Pause(Box<control::Pause>),
+    /// End a pause
+    Resume(Box<control::Resume>),
     /// Show and change the cluster of this host
     Cluster(Box<cluster::Args>),
     /// Reset the state directory of a stopped agent
@@ -156,6 +174,11 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Check(args) => check::run(&args),
         Command::Explain(args) => explain::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Events(args) => events::run(&args),
+        Command::Copy(args) => copy::run(&args),
+        Command::Retry(args) => control::run(&args.common, Query::Retry),
+        Command::Pause(args) => control::pause(&args),
+        Command::Resume(args) => control::run(&args.common, Query::Resume),
         Command::Cluster(args) => cluster::run(&args),
         Command::State(args) => state::run(&args),
         Command::Collect(args) => collect::run(&args),

@@ -296,6 +296,10 @@ pub(super) struct Args {
     /// Only log what would change
     #[arg(long, global = true, env = "QUORATE_NOOP", help_heading = "Behaviour")]
     noop: bool,
+    /// With a graph file: let those who may deploy use `quorate status --on`, `events`, `copy`,
+    /// `retry` and `pause` on this host
+    #[arg(long, global = true, env = "QUORATE_ANSWER_QUESTIONS", help_heading = "Behaviour")]
+    answer_questions: bool,
     /// Withdraw the exports of this host when the agent stops
     ///
     /// Without this option, the exports stay published for 60 s, so that a restart does not remove
@@ -438,6 +442,7 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
         age_identity: args.age_identity,
         follow,
         noop: args.noop,
+        answer_questions: args.answer_questions,
         durable: args.durable,
         sema: args.sema.filter(|n| *n > 0).map(|n| u32::try_from(n).unwrap_or(u32::MAX)),
         converged,

@@ -3,11 +3,17 @@
 
 use std::io::Write as _;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use serde::Serialize;
+use tokio::sync::watch;
 
 use super::agents::Which;
-use crate::agent::requests::socket;
+use super::connection::{Connection, Target, block_on};
+use super::deploy::{Known, silent};
+use crate::agent::exchange::read_all;
+use crate::agent::requests::site::SiteRequests;
+use crate::agent::requests::socket::{self, Topic};
 use crate::agent::{EXIT_FAILED, EXIT_REFUSED};
 use crate::exchange::requests::{Answer, Request};
 
@@ -48,6 +54,35 @@ pub(super) fn ask(which: &Which, request: &Request) -> Result<Answer, CommandErr
     let answer = socket::ask_site(&folder, request).map_err(|why| {
         CommandError::failed(format!("the agent in {} does not answer: {why}", folder.display()))
     })?;
+    accepted(answer)
+}
+
+/// Like [`ask`], for a request that only reads. Without an agent, the command reads the store.
+pub(super) fn read(connection: &Connection, request: &Request) -> Result<Answer, CommandError> {
+    if let Target::Agent(_) = connection.target()? {
+        return ask(&connection.which, request);
+    }
+    block_on(async {
+        let store = connection.open().await?.store;
+        let site = Known::read(&*store).await?.site_of_agents();
+        let (granted, convergence) = (watch::channel(Arc::new(site)).1, watch::Sender::default());
+        let requests = SiteRequests { store, cluster: None, granted, convergence };
+        accepted(requests.answer(request.clone()).await)
+    })
+}
+
+/// Returns the exports of all hosts as JSON.
+pub(super) fn exports(connection: &Connection) -> Result<String, CommandError> {
+    if let Target::Agent(_) = connection.target()? {
+        return connection.which.answer(Topic::Exports).map_err(CommandError::failed);
+    }
+    block_on(async {
+        let exports = read_all(&*connection.open().await?.store).await.map_err(silent)?;
+        Ok(crate::exchange::requests::document::write(&exports))
+    })
+}
+
+fn accepted(answer: Answer) -> Result<Answer, CommandError> {
     match answer {
         Answer::Refused(sentence) => Err(CommandError { code: EXIT_REFUSED, sentence }),
         Answer::Failed(why) => Err(CommandError::failed(why)),

@@ -7,14 +7,17 @@ use std::process::ExitCode;
 
 use serde_json::Value;
 
-use super::agents::Which;
 use super::listing::{self, Filter, or_dash};
+use super::remote::{self, Answers, Hosts, plain};
+use super::site::{CommandError, finish, table};
 use super::watch;
-use crate::agent::requests::socket::Topic;
+use crate::agent::requests::socket::{self, Topic};
 use crate::agent::status::{
     ClusterView, Health, MemberView, ResourceStatus, State, Status, StoreState,
 };
-use crate::ident::counted;
+use crate::cluster::time;
+use crate::ident::{HostName, counted};
+use crate::questions::Query;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,10 +28,17 @@ Examples:
                                  list only resources that match the pattern
   quorate status --watch         show the state again after each change
   quorate status --json --watch  print one line of JSON after each change
+  quorate status --on all        show one line for each host, and their errors
+  quorate status --on web1       show the whole state of another host
+
+With --on, the JSON output has the key `hosts`. Each entry has `host`, `state` and either `status` \
+or `text`. `state` is `answered`, `offline`, `too-old`, `own-file`, `late` or `error`.
 
 Main keys of the JSON output:
   host, role:  name of this host, and its role in the cluster
   converged:   true if nothing is running or pending
+  paused:      null, or `until`, `by` and `message` of `quorate pause`
+  drift:       how many resources differ, because of a pause or `noop`
   health:      `ok`, or `degraded` if the exchange of exports has a problem
   messages:    errors and warnings about exports
   graph.name:  name of the running graph
@@ -51,7 +61,7 @@ Main keys of a resource:
 
 Exit codes:
   0  the host is healthy
-  1  no agent is running
+  1  no agent is running, or a host of --on has not answered
   1  a resource has failed or is blocked
   1  this host cannot apply a collected export, or cannot publish an export
   1  the graph file was rejected
@@ -66,13 +76,11 @@ const MAX_OBSTACLES: usize = 3;
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
-    #[command(flatten)]
-    which: Which,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
     /// Print the status again after each change, until ctrl-c
-    #[arg(long, short)]
+    #[arg(long, short, conflicts_with = "on")]
     watch: bool,
     /// Also list all resources
     #[arg(long)]
@@ -83,6 +91,8 @@ pub(super) struct Args {
     /// List only resources that failed or are blocked
     #[arg(long)]
     failed: bool,
+    #[command(flatten)]
+    hosts: Hosts,
 }
 
 /// The output options.
@@ -109,13 +119,19 @@ impl Answer {
 pub(super) fn run(args: &Args) -> ExitCode {
     let filter = Filter { pattern: args.resource.clone(), failed: args.failed };
     let view = View { json: args.json, wide: args.wide || filter.is_set(), filter };
-    let found = args.which.find(Topic::Status);
+    if !args.hosts.on.is_empty() {
+        return match args.hosts.ask(&Query::Status) {
+            Ok(answers) => of_hosts(answers, &view),
+            Err(error) => finish(Err(error)),
+        };
+    }
+    let found = args.hosts.local().and_then(|folder| match socket::ask(&folder, Topic::Status) {
+        Ok(text) => Ok((folder, text)),
+        Err(why) => Err(CommandError::failed(super::agents::no_answer(&folder, &why))),
+    });
     let (folder, text) = match found {
         Ok(found) => found,
-        Err(failure) => {
-            super::print_error(failure);
-            return ExitCode::from(super::EXIT_FAILED);
-        }
+        Err(error) => return finish(Err(error)),
     };
     if args.watch {
         return watch::run(&folder, &view);
@@ -129,11 +145,67 @@ pub(super) fn run(args: &Args) -> ExitCode {
     if written != ExitCode::SUCCESS {
         return written;
     }
-    let status = &answer.status;
-    let bad = status.graph.error.is_some()
+    if is_bad(&answer.status) { ExitCode::from(super::EXIT_FAILED) } else { ExitCode::SUCCESS }
+}
+
+fn is_bad(status: &Status) -> bool {
+    status.graph.error.is_some()
         || status.health == Health::Degraded
-        || status.resources.iter().any(ResourceStatus::is_failed_or_blocked);
-    if bad { ExitCode::from(super::EXIT_FAILED) } else { ExitCode::SUCCESS }
+        || status.resources.iter().any(ResourceStatus::is_failed_or_blocked)
+}
+
+/// Prints the answers of other hosts.
+fn of_hosts(mut answers: Answers<Value>, view: &View) -> ExitCode {
+    let answered =
+        answers.iter().filter_map(|(host, it)| Some((host.clone(), Answer::new(it.clone().ok()?))));
+    let answered: Vec<(HostName, Answer)> = answered.collect();
+    let text = if view.json {
+        answers.values_mut().flatten().for_each(|document| view.filter.apply(document));
+        format!("{}\n", serde_json::json!({"v": 1, "hosts": remote::entries(&answers, "status")}))
+    } else if view.wide || answers.len() == 1 {
+        let shown = answered.iter().map(|(_, answer)| view.show(answer, listing::now_ms()));
+        shown.collect::<Vec<_>>().join("\n") + &remote::unanswered(&answers)
+    } else {
+        overview(&answered) + &remote::unanswered(&answers)
+    };
+    let is_well =
+        answered.len() == answers.len() && answered.iter().all(|(_, it)| !is_bad(&it.status));
+    let written = finish(Ok(text));
+    if is_well { written } else { ExitCode::from(super::EXIT_FAILED) }
+}
+
+/// A table with one row for each host, and each distinct problem with its hosts.
+fn overview(answered: &[(HostName, Answer)]) -> String {
+    let mut rows = vec![["HOST", "ROLE", "DEPLOY", "CONVERGED", "RESOURCES"].map(str::to_owned)];
+    let mut notes = Vec::new();
+    for (host, Answer { status, .. }) in answered {
+        let deploy = status.deploy.as_ref().and_then(|deploy| deploy.id);
+        let deploy = deploy.map_or_else(|| "-".to_owned(), |id| id.to_string());
+        let converged = if status.converged { "yes" } else { "no" }.to_owned();
+        rows.push([
+            host.to_string(),
+            plain(&or_dash(&status.role)),
+            deploy,
+            converged,
+            summary(status),
+        ]);
+        let others = status.graph.error.iter().chain(&status.graph.stale).chain(&status.messages);
+        let texts = pause_line(status).into_iter().chain(errors(status)).chain(others.cloned());
+        notes.extend(texts.map(|text| (host, text)));
+    }
+    table(&rows) + &remote::lines(notes)
+}
+
+/// The errors of the failed resources.
+pub(super) fn errors(status: &Status) -> impl Iterator<Item = String> {
+    status
+        .resources
+        .iter()
+        .filter_map(|it| Some(format!("{} failed: {}", it.id, it.error.as_ref()?)))
+}
+
+fn pause_line(status: &Status) -> Option<String> {
+    status.paused.as_ref().map(|pause| format!("until {}, {pause}", time::date(pause.until)))
 }
 
 impl View {
@@ -198,6 +270,7 @@ fn render(status: &Status) -> String {
         let state = state.as_str();
         line("store", format!("{state}: exports of other hosts may be missing or outdated"));
     }
+    pause_line(status).into_iter().for_each(|text| line("paused", text));
     line("resources", summary(status));
     for ResourceStatus { id, state, error, .. } in &status.resources {
         let Some(error) = error else { continue };
@@ -214,6 +287,10 @@ fn render(status: &Status) -> String {
     }
     for resource in status.resources_in(State::Blocked) {
         line("", format!("{} waits for {}", resource.id, resource.blocked_by.join(", ")));
+    }
+    if status.drift > 0 {
+        let differ = counted(status.drift, "resource");
+        line("drift", format!("{differ} left unchanged; see `quorate status --wide`"));
     }
     if status.exports > 0 || status.collected > 0 {
         line("exchange", format!("{} exported, {} collected", status.exports, status.collected));

@@ -46,10 +46,10 @@ impl Protections {
         record.is_some_and(|record| record.on)
     }
 
-    /// The deployers that have a certificate which is not revoked. Each name has the form
+    /// The deployers and readers whose certificate is not revoked. Each name has a form such as
     /// `deployer:NAME`.
     pub fn deployers(&self) -> BTreeSet<String> {
-        self.users().0.into_iter().filter(|name| names::of_deployer(name).is_some()).collect()
+        self.users().0.into_iter().filter(|name| names::is_outsider(name)).collect()
     }
 
     /// Returns the hosts and deployers that need an etcd user, and those that must have none.
@@ -57,7 +57,7 @@ impl Protections {
         let is_revoked = |key: &String| self.0.contains_key(&keys::revoked(key));
         let (mut admitted, mut barred) = (BTreeSet::new(), self.decommissioned());
         for (name, issued) in self.issued() {
-            if names::of_deployer(&name).is_some() && issued.iter().all(is_revoked) {
+            if names::is_outsider(&name) && issued.iter().all(is_revoked) {
                 barred.insert(name);
             } else if !barred.contains(&name) {
                 admitted.insert(name);

@@ -55,7 +55,8 @@ impl KnownHost {
         if is_rejected || keeps { self.runs() } else { wanted }
     }
 
-    fn status(&self) -> Option<&DeployStatus> {
+    /// What the host has reported about its deploy.
+    pub fn status(&self) -> Option<&DeployStatus> {
         self.record.as_ref()?.deploy.as_ref()
     }
 
@@ -115,6 +116,7 @@ impl HostState {
         let kept = known.lost_deploy(deploys).filter(|id| Some(*id) >= wanted);
         let busy = || match known.distrusts_store() {
             true => HostState::Busy(Some(describe(&Problem::Store.into()).to_owned())),
+            false if let Some(pause) = &deploy.paused => HostState::Busy(Some(pause.to_string())),
             false => HostState::Busy(deploy.waits.clone()),
         };
         match (&deploy.rejected, kept) {
@@ -200,7 +202,7 @@ impl HostState {
                 };
                 let what = counted(*count, "resource");
                 let more = if *count > names.len() { " or blocked" } else { "" };
-                format!("{what} failed{more}{named}; run `quorate status` on that host")
+                format!("{what} failed{more}{named}; see `quorate events --failed --on all`")
             }
             HostState::Rejected { why, keeps } => {
                 let keeps = match keeps {
@@ -235,16 +237,14 @@ pub fn describe(problem: &Lenient<Problem>) -> &'static str {
             "it ignores the exports in the replaced store; run `quorate collect accept --store` on \
              that host"
         }
-        Some(Problem::Stale) => {
-            "a part of its site has an error; run `quorate status` on that host"
-        }
-        Some(Problem::Graph) => "a graph file was rejected; run `quorate status` on that host",
-        Some(Problem::Resources) => "a resource failed; run `quorate status` on that host",
+        Some(Problem::Stale) => "a part of its site has an error; see `quorate status --on all`",
+        Some(Problem::Graph) => "a graph file was rejected; see `quorate status --on all`",
+        Some(Problem::Resources) => "a resource failed; see `quorate status --on all`",
         Some(Problem::Exports) => {
-            "an export is not applied or not published; run `quorate status` on that host"
+            "an export is not applied or not published; see `quorate status --on all`"
         }
         Some(Problem::Offline) => "it is offline",
-        None => "it has a problem; run `quorate status` on that host",
+        None => "it has a problem; see `quorate status --on all`",
     }
 }
 
@@ -369,7 +369,7 @@ mod tests {
             (
                 true,
                 Some(DeployStatus { failed, failures: 1, ..runs(2) }),
-                "1 resource failed: file[/a]; run `quorate status` on that host",
+                "1 resource failed: file[/a]; see `quorate events --failed --on all`",
             ),
             (
                 true,

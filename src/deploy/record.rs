@@ -57,6 +57,12 @@ pub struct DeployRecord {
     /// Some hosts on which the deploy has failed; for display only.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failed: BTreeSet<String>,
+    /// The step of `--steps` that the deploy has reached; for display only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<u32>,
+    /// The number of its steps; for display only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps: Option<u32>,
 }
 
 /// The deploy that each host had at one moment. The number 0 stands for no deploy.
@@ -118,6 +124,8 @@ impl DeployRecord {
             return_after: None,
             before: None,
             failed: BTreeSet::new(),
+            step: None,
+            steps: None,
         }
     }
 

@@ -37,7 +37,7 @@ use self::run_end::{RemovedVertex, RunEnd};
 use self::timers::Timers;
 use self::vertex::{Successor, VertexState, Watch};
 use self::view::Tally;
-pub use self::view::{Attempt, Blockage, Failure, State, Summary, VertexView};
+pub use self::view::{Attempt, Blockage, Failure, Past, State, Summary, VertexView};
 use crate::graph::{Graph, Vertex};
 use crate::ident::ResourceId;
 

@@ -103,6 +103,8 @@ pub(super) struct VertexState {
     /// again when the vertex fails or is blocked.
     pub(super) was_troubled: bool,
     pub(super) last: Option<Result<Outcome, String>>,
+    /// Whether the host was as the previous version of the resource describes it.
+    pub(super) replaces_applied: bool,
     /// Number of consecutive failures with the same error.
     pub(super) equal_failures: u8,
     pub(super) state: State,
@@ -153,6 +155,7 @@ impl VertexState {
             counted_as_retry: false,
             was_troubled: true,
             last: None,
+            replaces_applied: false,
             equal_failures: 0,
             state: State::Pending,
             since: now,
@@ -177,6 +180,11 @@ impl VertexState {
     pub(super) fn inherit(&mut self, old: &VertexState) {
         self.refreshes = old.refreshes.keys().map(|from| (from.clone(), 1)).collect();
         self.pending_change = old.has_pending_change();
+        self.replaces_applied = match old.last {
+            Some(Ok(Outcome::Unchanged | Outcome::Changed(_))) => !old.is_dirty(),
+            Some(_) => false,
+            None => old.replaces_applied,
+        };
     }
 
     /// The resources that have sent a refresh to this vertex since the start of its latest run.

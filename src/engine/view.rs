@@ -112,6 +112,19 @@ pub struct VertexView<'a> {
     pub retry: Option<Attempt>,
 }
 
+/// What is known about the host before a run of a vertex ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Past {
+    /// Nothing: this is the first run.
+    Unknown,
+    /// This is the first run of a new version, and the previous version was applied.
+    Replaced,
+    /// The last run has left the resource applied.
+    Applied,
+    /// The last run has failed, or has left a difference.
+    Unfinished,
+}
+
 /// The next retry of a failed vertex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Attempt {
@@ -187,6 +200,18 @@ impl Engine {
                 let left = slot.retries.left(&slot.vertex.meta).map(|left| left.saturating_add(1));
                 Attempt { at, left }
             }),
+        }
+    }
+
+    /// What is known about the host from the earlier runs of this vertex.
+    pub fn past(&mut self, vertex: &VertexId) -> Past {
+        let Some(at) = self.find(vertex) else { return Past::Unknown };
+        let slot = &self.slots[at];
+        match slot.last {
+            None if slot.replaces_applied => Past::Replaced,
+            None => Past::Unknown,
+            Some(Ok(Outcome::Unchanged | Outcome::Changed(_))) => Past::Applied,
+            Some(_) => Past::Unfinished,
         }
     }
 

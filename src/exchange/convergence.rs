@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::records::set_sum::Sum;
-use crate::ident::{HostName, Lenient};
+use crate::ident::{HostName, Lenient, shown, shown_up_to};
+use crate::questions::Answers;
 
 /// The version of the record format.
 const VERSION: u64 = 1;
@@ -28,6 +29,29 @@ pub struct ConvergenceRecord {
     /// The deploy that the host runs. Absent for agents that are too old to support deploys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deploy: Option<DeployStatus>,
+    /// Whether the agent answers questions. Absent for agents that are too old for that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub answers: Answers,
+}
+
+/// The time in which an agent changes nothing, after `quorate pause`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Pause {
+    /// When the pause ends, in seconds since 1970.
+    pub until: u64,
+    /// Who has paused the host, as `USER@MACHINE`.
+    pub by: String,
+    /// The reason.
+    pub message: Option<String>,
+}
+
+impl std::fmt::Display for Pause {
+    /// Writes `paused by ann@laptop: the reason`.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "paused by {}", shown(&self.by))?;
+        self.message.iter().try_for_each(|text| write!(f, ": {}", shown_up_to(text, WHY_MAX)))
+    }
 }
 
 /// The deploy status that a host reports.
@@ -61,6 +85,12 @@ pub struct DeployStatus {
     /// The main reason why the host has not converged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits: Option<String>,
+    /// Set while the host is paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<Pause>,
+    /// How many resources differ and are left alone, because of a pause or `noop`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub drift: usize,
 }
 
 /// Why `quorate status` fails on a host. The details stay on the host: they could contain secrets.
@@ -110,7 +140,14 @@ impl ConvergenceRecord {
     /// Creates a record in the current format.
     pub fn new(generation: u64, exports: &str, converged: bool) -> Self {
         let exports = exports.to_owned();
-        ConvergenceRecord { v: VERSION, generation, exports, converged, deploy: None }
+        ConvergenceRecord {
+            v: VERSION,
+            generation,
+            exports,
+            converged,
+            deploy: None,
+            answers: None,
+        }
     }
 
     /// Returns the record with this deploy status.

@@ -170,6 +170,17 @@ pub struct Expansion {
     pub kept: Vec<String>,
     /// Whether the program has the real fields of all resources. Until then, `purge` must wait.
     pub is_whole: bool,
+    /// The parts of the program that contain secrets.
+    pub secret_holders: SecretHolders,
+}
+
+/// The parts of a program that contain secrets.
+#[derive(Clone, Debug, Default)]
+pub struct SecretHolders {
+    /// The resources of the declarations that read a secret.
+    pub resources: BTreeSet<ResourceId>,
+    /// Whether a collect rule reads a secret.
+    pub has_rule: bool,
 }
 
 impl Source {

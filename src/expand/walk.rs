@@ -84,6 +84,16 @@ impl Source {
             expansion.findings.extend(walk.warnings());
         }
         diag::sort(&mut expansion.findings);
+        let holders = &mut expansion.secret_holders;
+        for placed in walk.placed.iter().filter(|placed| !placed.expanded.secrets.is_empty()) {
+            for item in &placed.expanded.items {
+                match &item.made {
+                    Made::Resource(spec) => drop(holders.resources.insert(spec.id.clone())),
+                    Made::Rule(_) => holders.has_rule = true,
+                    _ => {}
+                }
+            }
+        }
         expansion
     }
 

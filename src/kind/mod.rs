@@ -51,6 +51,7 @@ mod pkg;
 mod print;
 pub mod process;
 mod relations;
+mod replaced;
 mod setting;
 mod source;
 mod svc;
@@ -76,6 +77,8 @@ pub use self::managed_object::{Aspect, Conflict, conflict};
 pub(crate) use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configuration_of};
+pub use self::replaced::Replaced;
+pub(crate) use self::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX};
 pub use self::source::{Reporter, Source};
 
 /// The prefix of all temporary files that the agent creates next to managed files.
@@ -461,7 +464,10 @@ pub struct Context {
 /// The values that one run sends to other resources. A value is sent only if its key is listed in
 /// [`Kind::sends`].
 #[derive(Clone, Debug, Default)]
-pub struct SentValues(Arc<Mutex<(Fields, Withheld)>>);
+pub struct SentValues(Arc<Mutex<Outbox>>);
+
+/// The last part has the replaced files, and the size of their content.
+type Outbox = (Fields, Withheld, (Vec<Replaced>, u64));
 
 /// Explains why some values cannot be sent to other resources. Each key is the name of a value,
 /// such as `stdout`. The text for that key gives the reason, and advice for the user.
@@ -491,7 +497,24 @@ impl SentValues {
         std::mem::take(&mut self.lock().1)
     }
 
-    fn lock(&self) -> MutexGuard<'_, (Fields, Withheld)> {
+    /// Notes a file whose content the run has replaced. Holds no more content than the agent could
+    /// keep.
+    fn replaced(&self, mut file: Replaced) {
+        let (all, bytes) = &mut self.lock().2;
+        *bytes += file.content.len() as u64;
+        if *bytes > COPIES_BYTES_MAX {
+            file.content = Vec::new();
+        }
+        all.push(file);
+    }
+
+    /// Removes and returns the sent values, the withheld values and the replaced files.
+    pub(crate) fn take_all(&self) -> (Fields, Withheld, Vec<Replaced>) {
+        let (sent, withheld, (replaced, _)) = std::mem::take(&mut *self.lock());
+        (sent, withheld, replaced)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Outbox> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -38,11 +38,20 @@ pub enum FollowEvent {
 
 /// Sends events about all keys below `prefix` until the receiver is dropped.
 pub fn follow(store: Arc<dyn Store>, prefix: &str) -> mpsc::Receiver<FollowEvent> {
+    start(store, prefix, false)
+}
+
+/// Like [`follow`], with [`Store::watch_quietly`].
+pub fn follow_quietly(store: Arc<dyn Store>, prefix: &str) -> mpsc::Receiver<FollowEvent> {
+    start(store, prefix, true)
+}
+
+fn start(store: Arc<dyn Store>, prefix: &str, is_quiet: bool) -> mpsc::Receiver<FollowEvent> {
     let (to, messages) = mpsc::channel(QUEUE);
     let prefix = prefix.to_owned();
     tokio::spawn(async move {
         let mut follower =
-            Follower { store: &*store, prefix: &prefix, events: &to, reported: None };
+            Follower { store: &*store, prefix: &prefix, events: &to, reported: None, is_quiet };
         tokio::select! {
             () = to.closed() => {}
             () = follower.run() => {}
@@ -64,6 +73,7 @@ struct Follower<'a> {
     prefix: &'a str,
     events: &'a mpsc::Sender<FollowEvent>,
     reported: Option<ReportedEntries>,
+    is_quiet: bool,
 }
 
 enum StopReason {
@@ -112,7 +122,10 @@ impl Follower<'_> {
 
     async fn watch(&mut self, progress: &mut bool) -> Result<Infallible, StopReason> {
         let from = self.read().await?;
-        let mut watched = self.store.watch(self.prefix, from).await?;
+        let mut watched = match self.is_quiet {
+            true => self.store.watch_quietly(self.prefix, from).await?,
+            false => self.store.watch(self.prefix, from).await?,
+        };
         while let Some(batch) = watched.recv().await {
             let batch = batch?;
             *progress = true;

@@ -193,6 +193,11 @@ pub trait Store: Send + Sync {
     /// Watches all changes below `prefix`, starting with revision `from`. To end the watch, drop
     /// the receiver.
     async fn watch(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError>;
+    /// Like [`Store::watch`], but the watch causes no traffic while nothing changes. It learns of a
+    /// dead member from the other requests of this store.
+    async fn watch_quietly(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError> {
+        self.watch(prefix, from).await
+    }
     /// Runs a transaction.
     async fn txn(&self, txn: Txn) -> Result<Committed, StoreError>;
     /// Creates a lease that ends `ttl` after its last refresh.

@@ -1,4 +1,4 @@
-//! Tests for deploying from a machine that runs no agent. The deploys use a token or certificates.
+//! Tests the commands of a machine that runs no agent. It uses a token or certificates.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
@@ -6,6 +6,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate::store::etcd::{Access, Endpoints, EtcdStore};
+use quorate::store::{Change, Op, Store as _, Txn};
 use support::host::{Host, healthy};
 use support::{Agent, PROGRAM, Role, Said};
 
@@ -51,6 +53,33 @@ impl Secure {
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
         file.expect("a file").write_all(made.out.as_bytes()).expect("a file");
         path
+    }
+
+    /// Starts the host `h2` without a vote. `words` are flags for its token.
+    fn client(&self, words: &[&str]) -> (Host, Agent) {
+        let (token, host) = (self.token(words), Host::new("h2"));
+        let words = ["--no-server", "--seeds", &self.url(), "--token-file", text(&token), "empty"];
+        let state = host.state();
+        let own = ["--hostname", "h2", "--prefix", text(&state)];
+        let words: Vec<String> = own.iter().chain(&words).map(|word| (*word).to_owned()).collect();
+        let agent = host.start_with(&words);
+        agent.role(Role::Client);
+        (host, agent)
+    }
+
+    /// Connects with the files `STEM.crt` and `STEM.key` in `folder`.
+    fn store(&self, folder: &Path, stem: &str) -> EtcdStore {
+        let read = |name: &str| fs::read_to_string(folder.join(name)).expect("a certificate");
+        let (access, own) =
+            (Access::new(None), ["crt", "key"].map(|it| read(&format!("{stem}.{it}"))));
+        access.set_tls(&read("authority.crt"), Some((&own[0], &own[1])));
+        EtcdStore::new(Endpoints::with_access(vec![self.url()], None, false, access))
+    }
+
+    /// The directory with the saved certificate of the machine outside.
+    fn saved(&self) -> PathBuf {
+        let mut all = fs::read_dir(self.folder.path().join("home/quorate/.deployer")).expect("one");
+        all.next().expect("a certificate").expect("an entry").path()
     }
 
     /// Runs `quorate deploy` from outside the cluster. The deployed graph has one resource, whose
@@ -116,15 +145,8 @@ fn deployer_learns_that_the_ca_was_replaced() {
 #[test]
 fn host_certificate_may_not_deploy_once_etcd_checks_users() {
     let (cluster, _agent) = Secure::start();
-    let token = cluster.token(&[]);
-    let second = Host::new("h2");
-    let words = ["--no-server", "--seeds", &cluster.url(), "--token-file", text(&token), "empty"];
-    let state = second.state();
-    let own = ["--hostname", "h2", "--prefix", text(&state)];
-    let words: Vec<String> = own.iter().chain(&words).map(|word| (*word).to_owned()).collect();
-    let agent = second.start_with(&words);
-    agent.role(Role::Client);
-    let tls = state.join("tls");
+    let (second, _client) = cluster.client(&[]);
+    let tls = second.state().join("tls");
     let files = ["host.crt", "host.key", "authority.crt"].map(|name| tls.join(name));
     let flags = ["--cert-file", "--key-file", "--trusted-ca-file"];
     let flags: Vec<&str> =
@@ -132,4 +154,108 @@ fn host_certificate_may_not_deploy_once_etcd_checks_users() {
     cluster.deploy("one", &flags).exits(0);
     cluster.on_host(&["cluster", "auth", "enable"]).exits(0);
     cluster.deploy("two", &flags).exits(1).says("quorate cluster token --deployer");
+}
+
+fn block_on<T>(work: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(work)
+}
+
+#[test]
+fn machine_remembers_its_clusters() {
+    let (cluster, _agent) = Secure::start();
+    let (_second, _client) = cluster.client(&["--label", "role=web"]);
+    let token = cluster.token(&["--deployer"]);
+    cluster.deploy("one", &["--token-file", text(&token), "--cluster", "prod"]).exits(0);
+    let run = |words: &[&str]| cluster.run(&[words, &["--cluster", "prod"]].concat());
+    run(&["cluster", "status"]).exits(0).says("1 of 1 up");
+    run(&["host", "list"]).exits(0).says("role=web");
+    run(&["exports", "list"]).exits(0);
+    run(&["collect", "explain", "--on", "h2"]).exits(0);
+    assert_eq!(run(&["status", "--on", "role=web", "--json"]).json()["hosts"][0]["host"], "h2");
+    cluster.on_host(&["host", "label", "h*", "env=prod"]).exits(0).says("h1 has").says("h2 has");
+
+    let (other, _agent) = Secure::start();
+    let (token, url) = (other.token(&["--deployer"]), other.url());
+    let first =
+        ["host", "list", "--seeds", &url, "--token-file", text(&token), "--cluster", "stage"];
+    cluster.run(&first).exits(0);
+    run(&["retry", "--on", "all"]).exits(0).says("cluster   prod");
+    cluster.run(&["host", "list", "--cluster", "test"]).exits(1).says("prod and stage");
+}
+
+#[test]
+fn only_deployers_ask_and_read_answers_with_auth() {
+    let (cluster, _agent) = Secure::start();
+    let (second, _client) = cluster.client(&[]);
+    cluster.on_host(&["cluster", "auth", "enable"]).exits(0);
+    // The password is in the output of the command, but not in the deploy.
+    let [secret, site] = ["secret", "site.yaml"].map(|name| cluster.folder.path().join(name));
+    fs::write(&secret, "hunter2").unwrap();
+    let cmd = format!("cat {}; false", text(&secret));
+    let graph = format!("graph: g\nresources: {{exec: [{{name: e, shell: /bin/sh, cmd: {cmd}}}]}}");
+    fs::write(&site, graph).unwrap();
+    let (token, url) = (cluster.token(&["--deployer"]), cluster.url());
+    let deploy = ["deploy", "--seeds", &url, "--token-file", text(&token), text(&site)];
+    cluster.run(&deploy).exits(6).says("hunter2");
+    for command in ["status", "events"] {
+        cluster.run(&[command, "--on", "all", "--seeds", &url]).says("hunter2");
+        let asked = cluster.run(&[command, "--on", "all", "--prefix", text(&second.state())]);
+        asked.exits(1).says("only those who may deploy may ask");
+    }
+    // Every host can read the store and its history.
+    let answers = block_on(async {
+        let store = cluster.store(&second.state().join("tls"), "host");
+        let put = Op::Put { key: "/quorate/1/kv/end".into(), value: Vec::new(), lease: None };
+        let end = store.txn(Txn { when: Vec::new(), then: vec![put] }).await.unwrap().revision;
+        let (mut history, mut answers) = (store.watch("/quorate/1/", 1).await.unwrap(), 0);
+        loop {
+            let batch = history.recv().await.unwrap().unwrap();
+            for change in batch.changes {
+                let Change::Put(entry) = change else { continue };
+                assert!(
+                    !String::from_utf8_lossy(&entry.value).contains("hunter2"),
+                    "{}",
+                    entry.key
+                );
+                answers += usize::from(entry.key.starts_with("/quorate/1/answer/"));
+                if entry.revision == end {
+                    return answers;
+                }
+            }
+        }
+    });
+    assert_eq!(answers, 6);
+}
+
+#[test]
+fn reader_plans_but_changes_nothing_with_auth() {
+    let (cluster, _agent) = Secure::start();
+    cluster.on_host(&["cluster", "token", "--reader"]).exits(3).says("authentication is off");
+    if cluster.on_host(&["cluster", "auth", "enable"]).exits(0).err.contains("CVE-2026-33343") {
+        cluster.on_host(&["cluster", "token", "--reader"]).exits(3).says("CVE-2026-33343");
+        // `cargo xtask test --long` runs the rest with a newer etcd.
+        return;
+    }
+    let (token, url) = (cluster.token(&["--reader"]), cluster.url());
+    cluster.deploy("one", &["--token-file", text(&token)]).exits(1).says("token --deployer");
+    let site = cluster.folder.path().join("site");
+    cluster.run(&["deploy", "plan", "--seeds", &url, text(&site)]).exits(0).says("noop[one]");
+    for words in [&["status", "--on", "all"][..], &["deploy", "plan", "--live", text(&site)]] {
+        cluster
+            .run(&[words, &["--seeds", &url]].concat())
+            .exits(1)
+            .says("only those who may deploy");
+    }
+    for key in ["kv/a", "ask/a", "answer/h1/a", "deploy/1", "deployer", "h/h1"] {
+        let put = Op::Put { key: format!("/quorate/1/{key}"), value: Vec::new(), lease: None };
+        let write = async {
+            let store = cluster.store(&cluster.saved(), "deployer");
+            store.txn(Txn { when: Vec::new(), then: vec![put] }).await
+        };
+        assert!(block_on(write).unwrap_err().to_string().contains("permission denied"), "{key}");
+    }
+    // Without authentication, nothing would keep a reader from writing.
+    cluster.on_host(&["cluster", "auth", "disable"]).exits(0);
+    cluster.deploy("one", &[]).exits(1).says("revoked");
 }

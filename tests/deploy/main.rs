@@ -1,6 +1,7 @@
 //! Tests `quorate deploy` with real agent and etcd processes on loopback: storing and applying
 //! deploys, and recovering from kills and data loss.
 
+mod asking;
 mod changing;
 mod cluster;
 mod elsewhere;

@@ -1,6 +1,7 @@
 //! Tests the output of quorate: printed graphs, the status, status updates, logs and metrics.
 
 mod completed;
+mod events;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -13,11 +13,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::reader::Reader;
-use super::{Activity, DeployEvent, InForce, Prepared, trial};
+use super::{Activity, DeployEvent, InForce, Prepared, record, trial};
 use crate::agent::event_loop::until;
 use crate::cluster::shell::fault;
 use crate::cluster::{ClusterStatus, Role};
-use crate::deploy::{self, Deploys, Next, RunningDeploy};
+use crate::deploy::{self, DeployRecord, Deploys, Next, RunningDeploy};
+use crate::events::Action;
+use crate::exchange::convergence::Pause;
+use crate::store::Change;
 use crate::store::follow::{FollowEvent, follow};
 
 /// How long a starting agent waits for the store to deliver the newest deploy. After that, the
@@ -43,6 +46,8 @@ pub(super) struct Follower {
     pub(super) trouble: watch::Sender<Option<String>>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
+    /// A paused host keeps its deploy.
+    pub(super) pause: watch::Receiver<Option<Pause>>,
 }
 
 #[derive(Default)]
@@ -93,6 +98,7 @@ impl Follower {
                 biased;
                 Ok(()) = self.in_force.changed() => self.graph_changed(&mut state).await,
                 Ok(()) = self.accepted.changed() => state.accepts = true,
+                Ok(()) = self.pause.changed() => {}
                 loaded = finished(&mut state.loading) => self.loaded(&mut state, loaded).await,
                 passed = finished(&mut state.trial) => match passed {
                     true => self.save(&mut state).await,
@@ -109,7 +115,10 @@ impl Follower {
                     Some(FollowEvent::Reset(all)) => state.known = Some(Deploys::new(&all.entries)),
                     Some(FollowEvent::Changes(batch)) => {
                         let known = state.known.get_or_insert_default();
-                        batch.changes.iter().for_each(|change| known.change(change));
+                        for change in &batch.changes {
+                            record_change(known, change);
+                            known.change(change);
+                        }
                     }
                     Some(FollowEvent::Lost(_)) => {}
                 },
@@ -136,8 +145,11 @@ impl Follower {
     /// Starts to load the deploy that this host should run, unless the agent already has it.
     fn load_next(&self, state: &mut FollowerState) {
         let (Some(known), None) = (&state.known, state.retry) else { return };
-        let wanted = match known.next_for(&self.reader.host, state.running.as_ref(), state.accepts)
-        {
+        let next = match self.pause.borrow().is_some() {
+            true => Next::Keep,
+            false => known.next_for(&self.reader.host, state.running.as_ref(), state.accepts),
+        };
+        let wanted = match next {
             Next::Keep if state.sent.is_none() => state.running.clone(),
             Next::Keep => return,
             Next::Nothing => None,
@@ -172,7 +184,10 @@ impl Follower {
         }
     }
 
-    async fn send(&self, state: &mut FollowerState, prepared: Prepared) {
+    async fn send(&self, state: &mut FollowerState, mut prepared: Prepared) {
+        let record = prepared.deploy.as_ref().and_then(|one| state.known.as_ref()?.get(one.id));
+        prepared.step = record.and_then(|record| record.step.zip(record.steps));
+        prepared.is_resumed = state.sent.is_none() && prepared.deploy == state.running;
         if !prepared.is_substitute {
             state.sent = Some(prepared.deploy.clone());
         }
@@ -236,6 +251,7 @@ impl Follower {
             "lost contact with the cluster after deploy {id}; reverting to the previous deploy"
         );
         state.abandoned.push(deploy.clone());
+        record(Action::Abandoned, (id, None), "abandoned: the host lost contact with the cluster");
         // The revert below can fail, because the previous deploy may no longer compile. In that
         // case, the new deploy keeps running. The agent must then save the new deploy to disk once
         // the store answers again. To prepare for that case, start waiting for an answer from the
@@ -260,6 +276,24 @@ impl Follower {
         if let Some(prepared) = substitute {
             self.send(state, prepared.into_substitute()).await;
         }
+    }
+}
+
+/// Records an event if a deploy is new, has reached more hosts, or was rolled back.
+fn record_change(known: &Deploys, change: &Change) {
+    let Change::Put(entry) = change else { return };
+    let Some((id, new)) = deploy::id_of(&entry.key).zip(DeployRecord::decode(&entry.value)) else {
+        return;
+    };
+    let old = known.get(id);
+    match &new.rolled_back {
+        Some(back) if old.is_none_or(|old| old.rolled_back.is_none()) => {
+            record(Action::RolledBack, (id, None), &format!("rolled back by {}", back.by));
+        }
+        None if old.is_none_or(|old| old.on != new.on) => {
+            record(Action::Stored, (id, new.step.zip(new.steps)), &format!("stored by {}", new.by));
+        }
+        _ => {}
     }
 }
 

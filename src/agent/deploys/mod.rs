@@ -2,6 +2,7 @@
 //! deploys. The module also tracks which deploy is running, and which deploy the host last
 //! rejected.
 
+mod dry_run;
 mod fetch;
 mod follower;
 mod reader;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
 
+pub(super) use self::dry_run::DryRun;
 pub(crate) use self::fetch::fetch;
 use self::follower::Follower;
 use self::reader::Reader;
@@ -23,7 +25,9 @@ use super::settings::{Input, Settings};
 use crate::cluster::ClusterStatus;
 use crate::cluster::shell::fault;
 use crate::deploy::RunningDeploy;
-use crate::exchange::convergence::RejectedDeploy;
+use crate::events::{Action, Event, Kind};
+use crate::exchange::convergence::{Pause, RejectedDeploy};
+use crate::journal;
 use crate::spec::CollectRule;
 use crate::store::Store;
 
@@ -36,14 +40,25 @@ pub(super) struct Prepared {
     pub(super) loaded: Result<(ParsedFile, String), FileRefused>,
     /// True if the agent runs this deploy because the newest deploy is rejected or unavailable.
     pub(super) is_substitute: bool,
+    /// True if the host ran this deploy before the agent started.
+    pub(super) is_resumed: bool,
+    /// The step that the deploy has reached, and the number of its steps.
+    step: Option<(u32, u32)>,
 }
 
 impl Prepared {
     /// Creates a `Prepared` that marks `deploy` as rejected by this host. The parameter `why` is
     /// the reason.
     fn rejected(deploy: &RunningDeploy, why: String) -> Self {
-        let (deploy, loaded) = (Some(deploy.clone()), Err(FileRefused::new(why)));
-        Prepared { deploy, inputs: BTreeSet::new(), loaded, is_substitute: false }
+        Prepared::new(Some(deploy.clone()), BTreeSet::new(), Err(FileRefused::new(why)))
+    }
+
+    fn new(
+        deploy: Option<RunningDeploy>,
+        inputs: BTreeSet<String>,
+        loaded: Result<(ParsedFile, String), FileRefused>,
+    ) -> Self {
+        Prepared { deploy, inputs, loaded, is_substitute: false, is_resumed: false, step: None }
     }
 
     /// Marks this deploy as a fallback. The agent runs it only because the newest deploy is
@@ -89,6 +104,16 @@ struct Tried {
     deploy: Option<RunningDeploy>,
     inputs: BTreeSet<String>,
     is_substitute: bool,
+    step: Option<(u32, u32)>,
+}
+
+/// Records an event about the deploy `id`. `what` follows the number and the step in its text.
+fn record(action: Action, (id, step): (u64, Option<(u32, u32)>), what: &str) {
+    let at = step.map(|(step, steps)| format!(" (step {step} of {steps})")).unwrap_or_default();
+    journal::record(Event {
+        step,
+        ..Event::new(Kind::Deploy, action, id, format!("{id}{at} {what}"))
+    });
 }
 
 /// Connects the agent's event loop to the background task that watches for new deploys.
@@ -108,6 +133,7 @@ pub(super) struct DeployFollower {
     pub(super) rolled_back: Option<u64>,
     /// The last deploy that the agent tried to apply.
     tried: Option<Tried>,
+    reader: Reader,
 }
 
 impl DeployFollower {
@@ -117,7 +143,11 @@ impl DeployFollower {
         settings: &Settings,
         store: &Arc<dyn Store>,
         state_dir: &Path,
-        (rules, accepted): (&[CollectRule], watch::Receiver<u64>),
+        (rules, accepted, pause): (
+            &[CollectRule],
+            watch::Receiver<u64>,
+            watch::Receiver<Option<Pause>>,
+        ),
         cluster: Option<watch::Receiver<ClusterStatus>>,
     ) -> Option<Self> {
         if settings.input != Input::Empty || settings.cluster.is_none() {
@@ -138,7 +168,8 @@ impl DeployFollower {
         let (troubles, trouble) = watch::channel(None);
         let follower = Follower {
             trouble: troubles,
-            reader,
+            reader: reader.clone(),
+            pause,
             events: sender,
             in_force: running,
             activity: activity.subscribe(),
@@ -157,6 +188,7 @@ impl DeployFollower {
             is_undecided: true,
             rejected,
             tried,
+            reader,
         })
     }
 
@@ -204,23 +236,24 @@ impl DeployFollower {
         &mut self,
         prepared: Prepared,
     ) -> Option<Result<(ParsedFile, String), FileRefused>> {
-        let Prepared { deploy, inputs, loaded, is_substitute } = prepared;
+        let Prepared { deploy, inputs, loaded, is_substitute, step, .. } = prepared;
         if is_substitute && !self.is_undecided {
             return None;
         }
-        self.tried = Some(Tried { deploy, inputs, is_substitute });
+        self.tried = Some(Tried { deploy, inputs, is_substitute, step });
         Some(loaded)
     }
 
     /// Records the result of the last attempt to apply a deploy. `error` is the reason why the
     /// attempt failed.
     pub(super) fn settle(&mut self, running: Option<&RunningDeploy>, error: Option<&str>) {
-        let Some(Tried { deploy, inputs, is_substitute }) = &self.tried else { return };
+        let Some(Tried { deploy, inputs, is_substitute, step }) = &self.tried else { return };
         if let Some(why) = error {
             let id = deploy.as_ref().map_or(0, |one| one.id);
             let rejected = Some(RejectedDeploy::new(id, why));
             if self.rejected != rejected && !is_substitute {
                 tracing::error!(id, error = why, "deploy rejected");
+                record(Action::Rejected, (id, *step), &format!("rejected: {why}"));
                 self.rejected = rejected;
             }
             if self.is_undecided {
@@ -247,7 +280,10 @@ impl DeployFollower {
         };
         match deploy {
             _ if was == running => {}
-            Some(deploy) => tracing::info!(id = deploy.id, "deploy applied"),
+            Some(deploy) => {
+                tracing::info!(id = deploy.id, "deploy applied");
+                record(Action::Applied, (deploy.id, *step), "applied");
+            }
             None => tracing::info!(
                 "this host is no longer part of any deploy, so it stops managing the deployed \
                  resources"

@@ -100,7 +100,7 @@ impl Reader {
             source.deploy.clone_from(&deploy);
             (source, warnings)
         });
-        Ok(Prepared { deploy, inputs, loaded, is_substitute: false })
+        Ok(Prepared::new(deploy, inputs, loaded))
     }
 
     /// Parses this host's graph file. Also returns the addresses of the inputs that must stay in

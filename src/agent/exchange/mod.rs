@@ -1,6 +1,8 @@
 //! Exchanges resources with other hosts: publishes this host's exports and follows the exports of
 //! all hosts.
 
+pub(crate) use private_key::new_key;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;

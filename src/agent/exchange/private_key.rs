@@ -52,7 +52,8 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
     Some(key)
 }
 
-fn new_key() -> Option<Arc<PrivateKey>> {
+/// Creates a random key.
+pub(crate) fn new_key() -> Option<Arc<PrivateKey>> {
     let mut seed = Zeroizing::new([0; 32]);
     match getrandom::fill(&mut *seed) {
         Ok(()) => Some(Arc::new(PrivateKey::new(seed))),

@@ -23,6 +23,7 @@ use super::leases::Leases;
 use super::sealer::Sealer;
 use super::{PublishView, unix_now};
 use crate::cluster::leader::writes::NameClaim;
+use crate::events::{Action, Event, Kind, word};
 use crate::exchange::convergence::ConvergenceRecord;
 use crate::exchange::publish::plan::{PublishPlan, Session, StoredExports, WantedExport, plan};
 use crate::exchange::publish::presence::{AgentInstance, PresenceState, Rival, standing};
@@ -617,6 +618,7 @@ impl Publisher {
                 ));
             }
             state.note(&self.host, &ops, committed.revision);
+            ops.iter().filter_map(export_event).for_each(crate::journal::record);
         }
         if put + deleted > 0 {
             tracing::info!(
@@ -758,4 +760,15 @@ fn name_in_use(host: &HostName, by: &Rival) -> String {
 fn noop_message(verb: &str, count: usize) -> Option<String> {
     (count > 0)
         .then(|| format!("without --noop, the agent would {verb} {}", counted(count, "export")))
+}
+
+/// The event for a write to the record of an export. It has the name, never the content.
+fn export_event(op: &Op) -> Option<Event> {
+    let (key, action) = match op {
+        Op::Put { key, .. } => (key, Action::Published),
+        Op::Delete { key } => (key, Action::Withdrawn),
+    };
+    let keys::Key::Record(address) = keys::parse(key)? else { return None };
+    let export = format!("{}[{}]", address.kind, address.name);
+    Some(Event::new(Kind::Export, action, &export, format!("{export} {}", word(&action))))
 }

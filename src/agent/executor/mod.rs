@@ -1,6 +1,7 @@
 //! Runs the graph: sends this machine's events to the engine, and carries out the engine's
 //! commands.
 
+mod causes;
 pub(crate) mod disk_sync;
 mod failed_changes;
 pub(crate) mod flapping;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use self::causes::Causes;
 use self::disk_sync::{DiskSync, Synced};
 use self::failed_changes::FailedChanges;
 use self::log_once::LoggedResults;
@@ -27,10 +29,12 @@ use self::pending_refreshes::SavedRefreshes;
 use self::received::{ReceivedValues, ResourceForRun};
 use self::run_queue::QueuedRun;
 use self::runs::{RunEnd, Runs};
+use super::copies::Copies;
 use super::settings::Settings;
 use super::watch::vertices::{WatchNews, Watches};
 use super::watch::{CommandEvents, FileWatcherError, WatchEvent};
-use crate::engine::{Command, Engine, Event, Options, Timestamp, VertexId};
+use crate::engine::{Command, Engine, Event, Options, State, Timestamp, VertexId};
+use crate::events::Cause;
 use crate::graph::{Graph, Vertex};
 use crate::ident::{HostName, ResourceId};
 use crate::kind::{
@@ -59,6 +63,12 @@ pub(super) struct Executor {
     /// Why running resources wait.
     pub(super) notes: Notes,
     failed_changes: FailedChanges,
+    pub(super) causes: Causes,
+    pub(super) copies: Copies,
+    /// Whether runs only check, because of `quorate pause`.
+    is_paused: bool,
+    /// The resources that got a refresh during a pause. They get it again afterwards.
+    held_refreshes: BTreeSet<ResourceId>,
     sources: EventSources,
     received: ReceivedValues,
     logged: LoggedResults,
@@ -197,6 +207,10 @@ impl Executor {
             runs: Runs::new(),
             clock: Clock::new(),
             counters: Counters::default(),
+            causes: Causes::default(),
+            copies: Copies::new(&surroundings.state_dir),
+            is_paused: false,
+            held_refreshes: BTreeSet::new(),
             surroundings,
             notes: Notes::default(),
             failed_changes: FailedChanges::default(),
@@ -339,6 +353,7 @@ impl Executor {
         self.running.paths = PathsInGraph::new(move || managing.managed_paths())
             .with_copies(move || copying.copied_directories());
         self.running.generation += 1;
+        self.causes.graph(self.running.generation);
         self.running.since = since_1970();
         self.feed(Event::Graph(graph)).await;
     }
@@ -370,6 +385,21 @@ impl Executor {
         let all: Vec<VertexId> =
             vertices.filter(|id| wanted.contains(&id.resource)).cloned().collect();
         for vertex in all {
+            self.causes.expect(&vertex.resource, self.causes.input);
+            self.feed(Event::Touched(vertex)).await;
+        }
+    }
+
+    /// Begins or ends a pause. At its end, everything runs that was left alone.
+    pub(super) async fn set_paused(&mut self, is_paused: bool) {
+        if !std::mem::replace(&mut self.is_paused, is_paused) || is_paused {
+            return;
+        }
+        let left = self.engine.vertices().filter(|one| {
+            matches!(one.state, State::WouldChange | State::Running | State::Failed)
+                || self.held_refreshes.contains(&one.id.resource)
+        });
+        for vertex in left.map(|one| one.id.clone()).collect::<Vec<_>>() {
             self.feed(Event::Touched(vertex)).await;
         }
     }
@@ -483,6 +513,8 @@ impl Executor {
                 self.failed_changes.forget(&vertex);
                 if !self.running.graph.vertices.contains_key(&vertex.resource) {
                     self.logged.forget(&vertex.resource);
+                    self.causes.take(&vertex.resource);
+                    self.held_refreshes.remove(&vertex.resource);
                     self.runs.flapping.forget(&vertex.resource);
                 }
             }
@@ -517,20 +549,27 @@ impl Executor {
     /// the resource's watch. If the old or the new watch has an error, the method returns an
     /// `Event::Watching`. That event clears the old error or reports the new one.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
-        let QueuedRun { vertex, run, refresh, received } = queued;
+        let QueuedRun { vertex, run, mut refresh, received } = queued;
         let found = self.engine.vertex(&vertex)?;
-        let (apply, polled) = (!found.meta.noop, found.meta.poll.is_some());
+        let (apply, polled) = (!found.meta.noop && !self.is_paused, found.meta.poll.is_some());
         let (timeout, within) = (found.meta.timeout, found.origin.within());
         let ResourceForRun { result, rearm } = self.received.resource(&vertex, found, received);
         let resource = match result {
             Ok(resource) => resource,
             Err(why) => {
                 let result = Err(why);
-                self.log_result(&vertex, &result, refresh);
+                self.log_result(&vertex, &result, refresh, &[]);
                 return Some(Event::Finished { vertex, run, result, sent: Fields::new() });
             }
         };
-        if let (true, Some(saved)) = (refresh, &mut self.refreshes) {
+        if rearm {
+            self.causes.expect(&vertex.resource, Cause::Refresh);
+        }
+        match self.is_paused {
+            true => self.held_refreshes.extend(refresh.then(|| vertex.resource.clone())),
+            false => refresh |= self.held_refreshes.remove(&vertex.resource),
+        }
+        if let (true, Some(saved)) = (refresh && !self.is_paused, &mut self.refreshes) {
             saved.remove(&vertex.resource).await;
         }
         let mut armed = None;

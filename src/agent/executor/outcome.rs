@@ -5,12 +5,13 @@ use std::path::Path;
 use tokio::time::Instant;
 
 use super::Executor;
+use super::causes::NotableRun;
 use super::flapping::Ended;
 use super::log_once::ResultChange;
 use super::runs::RunEnd;
 use crate::engine::{self, Event, State, VertexId};
 use crate::ident::ResourceId;
-use crate::kind::{self, Hints, Outcome, Power, Withheld};
+use crate::kind::{self, Hints, Outcome, Power, Replaced, Withheld};
 use crate::spec::Fields;
 
 /// Whether `word` can end the description of a step, as in `content written`.
@@ -59,15 +60,23 @@ fn planned_step(step: &str) -> Option<String> {
 }
 
 impl Executor {
-    /// Logs the result of a run, unless it was logged before.
+    /// Logs the result of a run and records its event, unless the run before had the same result.
     pub(super) fn log_result(
         &mut self,
         vertex: &VertexId,
         result: &Result<Outcome, String>,
         refreshed: bool,
+        replaced: &[Replaced],
     ) {
         let ResultChange { new, works_again } = self.logged.record(vertex, result, refreshed);
         let id = &vertex.resource;
+        if new || replaced.iter().any(|file| !file.content.is_empty()) {
+            let expected = self.causes.take(id);
+            if works_again || !matches!(result, Ok(Outcome::Unchanged)) {
+                let run = NotableRun { vertex, result, refreshed, expected, replaced };
+                self.record_run(&run, works_again);
+            }
+        }
         match result {
             _ if !new => {}
             Ok(outcome) => {
@@ -134,7 +143,9 @@ impl Executor {
         };
         self.counters.record_run(id.kind(), result, ended.took);
         self.note_flapping(&ended);
-        ended.span.in_scope(|| self.log_result(&ended.vertex, &ended.result, ended.refreshed));
+        ended.span.in_scope(|| {
+            self.log_result(&ended.vertex, &ended.result, ended.refreshed, &ended.replaced)
+        });
         if let Some(disks) = &mut self.disk_sync {
             let hints = ended.resource.hints();
             disks.note(&ended.result, &hints, &self.surroundings.state_dir);

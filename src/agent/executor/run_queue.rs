@@ -92,7 +92,7 @@ impl Executor {
         let late = self.runs.late.remove(&waiting.run);
         let (result, failed) = result_of_unstarted(late);
         if failed {
-            self.log_result(&waiting.vertex, &result, waiting.refresh);
+            self.log_result(&waiting.vertex, &result, waiting.refresh, &[]);
         }
         let QueuedRun { vertex, run, .. } = waiting;
         Event::Finished { vertex, run, result, sent: Fields::new() }

@@ -17,7 +17,9 @@ use super::threads::pool::Pool;
 use super::threads::relay::LoopPoll;
 use crate::engine::{RunId, VertexId};
 use crate::ident::ResourceId;
-use crate::kind::{Context, DirectoryTurns, OpenDirectories, Outcome, Resource, Withheld};
+use crate::kind::{
+    Context, DirectoryTurns, OpenDirectories, Outcome, Replaced, Resource, Withheld,
+};
 use crate::spec::Fields;
 
 /// The result of a run.
@@ -36,6 +38,8 @@ pub(crate) struct RunEnd {
     /// Explains why some values cannot be sent to other resources. For example, a command's output
     /// may be too long.
     pub(crate) withheld: Withheld,
+    /// The files whose content the run has replaced.
+    pub(crate) replaced: Vec<Replaced>,
     /// Whether another resource triggered the run.
     pub(crate) refreshed: bool,
     /// How long the run took, excluding any delay before its start.
@@ -115,9 +119,19 @@ impl Runs {
                 let (vertex, resource, span) = spare;
                 let (sent, took) = (Fields::new(), Duration::ZERO);
                 let (result, refreshed) = (Err(why), false);
-                let withheld = Withheld::new();
-                let failed =
-                    RunEnd { vertex, run, resource, result, sent, withheld, refreshed, took, span };
+                let (withheld, replaced) = (Withheld::new(), Vec::new());
+                let failed = RunEnd {
+                    vertex,
+                    run,
+                    resource,
+                    result,
+                    sent,
+                    withheld,
+                    replaced,
+                    refreshed,
+                    took,
+                    span,
+                };
                 self.tasks.spawn(std::future::ready(failed));
             }
             return;
@@ -227,10 +241,9 @@ fn finish(
 ) -> RunEnd {
     let result = result
         .unwrap_or_else(|_| Err("internal error: the code of this resource panicked".to_owned()));
-    let (sent, took) = (context.outbox.take(), start.elapsed());
+    let ((sent, withheld, replaced), took) = (context.outbox.take_all(), start.elapsed());
     let (refreshed, span) = (context.refresh, tracing::Span::current());
-    let withheld = context.outbox.take_withheld();
-    RunEnd { vertex, run, resource, result, sent, withheld, refreshed, took, span }
+    RunEnd { vertex, run, resource, result, sent, withheld, replaced, refreshed, took, span }
 }
 
 /// Creates the tracing span that adds the resource and the run ID to a run's log lines. The span

@@ -10,7 +10,7 @@ use super::read::{Destination, FileRefused, ParsedFile, duplicate_name};
 use super::{age, warn_each};
 use crate::deploy::sealed::Sealed;
 use crate::diag::{Diagnostic, Sources, Span};
-use crate::expand::{Expansion, Host, Memo, OUTPUT, Private, Reading, Source};
+use crate::expand::{Expansion, Host, Memo, OUTPUT, Private, Reading, SecretHolders, Source};
 use crate::facts::Facts;
 use crate::graph::Program;
 use crate::ident::ResourceId;
@@ -135,6 +135,11 @@ impl ParsedFile {
     /// Whether the file is a site that has no program yet.
     pub(crate) fn is_unexpanded(&self) -> bool {
         self.site.as_ref().is_some_and(|site| site.last.is_none())
+    }
+
+    /// The parts of a site that contain secrets.
+    pub(crate) fn secret_holders(&self) -> Option<&SecretHolders> {
+        Some(&self.site.as_ref()?.last.as_ref()?.secret_holders)
     }
 
     /// Whether the program has the real fields of all resources.

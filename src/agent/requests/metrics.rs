@@ -128,6 +128,8 @@ impl Agent {
             graph_since: self.executor.running.since,
             refused: self.graph_file.error.is_some(),
             converged: self.has_settled(),
+            paused: self.pause.ends.is_some(),
+            drift: self.executor.engine.count(crate::engine::State::WouldChange),
             exports: self.exchange.tasks.published.borrow().exports,
             collected: self.desired.planner.collected().len(),
             ..Reading::default()

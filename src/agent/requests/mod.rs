@@ -2,13 +2,15 @@
 //! change host labels, the policy and other site data.
 
 pub mod metrics;
+pub(super) mod operator;
+pub(super) mod remote;
 pub mod site;
 pub mod socket;
 mod status;
 
 use tokio::sync::watch;
 
-use self::socket::{Request, Socket};
+use self::socket::Socket;
 pub(super) use self::status::answer;
 
 /// Receives requests, and notifies clients of changes.
@@ -21,11 +23,6 @@ pub(super) struct Requests {
 impl Requests {
     pub(super) fn new(socket: Socket, changes: watch::Sender<u64>) -> Self {
         Requests { socket, changes }
-    }
-
-    /// Waits for the next request.
-    pub(super) async fn next(&mut self) -> Option<Request> {
-        self.socket.requests.recv().await
     }
 
     /// Signals that the agent's state may have changed, so that subscribed clients get an update.

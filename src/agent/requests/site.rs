@@ -391,18 +391,19 @@ impl SiteRequests {
             }
             AuthVerb::Disable => cluster.auth_disable().await.map_err(Refusal::Refused)?,
             AuthVerb::Revoke { name } => {
-                let deployer = names::deployer(&name);
-                let revoked = cluster.revoke(&deployer).await.map_err(Refusal::Refused)?;
-                if revoked.certificates == 0 {
-                    let why = format!(
-                        "there is no deployer named {name}; see `quorate cluster auth status`"
-                    );
-                    return Err(Refusal::Refused(why));
+                let mut certificates = 0;
+                for user in [names::deployer(&name), names::reader(&name)] {
+                    let revoked = cluster.revoke(&user).await.map_err(Refusal::Refused)?;
+                    certificates += revoked.certificates;
+                    cluster.end_tokens(&user).await.map_err(Refusal::Refused)?;
+                    if before.on && revoked.certificates > 0 {
+                        cluster.auth_remove(&[user].into()).await.map_err(Refusal::Refused)?;
+                    }
                 }
-                cluster.end_tokens(&deployer).await.map_err(Refusal::Refused)?;
-                if before.on {
-                    let gone = BTreeSet::from([deployer]);
-                    cluster.auth_remove(&gone).await.map_err(Refusal::Refused)?;
+                if certificates == 0 {
+                    return Err(Refusal::Refused(format!(
+                        "there is no deployer named {name}; see `quorate cluster auth status`"
+                    )));
                 }
             }
         }
@@ -410,7 +411,9 @@ impl SiteRequests {
         let channels = view.record.as_ref().map(|one| one.channels.clone()).unwrap_or_default();
         let grants = self.slots(cluster, &channels).await?;
         let row = |(channel, kind): (String, String)| format!("{channel}/{kind}");
-        let deployers = cluster.deployers().await.map_err(failed)?;
+        let outsiders = cluster.outsiders().await.map_err(failed)?;
+        let [deployers, readers] = [names::of_deployer, names::of_reader]
+            .map(|bare| outsiders.iter().filter_map(|it| bare(it)).map(str::to_owned).collect());
         let warning = if view.on { cluster.permission_warning().await } else { None };
         Ok(AuthRow {
             on: view.on,
@@ -423,6 +426,7 @@ impl SiteRequests {
                 .map(|(host, slots)| (host, slots.into_iter().map(row).collect()))
                 .collect(),
             deployers,
+            readers,
             obstacle: view.obstacle,
             certificate,
             warning,

@@ -12,6 +12,8 @@
 //! - `{"accept":WHAT}` overrides a safety check. For example, the request can tell the agent to
 //!   collect from a store that was restored from a backup. It can also allow a collect rule to
 //!   exceed its `max_drop` limit on dropped exports.
+//! - `{"query":QUERY}` answers a [`Query`].
+//! - `{"events":{"selection":…,"with_status":…}}` returns a [`Listing`] now and after each event.
 //!
 //! The number of simultaneous `watch` requests is limited.
 
@@ -29,11 +31,15 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 
+use super::operator::{Answerer, Control};
 use super::site::SiteRequests as Site;
 use crate::cluster::is_disk_full;
 use crate::cluster::requests;
 use crate::cluster::shell::Operator;
+use crate::events::{Listing, Selection};
 use crate::exchange::requests as site;
+use crate::journal;
+use crate::questions::{Query, Reply};
 
 /// The name of the socket in the state directory.
 pub const NAME: &str = "agent.sock";
@@ -117,6 +123,10 @@ enum Question {
     Accept(Accept),
     /// Queries or changes the site data, such as host labels and the export policy.
     Site(site::Request),
+    /// Asks what an operator can also ask through the store.
+    Query(Query),
+    /// Requests the events now, and each new one.
+    Events { selection: Selection, with_status: bool },
 }
 
 /// A client's request that the agent's event loop has to answer.
@@ -137,6 +147,9 @@ pub struct Socket {
     pub requests: mpsc::Receiver<Request>,
     /// Sends requests to the agent's loop directly, without going through the socket.
     pub sender: mpsc::Sender<Request>,
+    /// Commands for the agent's loop.
+    pub(in crate::agent) controls: mpsc::Receiver<Control>,
+    pub(in crate::agent) answerer: Answerer,
     task: AbortHandle,
 }
 
@@ -168,7 +181,11 @@ impl Socket {
             bound => Some(bound?),
         };
         let (sender, requests) = mpsc::channel(REQUEST_QUEUE);
+        let (to_loop, controls) = mpsc::channel(REQUEST_QUEUE);
+        let answerer =
+            Answerer { requests: sender.clone(), controls: to_loop, state_dir: folder.into() };
         let server = SocketServer {
+            answerer: answerer.clone(),
             sender: sender.clone(),
             changes,
             watchers: Arc::new(Semaphore::new(WATCHERS_MAX)),
@@ -177,7 +194,14 @@ impl Socket {
         };
         let folder = folder.to_owned();
         let serve = async move { accept(bind_later(listener, &folder).await, server).await };
-        Ok(Socket { path, requests, sender, task: tokio::spawn(serve).abort_handle() })
+        Ok(Socket {
+            path,
+            requests,
+            sender,
+            controls,
+            answerer,
+            task: tokio::spawn(serve).abort_handle(),
+        })
     }
 }
 
@@ -208,6 +232,7 @@ impl Drop for Socket {
 /// The data that each connection needs.
 #[derive(Clone)]
 struct SocketServer {
+    answerer: Answerer,
     sender: mpsc::Sender<Request>,
     changes: watch::Receiver<u64>,
     watchers: Arc<Semaphore>,
@@ -252,7 +277,10 @@ async fn serve(stream: tokio::net::UnixStream, server: SocketServer) -> std::io:
     let mut line = String::new();
     let mut limited = tokio::io::BufReader::new((&mut reader).take(REQUEST_BYTES_MAX));
     with_time_limit(limited.read_line(&mut line)).await?;
-    let reply = match serde_json::from_str::<Question>(&line) {
+    let question = serde_json::from_str::<Question>(&line);
+    let follows = matches!(question, Ok(Question::Watch(_) | Question::Events { .. }));
+    let place = follows.then(|| server.watchers.clone().try_acquire_owned().ok()).flatten();
+    let reply = match question {
         Ok(Question::Get(topic)) => server.answer(topic).await?,
         Ok(Question::Accept(Accept::Store)) => {
             from_loop(&server.sender, Topic::AcceptStore).await?
@@ -260,13 +288,17 @@ async fn serve(stream: tokio::net::UnixStream, server: SocketServer) -> std::io:
         Ok(Question::Accept(Accept::Rule(rule))) => {
             ask_loop(&server.sender, Topic::AcceptRule, Some(rule)).await?
         }
-        Ok(Question::Watch(topic)) => match server.watchers.clone().try_acquire_owned() {
-            Ok(_place) => return follow(topic, server, reader, writer).await,
-            Err(_) => refusal(&format!(
-                "{WATCHERS_MAX} commands are already watching this agent, which is the limit; \
-                 stop one of them"
-            )),
-        },
+        Ok(Question::Watch(_) | Question::Events { .. }) if place.is_none() => refusal(&format!(
+            "{WATCHERS_MAX} commands are already watching this agent, which is the limit; stop one \
+             of them"
+        )),
+        Ok(Question::Watch(topic)) => return follow(topic, server, reader, writer).await,
+        Ok(Question::Events { selection, with_status }) => {
+            return follow_events((selection, with_status), server, reader, writer).await;
+        }
+        Ok(Question::Query(query)) => {
+            serde_json::to_string(&server.answerer.answer(query, None).await)?
+        }
         Ok(Question::Cluster(request)) => {
             let answer = match &server.operator {
                 Some(operator) => operator.answer(request).await,
@@ -315,6 +347,46 @@ async fn follow(
     }
 }
 
+/// Sends the selected events until the client disconnects. Each status comes after the events that
+/// it reflects. A client that stops reading delays only this task, and later learns what it missed.
+async fn follow_events(
+    (mut selection, with_status): (Selection, bool),
+    mut server: SocketServer,
+    mut reader: OwnedReadHalf,
+    mut writer: OwnedWriteHalf,
+) -> std::io::Result<()> {
+    let (mut news, mut last, mut status_due) = (journal::subscribe(), String::new(), with_status);
+    let mut next_status = tokio::time::Instant::now();
+    loop {
+        let mut status = None;
+        if status_due && next_status <= tokio::time::Instant::now() {
+            server.changes.mark_unchanged();
+            status = Some(server.answer(Topic::Status).await?).filter(|status| *status != last);
+            (status_due, next_status) = (false, tokio::time::Instant::now() + PUSH_PAUSE);
+        }
+        news.mark_unchanged();
+        let listing: Listing = journal::read(selection).await;
+        selection = Selection { after: Some(listing.newest), seconds: None, ..selection };
+        let mut lines = serde_json::to_string(&listing)? + "\n";
+        if let Some(status) = status {
+            lines.extend([&status, "\n"]);
+            last = status;
+        }
+        writer.write_all(lines.as_bytes()).await?;
+        let (mut more, polls) = ([0], with_status && server.operator.is_some());
+        let next_poll = next_status + OTHERS_PAUSE;
+        tokio::select! {
+            _ = news.changed() => {}
+            changed = server.changes.changed(), if with_status && !status_due => {
+                status_due = changed.map(|()| true).map_err(std::io::Error::other)?;
+            }
+            () = tokio::time::sleep_until(next_status), if status_due => {}
+            () = tokio::time::sleep_until(next_poll), if polls => status_due = true,
+            _ = reader.read(&mut more) => return Ok(()),
+        }
+    }
+}
+
 /// Gets an answer from the agent's loop.
 pub(crate) async fn from_loop(
     sender: &mpsc::Sender<Request>,
@@ -353,6 +425,19 @@ async fn with_time_limit<T>(act: impl Future<Output = std::io::Result<T>>) -> st
 /// again after each change.
 pub fn question(topic: Topic, follow: bool) -> String {
     line(&if follow { Question::Watch(topic) } else { Question::Get(topic) })
+}
+
+/// Builds the request line for the events from now on. Each line of the answer is a [`Listing`] or
+/// a status.
+pub fn events_question(selection: Selection, with_status: bool) -> String {
+    line(&Question::Events { selection, with_status })
+}
+
+/// Sends a [`Query`] to the agent whose state directory is `folder`.
+pub fn ask_query(folder: &Path, query: Query) -> std::io::Result<Reply> {
+    let reply = exchange(folder, &line(&Question::Query(query)), 2 * PATIENCE)?;
+    let old = "the agent is too old for this command; restart it with this version of quorate";
+    Ok(serde_json::from_str(&reply).unwrap_or_else(|_| Err(old.to_owned())))
 }
 
 fn line(question: &Question) -> String {

@@ -118,6 +118,8 @@ impl Agent {
                 stale: self.graph_file.source.stale().cloned().collect(),
             },
             converged,
+            paused: self.pause.current.borrow().clone(),
+            drift: self.executor.engine.count(status::State::WouldChange),
             waits_for,
             resources: self.executor.engine.vertices().map(|view| self.resource(&view)).collect(),
             exports: published.exports,

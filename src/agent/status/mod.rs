@@ -15,7 +15,7 @@ pub use super::exchange::StoreState;
 use super::requests::socket::{self, Topic};
 pub use crate::cluster::{ClusterView, MemberView, Role};
 pub use crate::engine::State;
-pub use crate::exchange::convergence::{DeployStatus, Missing, Obstacle};
+pub use crate::exchange::convergence::{DeployStatus, Missing, Obstacle, Pause};
 pub use crate::ident::Lenient;
 
 #[cfg(test)]
@@ -60,6 +60,10 @@ pub struct Status {
     pub deploy: Option<DeployStatus>,
     /// Nothing is running or pending.
     pub converged: bool,
+    /// Set while `quorate pause` keeps the agent from changing the host.
+    pub paused: Option<Pause>,
+    /// The number of resources that differ and are left alone, because of a pause or `noop`.
+    pub drift: usize,
     /// The reasons why the host has not converged.
     pub waits_for: Vec<String>,
     /// All resources of the running graph.

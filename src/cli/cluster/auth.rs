@@ -127,6 +127,9 @@ fn text(row: &AuthRow) -> String {
         lines
             .push(format!("deployers (may deploy without an agent): {}", row.deployers.join(", ")));
     }
+    if !row.readers.is_empty() {
+        lines.push(format!("readers (may read without an agent): {}", row.readers.join(", ")));
+    }
     if let Some(why) = &row.obstacle {
         lines.push(format!("cannot change authentication on this host: {why}"));
     }

@@ -28,6 +28,8 @@ mod snapshot;
 mod status;
 mod token;
 
+pub(super) use self::token::parse_lifetime as parse_duration;
+
 const EXIT_CODES: &str = "\
 Exit codes:
   0  done

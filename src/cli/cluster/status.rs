@@ -1,10 +1,12 @@
 //! `quorate cluster status` shows the hosts and members of the cluster.
 
-use super::{CommandError, ask, print, print_json, unexpected};
+use super::{CommandError, ask_in, print, print_json, unexpected};
 use crate::agent::EXIT_FAILED;
-use crate::cli::agents::Which;
+use crate::cli::connection::{Connection, Target, block_on};
+use crate::cli::site;
 use crate::cluster::report::{Report, text};
 use crate::cluster::requests::{Answer, Request};
+use crate::cluster::shell::store_access;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -75,7 +77,7 @@ Exit codes:
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -83,8 +85,18 @@ pub(super) struct Args {
 
 /// Runs the command. The exit code tells whether the cluster has a quorum.
 pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
-    let (_, answer) = ask(&args.which, &Request::Status)?;
-    let Answer::Status(report) = answer else { return Err(unexpected()) };
+    let report = match args.connection.target()? {
+        Target::Agent(folder) => match ask_in(&folder, &Request::Status)? {
+            Answer::Status(report) => *report,
+            _ => return Err(unexpected()),
+        },
+        Target::Cluster(seeds, port) => block_on(async {
+            let silent =
+                format!("no member answers at {}; name another with --seeds", seeds.join(", "));
+            let access = args.connection.outside(seeds, port).await?;
+            store_access::report(access).await.ok_or_else(|| site::CommandError::failed(silent))
+        })?,
+    };
     let written = if args.json { print_json(&report)? } else { print(&text::render(&report))? };
     Ok(if well(&report) { written } else { EXIT_FAILED })
 }

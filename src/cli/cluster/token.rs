@@ -21,6 +21,10 @@ Examples:
                          create a token for a machine that only deploys
   quorate deploy --seeds https://h1:2379 --token-file token site/
                          deploy with this token
+  quorate cluster token --reader >token
+                         create a token for a machine that only reads and plans
+  quorate cluster token --label role=web
+                         create a token whose host gets a label when it joins
 
 The token identifies the cluster's CA, and the joining host trusts only this CA. The joining host \
 requests its certificate from a host given in --seeds. This request goes to the seed's join \
@@ -47,6 +51,14 @@ pub(super) struct Args {
     /// Create a token for running `quorate deploy` on a machine that has no agent
     #[arg(long, conflicts_with = "shared")]
     deployer: bool,
+    /// Create a token for a machine that may read and plan, but change nothing. Needs `quorate
+    /// cluster auth enable`
+    #[arg(long, conflicts_with_all = ["shared", "deployer"])]
+    reader: bool,
+    /// Give this label to each host that joins with the token
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_label)]
+    #[arg(conflicts_with_all = ["deployer", "reader"])]
+    label: Vec<(String, String)>,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -57,6 +69,11 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     let (seconds, uses) = (args.ttl.as_secs(), args.uses);
     let request = match args.shared.is_empty() {
         _ if args.deployer => Request::DeployerToken { seconds, uses },
+        _ if args.reader => Request::ReaderToken { seconds, uses },
+        _ if !args.label.is_empty() => {
+            let (shared, labels) = (args.shared.clone(), args.label.iter().cloned().collect());
+            Request::LabelledToken { seconds, uses, shared, labels }
+        }
         true => Request::Token { seconds, uses },
         false => Request::SharedToken { seconds, uses, shared: args.shared.clone() },
     };
@@ -73,6 +90,12 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     print(&format!("{}\n", made.token.expose()))
 }
 
+fn parse_label(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("write KEY=VALUE, such as role=web")?;
+    crate::exchange::site::hosts::check_label(key, value)?;
+    Ok((key.to_owned(), value.to_owned()))
+}
+
 /// Parses an address. For a URL, returns its host part.
 fn parse_shared_address(text: &str) -> Result<String, String> {
     if text.parse::<IpAddr>().is_ok() {
@@ -83,7 +106,7 @@ fn parse_shared_address(text: &str) -> Result<String, String> {
 
 /// Parses a token lifetime such as `90s`. The limit is 30 days, which is enough for any host to
 /// join.
-fn parse_lifetime(text: &str) -> Result<Duration, String> {
+pub(in crate::cli) fn parse_lifetime(text: &str) -> Result<Duration, String> {
     let bad = || "expected a number with a unit (s, m, h or d), such as 90s or 1h".to_owned();
     let (number, unit) = text.split_at_checked(text.len().saturating_sub(1)).ok_or_else(bad)?;
     let unit = match unit {

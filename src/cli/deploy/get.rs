@@ -4,11 +4,11 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use super::connection::Connected;
 use super::site::{read_deploys, read_directory};
 use super::source::shown_path;
 use super::{Answer, failed, show};
 use crate::agent::tell;
+use crate::cli::connection::Connected;
 use crate::cli::site::CommandError;
 use crate::deploy::Directory;
 use crate::deploy::contents::is_repository;

@@ -2,10 +2,9 @@
 //! host applies the deploy only if it is configured to follow deploys. The subcommands show,
 //! preview and roll back deploys.
 
-mod certificate;
 mod check;
-mod connection;
 mod get;
+mod live;
 mod rollback;
 mod secrets;
 mod show;
@@ -23,17 +22,19 @@ use std::time::Duration;
 use clap::Subcommand;
 
 use self::check::{Change, Checked, Depth, check, host_named};
-use self::connection::{Connected, Connection};
 use self::secrets::Secrets;
-use self::site::{Known, read_deploys};
+pub(super) use self::site::{Known, silent};
+use self::site::{read_deploys, read_directory};
 use self::source::Source;
 use super::agents::Which;
+use super::connection::{Connected, Connection};
 use super::site::CommandError;
 use crate::agent::tell;
 use crate::deploy::progress::{HostState, KnownHost};
 use crate::deploy::{DeployRecord, Deploys, Directory, Step};
 use crate::ident::{HostName, counted, listed, shown};
 use crate::matching::Globs;
+use crate::store::Store;
 
 /// The exit code if the deploy is stored, but did not succeed on some host. The host failed,
 /// rejected the deploy, went offline, or was not ready in time.
@@ -90,7 +91,9 @@ JSON output:
   v:      version of the format (currently 1)
   newest: the number (`id`) and details (`record`) of the newest deploy
   hosts:  one entry for each host, with the keys `host`, `state` and `text`,
-          and `problem` if the host has a problem that `state` does not show
+          and `problem` if the host has a problem that `state` does not show.
+          `paused` is null or describes the pause, and `drift` counts the
+          resources that differ because of a pause or `noop`
 
 Values of `state`:
   converged: the host has applied its deploy without failures
@@ -202,7 +205,8 @@ impl Output {
 enum Verb {
     /// Show what deploying a directory would change on each host
     #[command(after_help = format!(
-        "Examples:\n  quorate deploy plan site/\n  quorate deploy plan --diff --on h1 site/\n\n\
+        "Examples:\n  quorate deploy plan site/\n  quorate deploy plan --diff --on h1 site/\n  \
+         quorate deploy plan --live site/\n\n\
          {READ_EXIT_CODES}"
     ))]
     Plan {
@@ -215,6 +219,18 @@ enum Verb {
         /// Also show the changed lines
         #[arg(long)]
         diff: bool,
+        /// Also let the hosts compare the directory with their files, in a dry run. This executes
+        /// guards such as `ifcmd`
+        #[arg(long)]
+        live: bool,
+        /// With --live: decrypt new secrets with the private key in this file, and seal them for
+        /// the dry runs
+        #[arg(long, env = "QUORATE_AGE_IDENTITY", value_name = "FILE")]
+        age_identity: Option<PathBuf>,
+        /// How long to wait for the dry runs
+        #[arg(long, value_name = "SECONDS", default_value_t = 60, requires = "live")]
+        #[arg(value_parser = clap::value_parser!(u64).range(1..=3600))]
+        wait: u64,
         /// Make the plan even if a resource uses an empty submodule, a pointer file or the like
         #[arg(long)]
         allow_incomplete: bool,
@@ -333,9 +349,21 @@ async fn answer(args: Args) -> Answer {
             source::must_exist(&directory)?;
             submit::run(&directory, submit, &output, &connection.open().await?).await
         }
-        Some(Verb::Plan { directory, on, diff, allow_incomplete, json, connection }) => {
+        Some(Verb::Plan {
+            directory,
+            on,
+            diff,
+            live,
+            age_identity,
+            wait,
+            allow_incomplete,
+            json,
+            connection,
+        }) => {
             source::must_exist(&directory)?;
-            plan(&directory, (&on, allow_incomplete), (json, diff), &connection.open().await?).await
+            let live = live.then(|| (Duration::from_secs(wait), age_identity.as_deref()));
+            plan(&directory, (&on, allow_incomplete), (json, diff), live, &connection.open().await?)
+                .await
         }
         Some(Verb::Status { check, json, connection }) => {
             let known = Known::read(&*connection.open().await?.store).await?;
@@ -371,11 +399,51 @@ fn chosen(
 ) -> Result<Option<Vec<String>>, CommandError> {
     let follows = known.hosts.iter().filter(|(_, host)| host.follows());
     let hosts: Vec<HostName> = follows.map(|(name, _)| name.clone()).collect();
+    let patterns = patterns(on, (&hosts, "host that follows deploys"), Some(source), known)?;
+    Ok(Some(patterns).filter(|_| !on.is_empty()))
+}
+
+/// Returns the hosts that the values of `--on` select for a question. Groups are those of the
+/// newest deploy.
+pub(super) async fn select(
+    on: &[String],
+    store: &dyn Store,
+) -> Result<BTreeMap<HostName, KnownHost>, CommandError> {
+    let mut known = Known::read(store).await?;
+    // Only its facts are left of an offline host that has no vote and no labels.
+    for host in known.facts.keys().filter(|host| !known.site.is_decommissioned(host)) {
+        known.hosts.entry(host.clone()).or_default();
+    }
+    let newest = known.deploys.newest().filter(|_| on.iter().any(|one| one.starts_with("group:")));
+    let directory = match newest {
+        Some((id, _)) => read_directory(store, &known.deploys, id).await?.ok(),
+        None => None,
+    };
+    let source = directory.map(|directory| Source {
+        directory,
+        private: BTreeSet::new(),
+        path: PathBuf::new(),
+    });
+    let hosts: Vec<HostName> = known.hosts.keys().cloned().collect();
+    let on: Vec<String> =
+        on.iter().map(|one| if one == "all" { "*".into() } else { one.clone() }).collect();
+    let patterns =
+        Globs::new(&patterns(&on, (&hosts, "host"), source.as_ref(), &known)?).map_err(failed)?;
+    Ok(known.among(hosts.iter().filter(|host| patterns.matches(host.as_str()))))
+}
+
+/// Turns the values of `--on` into patterns. Each must match one of `hosts`, called `what`.
+fn patterns(
+    on: &[String],
+    (hosts, what): (&[HostName], &str),
+    source: Option<&Source>,
+    known: &Known,
+) -> Result<Vec<String>, CommandError> {
     let mut patterns: Vec<String> = Vec::new();
     for one in on {
         let (found, next): (Vec<String>, _) = match one.split_once('=') {
             None if let Some(group) = one.strip_prefix("group:") => {
-                let sites = source.sites();
+                let sites = source.map(Source::sites).unwrap_or_default();
                 let groups: BTreeMap<_, _> =
                     sites.values().flat_map(|site| site.groups()).collect();
                 let all = groups.get(group).copied().unwrap_or_default();
@@ -400,17 +468,16 @@ fn chosen(
                 let pattern = Globs::new(std::slice::from_ref(one)).map_err(failed)?;
                 let matches = hosts.iter().any(|host| pattern.matches(host.as_str()));
                 let found = matches.then(|| one.clone()).into_iter().collect();
-                (found, format!("choose from {}", show::names(&hosts)))
+                (found, format!("choose from {}", show::names(hosts)))
             }
         };
         if found.is_empty() {
-            let why = "matches no host that follows deploys";
-            return Err(failed(format!("--on {}: {why}; {next}", shown(one))));
+            return Err(failed(format!("--on {}: matches no {what}; {next}", shown(one))));
         }
         let new: Vec<String> = found.into_iter().filter(|it| !patterns.contains(it)).collect();
         patterns.extend(new);
     }
-    Ok(Some(patterns).filter(|_| !on.is_empty()))
+    Ok(patterns)
 }
 
 /// Reads the files to deploy, and tells the user which ones are left out.
@@ -499,6 +566,7 @@ async fn plan(
     path: &Path,
     (on, allow_incomplete): (&[String], bool),
     (json, diff): (bool, bool),
+    live: Option<(Duration, Option<&Path>)>,
     connected: &Connected,
 ) -> Answer {
     let known = Known::read(&*connected.store).await?;
@@ -523,7 +591,14 @@ async fn plan(
     }
     let readers = secrets.new_readers();
     flags += if readers.is_empty() { "" } else { " --age-identity FILE" };
-    Ok((show::plan(&known, &checked, path, &flags, &readers, (json, diff)), 0))
+    let plan = show::plan(&known, &checked, path, &flags, &readers, (json, diff));
+    let Some((limit, identity)) = live else { return Ok((plan, 0)) };
+    identity.iter().try_for_each(|identity| source.must_lack(identity))?;
+    let sealed = secrets.seal(&source.directory, identity, &[]).await.inspect_err(|error| {
+        tell(format_args!("warning: the dry runs get no secrets: {}\n", error.sentence));
+    });
+    let directory = sealed.as_ref().unwrap_or(&source.directory);
+    live::add_to(plan, json, (directory, limit), known.among(&checked.hosts), connected).await
 }
 
 /// Returns the command's exit code: [`EXIT_HOSTS`] if any host had a problem, and 0 otherwise.

@@ -4,18 +4,19 @@
 use std::collections::BTreeMap;
 
 use super::check::{Change, Checked, Depth, check};
-use super::connection::Connected;
 use super::site::{Known, read_deploys};
 use super::wait::wait;
 use super::writer::{Writer, note_failures};
 use super::{Answer, Output, exit_code, failed, now_seconds, show};
 use crate::agent::tell;
+use crate::cli::connection::Connected;
 use crate::cli::site::CommandError;
 use crate::deploy::progress::HostState;
 use crate::deploy::{DeployRecord, Deploys, RolledBack};
 use crate::ident::{HostName, shown};
 
 pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {
+    connected.announce();
     // First choose which deploys to undo. Take the deploy lock only afterwards. Suppose two people
     // run a rollback at the same time, both to undo deploy 7. Both commands choose 7, and the
     // second one fails because the deploys have changed. If each command took the deploy lock

@@ -15,7 +15,7 @@ use crate::cli::site::table;
 use crate::cluster::time;
 use crate::deploy::preview::{Difference, ResourceChange};
 use crate::deploy::progress::{self, HostState, grouped};
-use crate::ident::{HostName, shown, shown_up_to};
+use crate::ident::{HostName, counted, shown, shown_up_to};
 
 /// The width of the first column.
 const COLUMN: usize = 8;
@@ -81,22 +81,43 @@ pub(super) fn status(known: &Known, json: bool) -> String {
     let (states, newest) = (known.states(), known.deploys.newest());
     if json {
         let newest = newest.map(|(id, record)| json!({"id": id, "record": record}));
-        return document(&json!({"v": 1, "newest": newest, "hosts": states_json(&states)}));
+        let mut hosts = states_json(&states);
+        for (entry, host) in hosts.as_array_mut().into_iter().flatten().zip(known.hosts.values()) {
+            entry["paused"] = json!(host.status().and_then(|status| status.paused.as_ref()));
+            entry["drift"] = json!(host.status().map_or(0, |status| status.drift));
+        }
+        return document(&json!({"v": 1, "newest": newest, "hosts": hosts}));
     }
+    let left_alone = left_alone(known);
     let Some((id, record)) = newest else {
         let why = match known.deploys.iter().next() {
             Some(_) => "all deploys were rolled back",
             None => "nothing was deployed yet",
         };
         let next = "to deploy, run `quorate deploy DIRECTORY`";
-        return format!("{why}; {next}\n{}", self::states(&states, None));
+        return format!("{why}; {next}\n{}{left_alone}", self::states(&states, None));
     };
     let ago = time::ago(record.at, now_seconds());
     let message = record.message.as_ref().map(|text| format!(": {}", shown(text)));
     let on = record.on.as_ref().map(|on| format!("only for {}, ", shown(&on.join(", "))));
     let (on, message) = (on.unwrap_or_default(), message.unwrap_or_default());
-    let about = format!("{on}by {}, {ago} ago{message}", shown(&record.by));
-    row(&format!("deploy {id}"), &about) + &self::states(&states, Some(id))
+    let step = record.step.zip(record.steps).map(|(step, all)| format!("step {step} of {all}, "));
+    let step = step.unwrap_or_default();
+    let about = format!("{step}{on}by {}, {ago} ago{message}", shown(&record.by));
+    row(&format!("deploy {id}"), &about) + &self::states(&states, Some(id)) + &left_alone
+}
+
+/// Lists the hosts that are paused or have drift.
+fn left_alone(known: &Known) -> String {
+    let mut lines = Vec::new();
+    for (name, host) in known.hosts.iter().filter(|(_, host)| host.online) {
+        let Some(status) = host.status() else { continue };
+        let pause = status.paused.iter();
+        lines.extend(pause.map(|it| (name, format!("until {}, {it}", time::date(it.until)))));
+        let drift = format!("drift: {} left unchanged", counted(status.drift, "resource"));
+        lines.extend((status.drift > 0).then_some((name, drift)));
+    }
+    crate::cli::remote::lines(lines)
 }
 
 pub(super) fn list(known: &Known, json: bool) -> String {

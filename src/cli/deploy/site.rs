@@ -23,7 +23,7 @@ use crate::matching::ThisHost;
 use crate::store::{Compare, Entry, Rejection, Snapshot, Store, StoreError};
 
 /// The deploys and the hosts of a cluster at one moment.
-pub(super) struct Known {
+pub(in crate::cli) struct Known {
     pub(super) deploys: Deploys,
     /// The raw store entries from which the field `deploys` was parsed, with their revisions.
     records: Vec<Entry>,
@@ -43,7 +43,7 @@ pub(super) struct Known {
 
 impl Known {
     /// Reads the deploys, the hosts, the site settings and the exports with one request.
-    pub(super) async fn read(store: &dyn Store) -> Result<Self, CommandError> {
+    pub(in crate::cli) async fn read(store: &dyn Store) -> Result<Self, CommandError> {
         let site = [hosts_prefix(), policy::key(), users::key()];
         let hosts = [keys::convergence_prefix(), PerHost::Host.all(), records::members()];
         // Read the hosts' states first and the deploys last. A host's state may mention a new
@@ -67,6 +67,19 @@ impl Known {
         hosts.retain(|host, _| !site.is_decommissioned(host));
         let deploys = Deploys::new(&records);
         Ok(Known { deploys, records, hosts, site, exports, digest, facts, auth_since, unenforced })
+    }
+
+    /// The hosts with these names.
+    pub(super) fn among<'a>(
+        &self,
+        names: impl IntoIterator<Item = &'a HostName>,
+    ) -> BTreeMap<HostName, KnownHost> {
+        names.into_iter().filter_map(|it| Some((it.clone(), self.hosts.get(it)?.clone()))).collect()
+    }
+
+    /// The site settings as an agent would know them.
+    pub(in crate::cli) fn site_of_agents(&self) -> Site {
+        Site { proved: self.auth_since, ..Site::clone(&self.site) }
     }
 
     /// Calls `with` for a host as a site sees it in a preview.
@@ -178,7 +191,7 @@ pub(super) async fn read_directory(
 }
 
 /// Converts a store error to a command error, and adds the next step for the user.
-pub(super) fn silent(error: StoreError) -> CommandError {
+pub(in crate::cli) fn silent(error: StoreError) -> CommandError {
     let next = match &error {
         StoreError::Refused(Rejection::PermissionDenied(_)) => {
             "; run this on a voter, or with a token from `quorate cluster token --deployer`"

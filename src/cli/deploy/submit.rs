@@ -7,7 +7,6 @@ use std::path::Path;
 use serde_json::{Value as Json, json};
 
 use super::check::{Change, Checked, Depth, check};
-use super::connection::Connected;
 use super::secrets::Secrets;
 use super::site::{Known, read_deploys};
 use super::source::Source;
@@ -17,11 +16,19 @@ use super::{
     Answer, EXIT_HOSTS, Output, Submit, accept, chosen, exit_code, failed, read_source, rollback,
     show, some_host_follows, source, with_new,
 };
+use crate::agent::status::Status;
 use crate::agent::tell;
+use crate::cli::connection::Connected;
 use crate::cli::site::CommandError;
+use crate::cli::{remote, status};
 use crate::deploy::progress::{HostState, KnownHost};
 use crate::deploy::{self, Changes, Checkout, DeployRecord, Deploys, Submission};
+use crate::exchange::convergence::FAILED_MAX;
 use crate::ident::{HostName, shown};
+use crate::questions::Query;
+
+/// How long a deploy waits for the errors of its failed hosts. This delays a rollback.
+const ERRORS_LIMIT: std::time::Duration = std::time::Duration::from_secs(3);
 
 pub(super) async fn run(
     path: &Path,
@@ -35,6 +42,7 @@ pub(super) async fn run(
                 .to_owned();
         return Err(CommandError { code: crate::cli::EXIT_USAGE, sentence });
     }
+    connected.announce();
     let folder = path.to_owned();
     let git = tokio::task::spawn_blocking(move || source::checkout(&folder));
     let known = Known::read(&*connected.store).await?;
@@ -48,7 +56,7 @@ pub(super) async fn run(
     let sealed = secrets.seal(&source.directory, identity, accepted).await;
     let unsealed = sealed.map(|directory| source.directory = directory).err();
     let git = git.await.ok().flatten();
-    let new = NewDeploy { source, on, submit, git, output, connected };
+    let new = NewDeploy { source, on, step: None, submit, git, output, connected };
     if let Some(error) = unsealed {
         // Report the mistakes in the site first. They need no key.
         new.check(&known, Depth::Mistakes).await?;
@@ -117,6 +125,8 @@ fn may_continue(begun: &DeployRecord, known: &Known) -> Result<(), CommandError>
 struct NewDeploy<'a> {
     source: Source,
     on: Option<Vec<String>>,
+    /// The current step of `--steps`, and their number.
+    step: Option<(u32, u32)>,
     submit: Submit,
     git: Option<Checkout>,
     output: &'a Output,
@@ -129,6 +139,8 @@ struct Applied {
     /// Whether this command wrote the deploy's record.
     is_new: bool,
     states: BTreeMap<HostName, HostState>,
+    /// The errors of the failed resources, each with its host.
+    errors: Vec<(HostName, String)>,
 }
 
 impl Applied {
@@ -142,11 +154,19 @@ impl Applied {
 
     fn json(&self) -> Json {
         let hosts = show::states_json(&self.states);
-        json!({"v": 1, "deploy": self.id, "stored": self.is_new, "hosts": hosts})
+        let mut document =
+            json!({"v": 1, "deploy": self.id, "stored": self.is_new, "hosts": hosts});
+        if !self.errors.is_empty() {
+            let error =
+                |(host, text): &(HostName, String)| json!({"host": host.as_str(), "text": text});
+            document["errors"] = self.errors.iter().map(error).collect();
+        }
+        document
     }
 
     fn text(&self) -> String {
-        show::states(&self.states, Some(self.id))
+        let errors = self.errors.iter().map(|(host, text)| (host, text.clone()));
+        show::states(&self.states, Some(self.id)) + &remote::lines(errors)
     }
 
     fn answer(&self, output: &Output) -> (String, u8) {
@@ -222,7 +242,28 @@ impl NewDeploy<'_> {
         if is_new && let Err(error) = writer::clean(store, by, &known).await {
             tell(format_args!("warning: old deploys were not removed: {}\n", error.sentence));
         }
-        Ok(Applied { id, is_new, states })
+        let errors = self.errors(&states).await.unwrap_or_default();
+        Ok(Applied { id, is_new, states, errors })
+    }
+
+    /// Asks the failed hosts for their errors, while they still have them.
+    async fn errors(
+        &self,
+        states: &BTreeMap<HostName, HostState>,
+    ) -> Option<Vec<(HostName, String)>> {
+        let has_failed = |state: &HostState| matches!(state, HostState::Failed { .. });
+        let mut failed =
+            states.iter().filter(|(_, it)| has_failed(it)).map(|(host, _)| host).peekable();
+        failed.peek()?;
+        let hosts = Known::read(&*self.connected.store).await.ok()?.among(failed);
+        let answers = remote::ask(self.connected, &hosts, &Query::Status, None, ERRORS_LIMIT);
+        let mut errors = Vec::new();
+        for (host, answer) in answers.await.ok()? {
+            let status = Status::from_json(&answer.unwrap_or_default());
+            errors
+                .extend(status::errors(&status).take(FAILED_MAX).map(|text| (host.clone(), text)));
+        }
+        Some(errors)
     }
 
     /// Writes this deploy to the cluster's store, unless it is already there. Returns the deploy's
@@ -273,16 +314,18 @@ impl NewDeploy<'_> {
             }
         };
         record.return_after = self.submit.return_after.or(record.return_after);
+        (record.step, record.steps) = self.step.unzip();
         Ok((id, Some(Upload { id, record, data })))
     }
 
     /// Extends the deploy to more hosts, one stage at a time. If the deploy fails on a host, this
     /// method stops after that stage and undoes the deploy.
     async fn apply_in_stages(mut self, stages: Vec<Option<Vec<String>>>) -> Answer {
-        let (all, count) = (self.on.clone(), stages.len());
+        let (all, count) = (self.on.clone(), u32::try_from(stages.len()).unwrap_or(u32::MAX));
         let mut last: Option<Applied> = None;
         for (number, hosts) in (1..).zip(stages) {
             let selected = hosts.clone().unwrap_or_default();
+            self.step = Some((number, count));
             self.on = hosts.or_else(|| all.clone());
             let hosts = self.on.as_ref().map_or_else(|| "all hosts".to_owned(), |on| on.join(", "));
             self.output.progress(last.as_ref().map(Applied::text).unwrap_or_default());

@@ -44,6 +44,7 @@ pub(super) async fn wait(
     let prefixes = [keys::convergence_prefix(), PerHost::Host.all(), deploy::prefix()];
     let [mut reports, mut claims, mut records] = prefixes.map(|one| follow(store.clone(), &one));
     let (mut hosts, mut tick) = (before.hosts.clone(), PROGRESS);
+    let mut named_as_paused = BTreeSet::new();
     loop {
         hosts.retain(|host, _| awaited.contains(host));
         let states = progress::states_since(&before.hosts, &hosts, &deploys, None);
@@ -85,6 +86,13 @@ pub(super) async fn wait(
             },
             () = sleep_until(start + tick.min(limit)) => {
                 tick += PROGRESS;
+                for (host, known) in hosts.iter().filter(|(it, _)| pending.contains(&it.as_str())) {
+                    if let Some(pause) = known.status().and_then(|status| status.paused.as_ref())
+                        && named_as_paused.insert(host.clone())
+                    {
+                        tell(format_args!("waiting   for {host}, which is {pause}\n"));
+                    }
+                }
                 let line = format!("waiting   for {}\n", pending.join(", "));
                 if line != shown && std::io::stderr().is_terminal() {
                     tell(&line);

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use super::agents::Which;
+use super::connection::Connection;
 use super::listing::{now_ms, span};
 use super::site::{CommandError, EXIT_CODES, ask, document, finish, table};
-use crate::agent::requests::socket::Topic;
 use crate::exchange::records::record::{sealed_to, shown};
 use crate::exchange::requests::listing::Row;
 use crate::exchange::requests::{Answer, Listing, Request};
@@ -54,7 +54,7 @@ enum Verb {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        which: Which,
+        connection: Connection,
     },
     /// Show all exports with the given kind and name
     #[command(after_help = format!(
@@ -120,11 +120,11 @@ pub(super) const NO_EXPORTS: &str =
 /// Runs the command.
 pub(super) fn run(args: &Args) -> ExitCode {
     finish(match &args.verb {
-        Verb::List { from: None, channel: None, kind: None, json: true, which } => {
+        Verb::List { from: None, channel: None, kind: None, json: true, connection } => {
             // This output can be passed to `quorate collect explain --exports`.
-            which.answer(Topic::Exports).map(|answer| answer + "\n").map_err(CommandError::failed)
+            super::site::exports(connection).map(|answer| answer + "\n")
         }
-        Verb::List { from, channel, kind, json, which } => {
+        Verb::List { from, channel, kind, json, connection } => {
             let request = Request::Exports {
                 from: from.clone(),
                 channel: channel.clone(),
@@ -132,7 +132,8 @@ pub(super) fn run(args: &Args) -> ExitCode {
                 name: None,
                 in_full: *json,
             };
-            request_listing(which, &request).and_then(|listing| match json {
+            super::site::read(connection, &request).and_then(listing).and_then(|listing| match json
+            {
                 true => document(&serde_json::json!({"v": 1, "exports": listing})),
                 false => Ok(render_table(&listing, now_ms())),
             })
@@ -147,7 +148,11 @@ pub(super) fn run(args: &Args) -> ExitCode {
 }
 
 fn request_listing(which: &Which, request: &Request) -> Result<Listing, CommandError> {
-    match ask(which, request)? {
+    listing(ask(which, request)?)
+}
+
+fn listing(answer: Answer) -> Result<Listing, CommandError> {
+    match answer {
         Answer::Exports(listing) => Ok(listing),
         _ => Err(CommandError::unexpected()),
     }

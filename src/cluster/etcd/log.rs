@@ -4,6 +4,9 @@
 
 use serde::Deserialize;
 
+use crate::cluster::member_id::show_id;
+use crate::events::{Action, Event, Kind};
+
 /// The kind of problem that etcd reports in a log line, or in its last lines before it exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
@@ -130,6 +133,30 @@ pub fn read(text: &str) -> Line {
     }
 }
 
+/// The phrases of an election, each with the start of the event's text. The ID of a member follows
+/// each phrase, except the one of a candidate. A host without a quorum repeats `pre-candidate` and
+/// `MsgPreVote`, so they are no events.
+const ELECTION: [(&str, Action, &str); 5] = [
+    (" lost leader ", Action::LostLeader, "etcd has lost its leader, member"),
+    (" became candidate at ", Action::Candidate, "etcd asks for votes as member"),
+    (" cast MsgVote for ", Action::Voted, "etcd votes for member"),
+    (" elected leader ", Action::Elected, "the leader is member"),
+    (" changed leader from ", Action::Elected, "the leader is member"),
+];
+
+/// Returns the event for a line about an election.
+pub fn election(line: &Line) -> Option<Event> {
+    ELECTION.iter().find_map(|(phrase, action, text)| {
+        let (before, after) = line.message.split_once(phrase)?;
+        let member = match action {
+            Action::Candidate => before.rsplit(' ').next(),
+            _ => after.split_once(" to ").map_or(after, |(_, new)| new).split(' ').next(),
+        };
+        let member = show_id(u64::from_str_radix(member?, 16).ok()?);
+        Some(Event::new(Kind::Election, *action, &member, format!("{text} {member}")))
+    })
+}
+
 /// Returns the log line that explains why etcd exited. This is the last line with a [`Class`] other
 /// than `Slow` or `Foreign`. If there is no such line, returns the last error line.
 pub fn cause(lines: &[Line]) -> Option<&Line> {
@@ -142,6 +169,22 @@ pub fn cause(lines: &[Line]) -> Option<&Line> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lines_of_an_election_become_events() {
+        for (text, expected) in [
+            ("raft.node: a1 lost leader b2 at term 3", Some((Action::LostLeader, 0xb2))),
+            ("a1 became candidate at term 4", Some((Action::Candidate, 0xa1))),
+            ("a1 [vote: 0] cast MsgVote for c3 [index: 9] at term 4", Some((Action::Voted, 0xc3))),
+            ("raft.node: a1 elected leader c3 at term 4", Some((Action::Elected, 0xc3))),
+            ("raft.node: a1 changed leader from b2 to c3 at term 4", Some((Action::Elected, 0xc3))),
+            ("a1 became pre-candidate at term 3", None),
+            ("a1 [vote: 0] cast MsgPreVote for c3 [index: 9] at term 3", None),
+        ] {
+            let found = election(&read(text)).map(|event| (event.action, event.subject));
+            assert_eq!(found, expected.map(|(action, id)| (action.into(), show_id(id))), "{text}");
+        }
+    }
 
     #[test]
     fn log_line_gets_its_level_and_class() {

@@ -23,6 +23,9 @@ pub const SHARED: &str = "quorate";
 /// The etcd role of deployers: people or programs that may run `quorate deploy` without an agent.
 pub const DEPLOYER: &str = "quorate-deployer";
 
+/// The etcd role of readers, which have no agent and may change nothing.
+pub const READER: &str = "quorate-reader";
+
 /// An export channel and a resource kind. The right to export is granted separately for each such
 /// pair.
 pub type Slot = (String, String);
@@ -92,10 +95,16 @@ pub fn shared() -> BTreeSet<Right> {
     [all, Right::below(true, format!("{PREFIX}kv/"))].into()
 }
 
+/// The rights of a reader.
+pub fn reader() -> BTreeSet<Right> {
+    [Right::below(false, PREFIX.to_owned())].into()
+}
+
 /// The rights of a deployer: a machine that runs `quorate deploy` without an agent.
 pub fn deployer() -> BTreeSet<Right> {
     let all = Right::below(false, PREFIX.to_owned());
-    let own = ["deploy/", "deploy-data/"].map(|at| Right::below(true, format!("{PREFIX}{at}")));
+    let own = ["deploy/", "deploy-data/", "ask/", "ask-data/"]
+        .map(|at| Right::below(true, format!("{PREFIX}{at}")));
     own.into_iter().chain([all, Right::one(format!("{PREFIX}deployer"))]).collect()
 }
 
@@ -113,7 +122,8 @@ pub fn rights(host: &str, slots: &BTreeSet<Slot>) -> BTreeSet<Right> {
     let own = of_cluster.map(|one| Right::one(one.of(host)));
     let exchange =
         ["s", "xo", "conv", "sk", "f"].map(|at| Right::one(format!("{PREFIX}{at}/{segment}")));
-    let below = ["s", "xb"].map(|at| Right::below(true, format!("{PREFIX}{at}/{segment}/")));
+    let below =
+        ["s", "xb", "answer"].map(|at| Right::below(true, format!("{PREFIX}{at}/{segment}/")));
     let exports = slots.iter().map(|(channel, kind)| {
         let [channel, kind] = [channel, kind].map(|part| encode_segment(part));
         Right::below(true, format!("{PREFIX}x/{channel}/{kind}/{segment}/"))

@@ -25,7 +25,7 @@ pub struct Report {
     pub v: u32,
     /// The time when the report was made, in seconds since 1970.
     pub at: u64,
-    /// The host whose agent was asked.
+    /// The host whose agent was asked. Empty on a machine without an agent.
     pub host: String,
     /// The role of the reporting host.
     pub role: Role,
@@ -294,7 +294,7 @@ fn hosts(facts: &Facts<'_>, view: &ClusterView, records: &Records) -> Vec<HostRe
             hosts.push(blank(name, records));
         }
     }
-    if hosts.iter().all(|one| one.host != facts.host) {
+    if !facts.host.is_empty() && hosts.iter().all(|one| one.host != facts.host) {
         hosts.push(blank(facts.host, records));
     }
     let held =

@@ -53,6 +53,24 @@ pub enum Request {
         /// How many machines may use the token.
         uses: u16,
     },
+    /// Create a token for a reader: a machine that runs no agent and may change nothing.
+    ReaderToken {
+        /// How many seconds the token is valid.
+        seconds: u64,
+        /// How many machines may use the token.
+        uses: u16,
+    },
+    /// Like [`Request::SharedToken`], and each host that joins gets labels.
+    LabelledToken {
+        /// How many seconds the token is valid.
+        seconds: u64,
+        /// How many hosts may use the token.
+        uses: u16,
+        /// DNS names and IP addresses that several hosts may share.
+        shared: Vec<String>,
+        /// The labels.
+        labels: std::collections::BTreeMap<String, String>,
+    },
     /// Show or change the desired number of voters.
     Size {
         /// The new size. With `None`, the request only shows the current size.
@@ -121,6 +139,7 @@ impl Request {
         Duration::from_secs(match self {
             Request::Status | Request::Explain | Request::History | Request::Token { .. } => 10,
             Request::SharedToken { .. } | Request::DeployerToken { .. } => 10,
+            Request::ReaderToken { .. } | Request::LabelledToken { .. } => 10,
             // These requests may save a snapshot. Saving is slow if the store is large or the disk
             // is slow.
             Request::SnapshotSave | Request::Size { .. } | Request::Remove { .. } => 300,

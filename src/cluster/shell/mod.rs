@@ -18,7 +18,9 @@ use super::records::timers::Timers;
 use super::recovery::Recovery;
 use super::tls::TlsFlags;
 use super::{ClusterStatus, Role};
+use crate::events::{Action, Event, Kind};
 use crate::ident::HostName;
+use crate::journal;
 use crate::store::Store;
 use crate::store::etcd::{Endpoints, EtcdStore};
 
@@ -365,6 +367,11 @@ impl Context {
                 match &reason {
                     Some(reason) => tracing::info!(role = %role.as_str(), "{reason}"),
                     None => tracing::info!(role = %role.as_str(), "cluster role changed"),
+                }
+                if status.role != role {
+                    let why = reason.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+                    let text = format!("this host is now {role}{why}");
+                    journal::record(Event::new(Kind::Role, Action::Changed, role, text));
                 }
                 status.role = role;
                 status.reason.clone_from(&reason);

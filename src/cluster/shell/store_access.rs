@@ -2,11 +2,18 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use zeroize::Zeroizing;
 
-use super::Context;
+use super::etcd::rpc::Rpc;
+use super::requests::READ;
+use super::{Context, now_seconds, topology};
+use crate::cluster::member_id::show_id;
+use crate::cluster::report::{self, Facts, Report};
 use crate::cluster::requests::StoreAccess;
 use crate::cluster::tls::Secret;
+use crate::cluster::topology::records::Records;
+use crate::cluster::{ClusterStatus, ClusterView, Role};
 use crate::store::Store;
 use crate::store::etcd::{Access, Endpoints, EtcdStore, Exported};
 
@@ -32,6 +39,33 @@ pub(super) fn of(agent: &Context) -> StoreAccess {
 /// Creates a store client. Creating the client always succeeds, even if no etcd member answers. In
 /// that case, the client's later requests fail.
 pub fn connect(access: StoreAccess) -> Arc<dyn Store> {
+    Arc::new(open(access).0)
+}
+
+/// Makes the report of `quorate cluster status` on a machine without an agent. Returns `None` if no
+/// member answers.
+pub async fn report(access: StoreAccess) -> Option<Report> {
+    let urls = access.urls.clone();
+    let (store, credentials) = open(access);
+    let rpc = Rpc::new(credentials);
+    let lists = join_all(urls.iter().map(|url| rpc.members(url))).await;
+    let (cluster, mut members) = lists.into_iter().flatten().next()?;
+    let probes = members.iter().map(|member| async { rpc.probe(member.client.first()?).await });
+    for (status, member) in join_all(probes).await.into_iter().zip(&mut members) {
+        member.status = status.filter(|it| it.cluster == cluster && it.member == member.id);
+    }
+    let records = topology::records(&store, &Records::for_requests(), READ).await.ok();
+    let (mut view, now) = (ClusterView::of(&members), now_seconds());
+    view.remember(&ClusterView::default(), now);
+    records.iter().for_each(|records| view.add_records(records));
+    view.note = view.missing();
+    let status = ClusterStatus { cluster: Some(view), ..ClusterStatus::new(Role::Client, "") };
+    let answers = members.into_iter().filter_map(|it| Some((show_id(it.id), it.status?))).collect();
+    let records = records.as_ref();
+    Some(report::assemble(&Facts { now, host: "", status: &status, members: &answers, records }))
+}
+
+fn open(access: StoreAccess) -> (EtcdStore, Arc<Access>) {
     let StoreAccess { urls, cluster, ours, alias, authority, certificate, user, .. } = access;
     let password =
         |(name, password): (String, Secret)| (name, Zeroizing::new(password.expose().to_owned()));
@@ -43,7 +77,7 @@ pub fn connect(access: StoreAccess) -> Arc<dyn Store> {
     if let Some((url, host)) = alias {
         credentials.set_alias(&url, &host);
     }
-    let endpoints = Endpoints::with_access(urls, cluster, ours, credentials);
+    let endpoints = Endpoints::with_access(urls, cluster, ours, credentials.clone());
     endpoints.prefer_first();
-    Arc::new(EtcdStore::new(endpoints))
+    (EtcdStore::new(endpoints), credentials)
 }

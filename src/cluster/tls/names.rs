@@ -24,12 +24,18 @@ const DEPLOYER_IDENTITY: &str = ".deployer.quorate";
 /// prefix.
 const DEPLOYER: &str = "deployer:";
 
+/// Like [`DEPLOYER_IDENTITY`], for a reader: a machine without an agent that may change nothing.
+const READER_IDENTITY: &str = ".reader.quorate";
+/// Like [`DEPLOYER`], for a reader. Older voters reject such a name, so none makes it a deployer.
+const READER: &str = "reader:";
+
 /// Returns the name that identifies a host in its certificate: `h1` gives `h1.host.quorate`. Also
 /// works for a [`deployer`]: `deployer:ann` gives `ann.deployer.quorate`.
 pub fn identity(host: &str) -> String {
-    match host.strip_prefix(DEPLOYER) {
-        Some(name) => format!("{name}{DEPLOYER_IDENTITY}"),
-        None => format!("{host}{IDENTITY}"),
+    match (of_deployer(host), of_reader(host)) {
+        (Some(name), _) => format!("{name}{DEPLOYER_IDENTITY}"),
+        (_, Some(name)) => format!("{name}{READER_IDENTITY}"),
+        _ => format!("{host}{IDENTITY}"),
     }
 }
 
@@ -42,6 +48,21 @@ pub fn deployer(name: &str) -> String {
 /// Turns `deployer:ann` into `ann`. Returns `None` for a host name such as `h1`.
 pub fn of_deployer(host: &str) -> Option<&str> {
     host.strip_prefix(DEPLOYER)
+}
+
+/// Turns `ann` and `deployer:ann` into `reader:ann`.
+pub fn reader(name: &str) -> String {
+    format!("{READER}{}", of_deployer(name).unwrap_or(name))
+}
+
+/// Turns `reader:ann` into `ann`. Returns `None` for the name of a host or a deployer.
+pub fn of_reader(host: &str) -> Option<&str> {
+    host.strip_prefix(READER)
+}
+
+/// Whether this is the name of a deployer or a reader, which have no agent.
+pub fn is_outsider(host: &str) -> bool {
+    of_deployer(host).or(of_reader(host)).is_some()
 }
 
 /// Returns the names in the advertised URLs of this host, except local names such as `localhost`.
@@ -100,7 +121,8 @@ pub fn is_same(one: &str, other: &str) -> bool {
 
 /// Whether a host may request this name for its certificate.
 pub fn may_be_asked_for(name: &str) -> bool {
-    let is_reserved = [IDENTITY, DEPLOYER_IDENTITY].iter().any(|end| plain(name).ends_with(end));
+    let is_reserved =
+        [IDENTITY, DEPLOYER_IDENTITY, READER_IDENTITY].iter().any(|end| plain(name).ends_with(end));
     !name.is_empty() && name.len() <= 253 && !name.contains('*') && !is_reserved
 }
 

@@ -2,6 +2,8 @@
 //! for a certificate. An unknown ID and a wrong secret cause the same error, so a forger cannot
 //! tell which part was wrong.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
@@ -60,15 +62,14 @@ impl Token {
     /// the secret before hashing it. An older agent does not add the prefix, gets a different hash,
     /// and rejects the token.
     pub fn deployer_record(&self, by: &str, until: u64, limit: u16) -> TokenRecord {
-        let hash = deployer_hash(&self.secret);
-        TokenRecord { hash, deployer: true, ..self.record(by, until, limit) }
+        TokenRecord { deployer: true, ..self.record(by, until, limit) }.with_hash(&self.secret)
     }
 
     /// Returns the record of the token.
     pub fn record(&self, by: &str, until: u64, limit: u16) -> TokenRecord {
-        let hash = digest(self.secret.expose().as_bytes());
-        let (by, uses, shared) = (by.to_owned(), Vec::new(), Vec::new());
-        TokenRecord { v: VERSION, hash, until, limit, by, uses, shared, deployer: false }
+        let record =
+            TokenRecord { v: VERSION, until, limit, by: by.to_owned(), ..TokenRecord::default() };
+        record.with_hash(&self.secret)
     }
 }
 
@@ -86,10 +87,6 @@ pub fn digest(bytes: &[u8]) -> String {
     hex(Sha256::digest(bytes).as_slice())
 }
 
-fn deployer_hash(secret: &Secret) -> String {
-    digest(format!("deployer:{}", secret.expose()).as_bytes())
-}
-
 /// Formats bytes as hex digits.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -103,7 +100,7 @@ pub fn unhex(text: &str) -> Option<Vec<u8>> {
 }
 
 /// The record under the key `token/ID`: a join token, without its secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRecord {
     /// The format version of the record.
     pub v: u32,
@@ -125,9 +122,33 @@ pub struct TokenRecord {
     /// hosts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deployer: bool,
+    /// Whether the machine that uses the token may only read. `deployer` is set too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reader: bool,
+    /// The labels that a host gets when it joins.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
 }
 
 impl TokenRecord {
+    /// The hash of a secret depends on the kind of token. So an older voter, which would ignore the
+    /// fields of that kind, rejects the token.
+    fn hash_of(&self, secret: &Secret) -> String {
+        let kind = match self {
+            TokenRecord { reader: true, .. } => "reader:",
+            TokenRecord { deployer: true, .. } => "deployer:",
+            _ if !self.labels.is_empty() => "labels:",
+            _ => "",
+        };
+        digest(format!("{kind}{}", secret.expose()).as_bytes())
+    }
+
+    /// Sets the hash. Call this after the fields for the kind of token are set.
+    #[must_use]
+    pub fn with_hash(self, secret: &Secret) -> TokenRecord {
+        TokenRecord { hash: self.hash_of(secret), ..self }
+    }
+
     /// Whether `host` has seen the token's secret, because it has created or used the token.
     pub fn is_known_to(&self, host: &str) -> bool {
         self.by == host || self.uses.iter().any(|one| one.host == host)
@@ -275,13 +296,11 @@ pub fn judge(
     (host, key): (&str, &str),
     now: u64,
 ) -> Judged {
-    let hash = |one: &TokenRecord| match one.deployer {
-        true => deployer_hash(secret),
-        false => digest(secret.expose().as_bytes()),
-    };
-    let known = record.filter(|one| one.hash == hash(one));
+    let known = record.filter(|one| one.hash == one.hash_of(secret));
     let Some(record) = known else { return Judged::Refuse(JoinRefusal::Unknown) };
-    if record.deployer != names::of_deployer(host).is_some() {
+    if (record.deployer, record.reader)
+        != (names::is_outsider(host), names::of_reader(host).is_some())
+    {
         return Judged::Refuse(JoinRefusal::OtherUse { deployer: record.deployer });
     }
     if record.uses.iter().any(|one| one.host == host && one.key == key) {

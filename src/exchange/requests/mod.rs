@@ -171,6 +171,9 @@ pub struct AuthRow {
     /// The machines that have no agent but may run `quorate deploy`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deployers: Vec<String>,
+    /// The machines that have no agent and may only read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub readers: Vec<String>,
     /// The reason why this agent cannot enable or disable etcd authentication. `None` if it can.
     pub obstacle: Option<String>,
     /// The paths of the operator's certificate and private key.

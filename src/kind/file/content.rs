@@ -118,6 +118,22 @@ impl<'a> Material<'a> {
     }
 }
 
+/// The local files and directories from which the content comes.
+pub(super) fn sources(body: &Body) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
+    match body {
+        Body::Copy(path) | Body::Template(path) => paths.push(path.clone()),
+        Body::Fragments(fragments) => {
+            for Fragment { path, directory } in fragments {
+                paths.push(path.clone());
+                paths.extend(directory.then(|| files_in(path).ok()).flatten().unwrap_or_default());
+            }
+        }
+        Body::Any | Body::Content(_) | Body::Link(_) | Body::Tree { .. } | Body::Download(_) => {}
+    }
+    paths
+}
+
 fn copy(path: &Path) -> Result<Material<'static>, Trouble> {
     let (file, found) = open_source(path).map_err(|error| lacking("source", path, &error))?;
     if !found.is_file() {

@@ -15,7 +15,7 @@ use nix::unistd::{Group, User};
 
 use super::super::obstacle::remedy;
 use super::super::{Context, OpenDirectories, Outcome};
-use super::content::Material;
+use super::content::{Material, sources};
 use super::entry::{DirEntry, EntryKind, Filling, Unsteady};
 use super::job::{Job, Trouble, os_reason};
 use super::mirror::{Mirror, managed_below};
@@ -24,6 +24,7 @@ use super::root::Root;
 use crate::kind::atomic_write::unlinked;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, missing};
+use crate::kind::replaced::OldFile;
 
 /// The maximum number of attempts. A run tries again if another program changes the path in the
 /// meantime.
@@ -55,6 +56,7 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
         within,
         state_dir,
         cancel,
+        outbox: &cx.outbox,
     };
     converge(path, wanted, &job)
 }
@@ -97,9 +99,17 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     let rewrites = actions.iter().any(|action| matches!(action, Action::Write { new: false, .. }));
     let seen = way.as_ref().filter(|_| rewrites).and_then(|way| DirEntry::of(way).look().ok()?);
     let unlinked = unlinked(seen.map_or(1, |seen| seen.links));
+    let old = way.as_ref().filter(|_| rewrites).map(|way| DirEntry::of(way).open().ok());
+    let mut old = old.map(|file| OldFile::new(file, sources(&wanted.body)));
     for (room, action) in in_turn(&actions).filter(|_| job.apply) {
         let done = perform(&mut way, path, &mut material, wanted, (room, action), job);
-        let Err(error) = done else { continue };
+        let Err(error) = done else {
+            // A later action may fail.
+            if let Some(old) = old.take_if(|_| matches!(action, Action::Write { .. })) {
+                job.outbox.replaced(old.finish(path, true));
+            }
+            continue;
+        };
         let unsteady = Unsteady::is(&error);
         let busy = error.raw_os_error() == Some(Errno::EBUSY as i32);
         let blamed = room.filter(|_| busy).unwrap_or(action);
@@ -120,6 +130,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         } else {
             Trouble::Raced(error)
         });
+    }
+    if let Some(old) = old {
+        job.outbox.replaced(old.finish(path, false));
     }
     let mut words = describe(&observed, &actions, wanted) + unlinked;
     if let Body::Tree { purge, .. } = wanted.body {

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ident::HostName;
 use crate::kind::confine::ConfinedPath;
-use crate::kind::{MoveAnnouncer, OpenDirectories, PathsInGraph};
+use crate::kind::{MoveAnnouncer, OpenDirectories, PathsInGraph, SentValues};
 
 /// The settings and shared handles that one run of a `file` resource needs.
 pub(super) struct Job<'a> {
@@ -27,6 +27,7 @@ pub(super) struct Job<'a> {
     /// The agent's state directory.
     pub(super) state_dir: &'a Path,
     pub(super) cancel: &'a CancellationToken,
+    pub(super) outbox: &'a SentValues,
 }
 
 impl<'a> Job<'a> {

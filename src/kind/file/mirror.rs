@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 
 use super::super::MoveAnnouncer;
+use super::super::replaced::OldFile;
 use super::entry::{DirEntry, EntryInfo, EntryKind, Filling, Unsteady};
 use super::job::{Job, Trouble, os_reason};
 use super::plan::Ids;
@@ -104,15 +105,19 @@ impl Mirror<'_> {
                 steps = plan(&terms)?;
             }
         }
-        if let (true, Some(root)) = (job.apply, &mut root) {
-            for step in &steps {
-                job.go_on()?;
+        for step in &steps {
+            job.go_on()?;
+            let old = root.as_mut().and_then(|root| old_file(root, self.source.as_ref(), step));
+            if let (true, Some(root)) = (job.apply, &mut root) {
                 perform(root, self.source.as_mut(), step, job)
                     .map_err(|error| explain(self.path, step, &error))?;
                 log_removal(self.path, step, "removed");
+            } else {
+                log_removal(self.path, step, "would remove");
             }
-        } else {
-            steps.iter().for_each(|step| log_removal(self.path, step, "would remove"));
+            if let Some((path, old)) = old {
+                job.outbox.replaced(old.finish(&self.path.join(path), job.apply));
+            }
         }
         Ok(tree::describe(&steps))
     }
@@ -292,6 +297,17 @@ fn same(
     }
     let mut original = source.root.at(path)?.open()?;
     root.at(path)?.equals(&mut original, seen.bytes, job.cancel)
+}
+
+/// The existing file whose content the step replaces, with its path in the directory.
+fn old_file<'s>(
+    root: &mut Root,
+    source: Option<&Source>,
+    step: &'s Step,
+) -> Option<(&'s Path, OldFile)> {
+    let Step::Write { path, new: false, .. } = step else { return None };
+    let file = root.at(path).and_then(|entry| entry.open()).ok();
+    Some((path, OldFile::new(file, vec![source?.path.join(path)])))
 }
 
 fn perform(

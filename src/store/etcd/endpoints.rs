@@ -100,6 +100,8 @@ struct Inner {
 pub struct Endpoints {
     inner: Mutex<Inner>,
     changed: Notify,
+    /// The highest serial number of a connection that has failed.
+    failed: tokio::sync::watch::Sender<Option<u64>>,
     /// A caller holds this lock while it searches for a working member. Other callers wait for the
     /// result of that search.
     choosing: tokio::sync::Mutex<()>,
@@ -126,6 +128,7 @@ impl Endpoints {
         Arc::new(Endpoints {
             inner: Mutex::new(Inner { initial: urls.clone(), urls, expected, ..Inner::default() }),
             changed: Notify::new(),
+            failed: tokio::sync::watch::Sender::new(None),
             choosing: tokio::sync::Mutex::new(()),
             run_by_agents: ours,
             access,
@@ -211,10 +214,16 @@ impl Endpoints {
     /// Stops using the given connection. Does nothing if another connection has already replaced
     /// it.
     pub fn fail(&self, bound: &Bound) {
+        self.failed.send_modify(|newest| *newest = Some(bound.serial).max(*newest));
         let mut inner = self.guard();
         if inner.active.as_ref().is_some_and(|a| a.serial == bound.serial) {
             inner.active = None;
         }
+    }
+
+    /// Waits until this connection or a later one has failed.
+    pub(super) async fn failed(&self, bound: &Bound) {
+        drop(self.failed.subscribe().wait_for(|newest| *newest >= Some(bound.serial)).await);
     }
 
     /// Forces the next call to open a new channel, which uses the current credentials.

@@ -31,6 +31,7 @@ pub(crate) use endpoints::read_cluster_key;
 pub use endpoints::{Bound, Endpoints};
 pub(crate) use error::{Cause, RequestError, reports_full_database, requires_root};
 use error::{Failure, classify};
+use watching::Manner;
 
 /// Number of entries on the first page of a range. Even with records of maximum size, such a page
 /// fits into the usual message limit of 4 MiB.
@@ -289,6 +290,30 @@ impl EtcdStore {
             }
         }))
     }
+
+    async fn open_watch(
+        &self,
+        prefix: &str,
+        from: i64,
+        manner: Manner,
+    ) -> Result<WatchReceiver, StoreError> {
+        tracing::trace!(prefix, from, "watching a prefix in the store");
+        let deadline = Instant::now() + CALL_TIMEOUT;
+        let mut last = StoreError::Unavailable("no connection".into());
+        while Instant::now() < deadline {
+            let Ok(bound) = timeout_at(deadline, self.acquire()).await else { break };
+            match watching::open(&self.endpoints, &bound, prefix, from, manner).await {
+                Ok(watched) => return Ok(watched),
+                Err(Failure::Final(error)) => return Err(error),
+                Err(Failure::Switch(why)) => {
+                    last = StoreError::Unavailable(format!("{why} (endpoint: {})", bound.url()));
+                    self.endpoints.fail(&bound);
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+        Err(last)
+    }
 }
 
 #[async_trait]
@@ -315,22 +340,11 @@ impl Store for EtcdStore {
     }
 
     async fn watch(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError> {
-        tracing::trace!(prefix, from, "watching a prefix in the store");
-        let deadline = Instant::now() + CALL_TIMEOUT;
-        let mut last = StoreError::Unavailable("no connection".into());
-        while Instant::now() < deadline {
-            let Ok(bound) = timeout_at(deadline, self.acquire()).await else { break };
-            match watching::open(&self.endpoints, &bound, prefix, from).await {
-                Ok(watched) => return Ok(watched),
-                Err(Failure::Final(error)) => return Err(error),
-                Err(Failure::Switch(why)) => {
-                    last = StoreError::Unavailable(format!("{why} (endpoint: {})", bound.url()));
-                    self.endpoints.fail(&bound);
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-            }
-        }
-        Err(last)
+        self.open_watch(prefix, from, Manner::Probing).await
+    }
+
+    async fn watch_quietly(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError> {
+        self.open_watch(prefix, from, Manner::Quiet).await
     }
 
     async fn txn(&self, txn: Txn) -> Result<Committed, StoreError> {

@@ -25,17 +25,27 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// older, the response can arrive before those events (etcd-io/etcd#15220).
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
+/// How a watch finds out that its member has stopped answering.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Manner {
+    /// It sends progress requests.
+    Probing,
+    /// It waits until another request has found that out.
+    Quiet,
+}
+
 /// Opens a watch and forwards its events to a bounded queue.
 pub(super) async fn open(
     endpoints: &Arc<Endpoints>,
     bound: &Bound,
     prefix: &str,
     from: i64,
+    manner: Manner,
 ) -> Result<WatchReceiver, Failure> {
     // Do not let etcd split large responses into fragments: the client library does not show which
     // fragments belong to the same revision.
-    let options =
-        WatchOptions::new().with_prefix().with_start_revision(from).with_progress_notify();
+    let options = WatchOptions::new().with_prefix().with_start_revision(from);
+    let options = if manner == Manner::Quiet { options } else { options.with_progress_notify() };
     let mut client = bound.client().watch_client().max_decoding_message_size(MAX_MESSAGE_BYTES);
     let created = async {
         let mut stream = client.watch(prefix, Some(options)).await?;
@@ -60,7 +70,10 @@ pub(super) async fn open(
     let (endpoints, bound) = (Arc::clone(endpoints), bound.clone());
     tokio::spawn(async move {
         let error = tokio::select! {
-            error = forward(stream, first, &bound, &sender) => error,
+            error = forward(stream, first, &bound, &sender, manner) => error,
+            () = endpoints.failed(&bound), if manner == Manner::Quiet => {
+                Failure::Switch("the member has stopped answering".into())
+            }
             () = sender.closed() => return,
         };
         let error = match error {
@@ -82,6 +95,7 @@ async fn forward(
     first: WatchResponse,
     bound: &Bound,
     sender: &mpsc::Sender<Result<Batch, StoreError>>,
+    manner: Manner,
 ) -> Failure {
     let mut next = Some(first);
     let mut asked = false;
@@ -101,7 +115,11 @@ async fn forward(
                 return Failure::Switch("the watch has no reader any more".into());
             }
         }
-        match timeout(PROGRESS_INTERVAL, stream.message()).await {
+        let message = match manner {
+            Manner::Probing => timeout(PROGRESS_INTERVAL, stream.message()).await,
+            Manner::Quiet => Ok(stream.message().await),
+        };
+        match message {
             Ok(Ok(Some(response))) => {
                 asked = false;
                 next = Some(response);

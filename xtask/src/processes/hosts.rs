@@ -172,7 +172,7 @@ impl Host {
     }
 
     /// Runs a command on this host. Fails unless its exit code is in `codes`.
-    fn command_exits(
+    pub(crate) fn command_exits(
         &self,
         programs: &Programs,
         words: &[&str],

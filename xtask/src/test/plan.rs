@@ -284,7 +284,7 @@ fn slow_jobs(tests: &[Job]) -> Vec<Job> {
         let subject = match job.group.as_str() {
             "etcd" | "etcd_tls" => "store",
             "etcd timing" | "etcd_tls timing" => "store timing",
-            "cluster_commands" | "life" if recovers => "recovery",
+            "cluster_commands" | "life" | "deploy" if recovers => "recovery",
             _ => continue,
         };
         jobs.extend(SUITES.map(|suite| Job {

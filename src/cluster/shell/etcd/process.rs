@@ -398,6 +398,7 @@ impl Log {
         }
         let line = log::read(text);
         self.tell(&line);
+        log::election(&line).into_iter().for_each(crate::journal::record);
         if self.kept.len() == LINES_KEPT {
             self.kept.pop_front();
         }

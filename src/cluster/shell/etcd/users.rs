@@ -18,7 +18,7 @@ use crate::cluster::etcd::users::{AuthRecord, ROOT, Right, SHARED, Slot};
 use crate::cluster::protections::Protections;
 use crate::cluster::records::keys;
 use crate::cluster::records::keys::PerHost;
-use crate::cluster::shell::requests::Operator;
+use crate::cluster::shell::requests::{Operator, expel};
 use crate::cluster::shell::{Context, now_seconds};
 use crate::cluster::tls::names;
 use crate::store::etcd::{Access, Cause, ChannelOptions, RequestError};
@@ -93,8 +93,8 @@ impl Operator {
         for (host, slots) in hosts {
             admit(&mut client, host, Some(slots)).await?;
         }
-        for deployer in deployers(&agent).await? {
-            admit(&mut client, &names::deployer(&deployer), None).await?;
+        for outsider in outsiders(&agent).await? {
+            admit(&mut client, &outsider, None).await?;
         }
         let files = agent.tls.save_operator().map_err(|why| why.to_string())?;
         let enabled = client.auth_enable().await;
@@ -104,10 +104,15 @@ impl Operator {
         Ok(files)
     }
 
-    /// Returns the deployers: machines that run no agent but have permission to send deploys.
-    /// Machines whose deployer certificate was revoked are left out.
+    /// Returns the names of the deployers whose certificate is not revoked.
     pub async fn deployers(&self) -> Result<Vec<String>, String> {
-        deployers(&*self.agent.upgrade().ok_or("the agent is stopping")?).await
+        let all = self.outsiders().await?;
+        Ok(all.iter().filter_map(|name| names::of_deployer(name)).map(str::to_owned).collect())
+    }
+
+    /// Returns the deployers and the readers, each with the prefix of its kind.
+    pub async fn outsiders(&self) -> Result<Vec<String>, String> {
+        outsiders(&*self.agent.upgrade().ok_or("the agent is stopping")?).await
     }
 
     /// Gives each host exactly the rights that `hosts` lists for it.
@@ -118,6 +123,10 @@ impl Operator {
         share(&mut client).await?;
         for (host, slots) in hosts {
             admit(&mut client, host, Some(slots)).await?;
+        }
+        // An older version may have given the deployers fewer rights.
+        if client.role_get(users::DEPLOYER).await.is_ok() {
+            set(&mut client, users::DEPLOYER, &users::deployer()).await?;
         }
         Ok(())
     }
@@ -143,10 +152,15 @@ impl Operator {
         }
     }
 
-    /// Disables authentication. Users and roles stay as they are.
+    /// Disables authentication. Users and roles stay as they are. Readers are revoked, because
+    /// nothing would keep them from writing.
     pub async fn auth_disable(&self) -> Result<(), String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         permitted(&agent)?;
+        expel::end_tokens(&agent, |token| token.reader).await?;
+        for name in outsiders(&agent).await?.iter().filter(|it| names::of_reader(it).is_some()) {
+            expel::revoke(&agent, name).await?;
+        }
         tell(&agent, false, BTreeSet::new()).await?;
         let mut client = client(&agent).await?;
         client.auth_disable().await.map(drop).map_err(|why| why.to_string())?;
@@ -260,13 +274,11 @@ async fn asks(agent: &Context) -> Result<bool, String> {
     Err(last)
 }
 
-/// Lists the deployers (machines that deploy without an agent) that still have an unrevoked
-/// certificate.
-pub(in crate::cluster::shell) async fn deployers(agent: &Context) -> Result<Vec<String>, String> {
+/// Lists the deployers and readers that have a certificate which is not revoked.
+pub(in crate::cluster::shell) async fn outsiders(agent: &Context) -> Result<Vec<String>, String> {
     let prefixes = [PerHost::Issued.all(), keys::revocations()];
     let found = agent.store.read_many(&prefixes).await.map_err(|why| why.to_string())?.0;
-    let deployers = found.into_iter().flatten().collect::<Protections>().deployers();
-    Ok(deployers.iter().filter_map(|name| names::of_deployer(name)).map(str::to_owned).collect())
+    Ok(found.into_iter().flatten().collect::<Protections>().deployers().into_iter().collect())
 }
 
 /// Brings the users of a restored etcd up to date: adds those in `admitted`, and removes those in
@@ -309,10 +321,14 @@ async fn admit(
 ) -> Result<(), String> {
     let role = users::role_of(host);
     done(client.user_add(host, "", Some(UserAddOptions::new().with_no_pwd())).await)?;
-    if names::of_deployer(host).is_some() {
-        done(client.role_add(users::DEPLOYER).await)?;
-        set(client, users::DEPLOYER, &users::deployer()).await?;
-        return done(client.user_grant_role(host, users::DEPLOYER).await);
+    if names::is_outsider(host) {
+        let (role, rights) = match names::of_reader(host) {
+            Some(_) => (users::READER, users::reader()),
+            None => (users::DEPLOYER, users::deployer()),
+        };
+        done(client.role_add(role).await)?;
+        set(client, role, &rights).await?;
+        return done(client.user_grant_role(host, role).await);
     }
     done(client.role_add(role.as_str()).await)?;
     done(client.user_grant_role(host, SHARED).await)?;

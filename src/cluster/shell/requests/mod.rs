@@ -1,5 +1,6 @@
 //! Answers the requests about the cluster that reach the agent through its socket.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ mod size;
 const AT_ONCE: usize = 4;
 /// The time limit for a read from the store. Without a quorum, a read can hang until this limit. A
 /// status report must still arrive quickly in that case, so the limit is short.
-const READ: Duration = Duration::from_secs(2);
+pub(super) const READ: Duration = Duration::from_secs(2);
 /// How many times to try to read the controller's view of the cluster from the store. The attempts
 /// are [`PAUSE`] apart. After an election, the new controller needs a moment to write that view.
 const LOOKS: usize = 12;
@@ -93,17 +94,25 @@ impl Operator {
 type Served = Result<Answer, Answer>;
 
 async fn serve(agent: &Context, request: &Request) -> Served {
+    let no_labels = &BTreeMap::new();
     match request {
         Request::Status => Ok(Answer::Status(Box::new(status(agent).await))),
         Request::Explain => explain(agent).await,
         Request::Token { seconds, uses } => {
-            token(agent, (*seconds, *uses), (TokenUse::Join, &[])).await
+            token(agent, (*seconds, *uses), (TokenUse::Join, &[], no_labels)).await
         }
         Request::DeployerToken { seconds, uses } => {
-            token(agent, (*seconds, *uses), (TokenUse::Deploy, &[])).await
+            token(agent, (*seconds, *uses), (TokenUse::Deploy, &[], no_labels)).await
         }
         Request::SharedToken { seconds, uses, shared } => {
-            token(agent, (*seconds, *uses), (TokenUse::Join, shared)).await
+            token(agent, (*seconds, *uses), (TokenUse::Join, shared, no_labels)).await
+        }
+        Request::LabelledToken { seconds, uses, shared, labels } => {
+            token(agent, (*seconds, *uses), (TokenUse::Join, shared, labels)).await
+        }
+        Request::ReaderToken { seconds, uses } => {
+            may_admit_reader(agent).await.map_err(Answer::Refused)?;
+            token(agent, (*seconds, *uses), (TokenUse::Read, &[], no_labels)).await
         }
         Request::Size { n, dry } => size::answer(agent, *n, *dry).await,
         Request::Leave { host, dry } => members::leave(agent, host.as_deref(), *dry).await,
@@ -175,6 +184,17 @@ async fn status(agent: &Context) -> Report {
     })
 }
 
+/// Fails unless etcd would keep a reader from writing.
+pub(super) async fn may_admit_reader(agent: &Context) -> Result<(), String> {
+    let cluster = status(agent).await.cluster.filter(|cluster| cluster.protected.is_some());
+    let why = match cluster.map(|cluster| report::permission_warning(&cluster.hosts)) {
+        Some(None) => return Ok(()),
+        Some(Some(warning)) => warning,
+        None => "authentication is off; run `quorate cluster auth enable` first".to_owned(),
+    };
+    Err(format!("a reader could change everything: {why}"))
+}
+
 /// `quorate cluster explain`: returns the reasons that the controller last gave for its decisions.
 /// This host cannot work them out, because only the controller knows how long a voter has been
 /// unreachable.
@@ -196,7 +216,7 @@ async fn explain(agent: &Context) -> Served {
 async fn token(
     agent: &Context,
     (seconds, uses): (u64, u16),
-    use_for: (TokenUse, &[String]),
+    use_for: (TokenUse, &[String], &BTreeMap<String, String>),
 ) -> Served {
     let (host, terms) = (&agent.host, (Duration::from_secs(seconds), uses));
     let made = mint_shared(agent.store.as_ref(), agent.folder.path(), host, terms, use_for).await;
@@ -204,6 +224,7 @@ async fn token(
     let kind = match use_for.0 {
         TokenUse::Join => "join",
         TokenUse::Deploy => "deployer",
+        TokenUse::Read => "reader",
     };
     tracing::info!(uses, lifetime_seconds = seconds, "{kind} token created");
     Ok(Answer::Token(made))

@@ -2,10 +2,11 @@
 //! the sender's identity. It also rejects decommissioned hosts, revoked keys, and names that belong
 //! to other hosts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 
+use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::check;
@@ -51,7 +52,7 @@ impl Asker {
     /// Checks that the certificate belongs to `host`. The TLS handshake has already verified the
     /// issuer.
     pub(super) fn is(&self, agent: &Context, host: &str) -> Result<(), Denied> {
-        if names::of_deployer(host).is_some() {
+        if names::is_outsider(host) {
             // A deployer needs its own check: it has a client certificate, and `self.holds` below
             // accepts only server certificates. The deployer's certificate must contain the
             // deployer's name and no other name.
@@ -125,15 +126,31 @@ pub(super) async fn not_revoked(agent: &Context, host: &str, keys: &[&str]) -> R
     Ok(())
 }
 
-/// Returns the DNS names and addresses that the operator listed with `--shared` when creating this
-/// join token. These names may appear in the certificates of several hosts, such as hosts behind
-/// one NAT address. This function does not check that the token is valid. The token is checked
-/// later, before a certificate is issued.
-pub(super) async fn shared(agent: &Context, token: &str) -> Result<Vec<String>, Denied> {
+/// Returns the record of a token, without checking the token's secret.
+pub(super) async fn record_of(agent: &Context, token: &str) -> Result<Option<TokenRecord>, Denied> {
     let id = token.split_once('.').map_or(token, |(id, _)| id);
-    let record: Option<TokenRecord> =
-        one(agent, &keys::token(id)).await?.and_then(|entry| keys::read(&entry.value));
-    Ok(record.map(|record| record.shared).unwrap_or_default())
+    Ok(one(agent, &keys::token(id)).await?.and_then(|entry| keys::read(&entry.value)))
+}
+
+/// Returns the write that adds labels to the settings of a host, and its condition.
+pub(super) async fn labelling(
+    agent: &Context,
+    host: &str,
+    labels: &BTreeMap<String, String>,
+) -> Result<(Compare, Op), Denied> {
+    let key = PerHost::Site.of(host);
+    let entry = one(agent, &key).await?;
+    let record = entry.as_ref().and_then(|entry| keys::read::<Value>(&entry.value));
+    let mut record = record.filter(Value::is_object).unwrap_or(json!({"v": keys::VERSION}));
+    let mut all: BTreeMap<_, _> =
+        serde_json::from_value(record["labels"].take()).unwrap_or_default();
+    all.extend(labels.clone());
+    record["labels"] = json!(all);
+    let when = match entry {
+        Some(entry) => Compare::Revision(key.clone(), entry.revision),
+        None => Compare::Missing(key.clone()),
+    };
+    Ok((when, Op::Put { key, value: keys::write(&record), lease: None }))
 }
 
 /// Rejects a certificate request that contains a DNS name or address of another running host. Such

@@ -207,7 +207,19 @@ fn json(value: impl Serialize) -> Vec<u8> {
 async fn certificate(agent: &Context, asker: &Asker, body: &[u8]) -> Result<Grant, Denied> {
     let request: join::Request = serde_json::from_slice(body).map_err(|_| JoinRefusal::Form)?;
     let public = request.judge()?;
-    let (host, wanted) = (&request.host, grant::digest_of(&public));
+    let record = match &request.token {
+        Some(token) => grant::record_of(agent, token).await?,
+        None => None,
+    };
+    // A reader asks like a deployer. Its token or its certificate makes it a reader.
+    let reader =
+        names::of_deployer(&request.host).map(names::reader).filter(|reader| {
+            match &request.token {
+                Some(_) => record.as_ref().is_some_and(|record| record.reader),
+                None => asker.is(agent, reader).is_ok(),
+            }
+        });
+    let (host, wanted) = (reader.as_ref().unwrap_or(&request.host), grant::digest_of(&public));
     let shown = asker.key().unwrap_or_default();
     if request.token.is_none()
         && let Err(stranger) = asker.is(agent, host)
@@ -217,23 +229,23 @@ async fn certificate(agent: &Context, asker: &Asker, body: &[u8]) -> Result<Gran
         return Err(stranger);
     }
     grant::in_service(agent, host, &[&wanted, &shown]).await?;
-    let shared = match &request.token {
-        Some(token) => grant::shared(agent, token).await?,
-        None => Vec::new(),
-    };
+    let shared = record.map(|record| record.shared).unwrap_or_default();
     grant::own_names(agent, host, (&request.names, &shared), asker).await?;
-    let is_deployer = names::of_deployer(host).is_some();
+    let is_deployer = names::is_outsider(host);
     if is_deployer && (request.member || !request.names.is_empty()) {
         return Err(JoinRefusal::Form.into());
     }
     if request.member {
         grant::is_member(agent, host, &wanted).await?;
     }
+    if reader.is_some() {
+        crate::cluster::shell::requests::may_admit_reader(agent).await.map_err(Denied::Unable)?;
+    }
     if let Some(token) = &request.token {
         admit(agent, token, host, &wanted).await?;
     }
     grant::enter(agent, host, &wanted).await?;
-    users::expect(agent, &request.host).await.map_err(Denied::Unable)?;
+    users::expect(agent, host).await.map_err(Denied::Unable)?;
     let broken = |why: &str| Denied::Unable(why.to_owned());
     let authority =
         agent.tls.authority().ok_or_else(|| broken("this host does not have the CA key yet"))?;
@@ -244,7 +256,7 @@ async fn certificate(agent: &Context, asker: &Asker, body: &[u8]) -> Result<Gran
         false => authority.issue_as(request.member, host, &request.names, &public, validity),
     };
     let certificate = issued.map_err(|why| broken(&why))?;
-    tracing::info!(host = %request.host, names = %request.names.join(", "), "certificate issued");
+    tracing::info!(%host, names = %request.names.join(", "), "certificate issued");
     Ok(Grant { certificate, authority: authority.certificate })
 }
 
@@ -269,8 +281,14 @@ async fn admit(agent: &Context, text: &str, host: &str, key: &str) -> Result<(),
         }
         let value = keys::write(&next);
         let put = Op::Put { key: place.clone(), value, lease: entry.lease };
-        let when = vec![Compare::Revision(place.clone(), entry.revision)];
-        if agent.store.txn(Txn { when, then: vec![put] }).await?.applied {
+        let mut txn =
+            Txn { when: vec![Compare::Revision(place.clone(), entry.revision)], then: vec![put] };
+        if !next.labels.is_empty() {
+            let (when, put) = grant::labelling(agent, host, &next.labels).await?;
+            txn.when.push(when);
+            txn.then.push(put);
+        }
+        if agent.store.txn(txn).await?.applied {
             return Ok(());
         }
     }

@@ -1,5 +1,6 @@
 //! Creates join tokens. Only a cluster with its own CA uses them.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ pub(in crate::cluster::shell) enum TokenUse {
     Join,
     /// The token is for a deployer: a machine that runs `quorate deploy` but has no agent.
     Deploy,
+    /// The token is for a reader: a machine without an agent that may change nothing.
+    Read,
 }
 
 /// Creates a join token, for `quorate cluster token`. The parameter `terms` holds the token's
@@ -37,7 +40,7 @@ pub async fn mint(
     host: &str,
     terms: (Duration, u16),
 ) -> Result<NewToken, String> {
-    mint_shared(store, state, host, terms, (TokenUse::Join, &[])).await
+    mint_shared(store, state, host, terms, (TokenUse::Join, &[], &BTreeMap::new())).await
 }
 
 /// Creates a token for joining or for deploying.
@@ -50,7 +53,7 @@ pub(in crate::cluster::shell) async fn mint_shared(
     state: &Path,
     host: &str,
     (ttl, uses): (Duration, u16),
-    (use_for, shared): (TokenUse, &[String]),
+    (use_for, shared, labels): (TokenUse, &[String], &BTreeMap<String, String>),
 ) -> Result<NewToken, String> {
     let file = folder(state).join(AUTHORITY_CERT);
     let authority = std::fs::read(&file).map_err(|_| {
@@ -71,11 +74,14 @@ pub(in crate::cluster::shell) async fn mint_shared(
     secret.copy_from_slice(rest);
     let token = Token::new(id, secret, authority);
     let until = now_seconds().saturating_add(ttl.as_secs());
-    let record = match use_for {
-        TokenUse::Join => token.record(host, until, uses),
-        TokenUse::Deploy => token.deployer_record(host, until, uses),
+    let record = TokenRecord {
+        shared: shared.to_vec(),
+        labels: labels.clone(),
+        deployer: use_for != TokenUse::Join,
+        reader: use_for == TokenUse::Read,
+        ..token.record(host, until, uses)
     };
-    let record = TokenRecord { shared: shared.to_vec(), ..record };
+    let record = record.with_hash(&token.secret);
     let failed = |error: crate::store::StoreError| error.to_string();
     let lease = store.grant(ttl.saturating_add(REMEMBERED)).await.map_err(failed)?;
     let key = keys::token(&token.id);

@@ -16,10 +16,10 @@ use crate::cluster::shell::etcd::users;
 use crate::cluster::shell::requests::expel;
 use crate::cluster::shell::state_folder::write_atomically;
 use crate::cluster::shell::{Context, now_seconds, topology};
+use crate::cluster::tls::Secret;
 use crate::cluster::tls::lifetime::{AUTHORITY, Validity};
 use crate::cluster::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, Step, Trust, View};
 use crate::cluster::tls::token::digest;
-use crate::cluster::tls::{Secret, names};
 use crate::store::{Op, Store, Txn};
 
 /// The minimum and maximum pause before retrying a step of a CA replacement. The pause doubles
@@ -302,8 +302,8 @@ pub(in crate::cluster::shell) async fn step(agent: &Context, step: Step) -> Resu
 async fn lock_out(agent: &Context, stage: Stage) -> Result<(), String> {
     expel::end_tokens(agent, |_| true).await?;
     if stage == Stage::Issue {
-        for name in users::deployers(agent).await? {
-            expel::revoke(agent, &names::deployer(&name)).await?;
+        for name in users::outsiders(agent).await? {
+            expel::revoke(agent, &name).await?;
         }
     }
     Ok(())

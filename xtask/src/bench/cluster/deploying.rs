@@ -1,5 +1,5 @@
-//! Measures how soon all hosts have applied a deploy, and how much memory a voter needs after many
-//! deploys.
+//! Measures how soon all hosts have applied a deploy or answered a question, and how much memory a
+//! voter needs after many deploys.
 
 use std::fs;
 use std::io::BufRead;
@@ -131,6 +131,24 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
         row(&format!("{name}, etcd alone"), etcd_alone, "");
         row(&format!("{name}, files alone"), files_alone, "");
     }
+    Ok(())
+}
+
+/// Measures `quorate status --on all`. The baseline is one write that reaches one watch per host.
+pub(super) fn status_of_all(bench: &Bench) -> anyhow::Result<()> {
+    let (hosts, _) = many_agents::joined(bench, AGENTS[1])?;
+    deploy(bench, &hosts, &Site::new(&bench.fresh()?, SMALL)?)?;
+    let (member, watches) = (hosts[0].gateway(), watches(&hosts)?);
+    let (agents, least) = bench.both(
+        || {
+            std::thread::sleep(QUIET);
+            let start = Instant::now();
+            hosts[0].command_exits(&bench.programs, &["status", "--on", "all"], &[0])?;
+            Ok(start.elapsed())
+        },
+        || write_plainly(&member, &watches),
+    )?;
+    pair(&format!("status of {}", hosts.len()), agents, least, "at most 1 s");
     Ok(())
 }
 

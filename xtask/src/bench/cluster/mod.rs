@@ -49,6 +49,7 @@ pub(super) struct Options {
     ///   soak             soak test (optional)
     ///   deploy           a deploy reaches all hosts (optional)
     ///   deploy-memory    memory use after many deploys (optional)
+    ///   status-all       `quorate status --on all` for 100 agents (optional)
     ///   short-timeouts   a cluster with short etcd timeouts forms, grows and loses its leader
     ///
     /// Rows of `bench collect`:
@@ -94,7 +95,7 @@ type Measure = fn(&Bench) -> anyhow::Result<()>;
 
 /// For each row of the result table: its name, whether it is measured by default, and the function
 /// that measures it.
-const ROWS: [(&str, bool, Measure); 17] = [
+const ROWS: [(&str, bool, Measure); 18] = [
     ("form", true, forming::at_once),
     ("form-crowd", true, forming::crowd),
     ("second-agent", true, disturbing::second_agent),
@@ -112,6 +113,7 @@ const ROWS: [(&str, bool, Measure); 17] = [
     ("soak", false, soak::under_faults),
     ("deploy", false, deploying::to_all),
     ("deploy-memory", false, deploying::memory),
+    ("status-all", false, deploying::status_of_all),
 ];
 
 struct Bench {
@@ -136,11 +138,11 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
     println!("{:36} {:>6}      min   median      p95      max  ms", "", "rounds");
     for (name, measure) in chosen {
         bench.programs.timers = (name == "short-timeouts").then_some(SHORT);
-        // Run the rows `many-agents` and `deploy` without TLS. They start many agents, and each
+        // Run the rows with many agents without TLS. Each
         // agent needs an inotify instance. Linux limits the instances per user, so the benchmarks
         // sometimes spread the agents over several users. Those users cannot read the private TLS
         // keys.
-        let is_plain = ["many-agents", "deploy"].contains(&name);
+        let is_plain = ["many-agents", "deploy", "status-all"].contains(&name);
         let unused = bench.programs.certificates.take_if(|_| is_plain);
         if let Err(why) = measure(&bench) {
             let kept = folder.keep();

@@ -1,11 +1,14 @@
 //! Connects a command to the store of the cluster. If the machine runs an agent, the command uses
-//! the agent's credentials. Otherwise, the command needs its own certificate.
+//! the agent's credentials. Otherwise, the command needs its own certificate. A machine remembers
+//! each cluster for which it has one.
+
+mod certificate;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::certificate::{self, Saved};
+use self::certificate::{Remembered, Saved};
 use crate::agent::requests::socket;
 use crate::agent::tell;
 use crate::cli::agents::Which;
@@ -16,6 +19,7 @@ use crate::cluster::shell::store_access::connect;
 use crate::cluster::shell::{Deployer, Standing};
 use crate::cluster::time::date_to_minute;
 use crate::cluster::tls::Secret;
+use crate::ident::listed;
 use crate::store::Store;
 
 /// How long a command waits for an agent that does not know the address of its store yet.
@@ -30,12 +34,17 @@ pub(super) struct Connection {
     // variables can set those two options, so clap could report a conflict with an option that the
     // user never typed.
     #[command(flatten)]
-    which: Which,
-    /// Client URLs of the cluster; needed if no agent runs on this machine
+    pub(super) which: Which,
+    /// Name of a cluster that this machine remembers; needed if there are several. With --seeds,
+    /// gives the cluster this name [default: the host in --seeds]
+    #[arg(long, value_name = "NAME", value_parser = certificate::parse_name)]
+    cluster: Option<String>,
+    /// Client URLs of the cluster, if no agent runs on this machine. They are remembered together
+    /// with a certificate
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     seeds: Vec<String>,
-    /// File with a token from `quorate cluster token --deployer`. This machine needs it only the
-    /// first time, to get its certificate
+    /// File with a token from `quorate cluster token --deployer` or `--reader`. This machine needs
+    /// it only the first time, to get its certificate
     #[arg(long, value_name = "FILE", requires = "seeds", conflicts_with = "cert_file")]
     token_file: Option<PathBuf>,
     /// Port on which the cluster issues certificates [default: the port in --seeds plus 2]
@@ -59,6 +68,34 @@ pub(super) struct Connected {
     pub(super) by: String,
     /// The state directory of the local agent. `None` with `--seeds`.
     pub(super) state_dir: Option<PathBuf>,
+    /// The name of the cluster, if this machine remembers several.
+    name: Option<String>,
+}
+
+impl Connected {
+    /// Tells the user which cluster a command is about to change, if there is a choice.
+    pub(super) fn announce(&self) {
+        self.name.iter().for_each(|name| tell(format_args!("cluster   {name}\n")));
+    }
+}
+
+/// Whom a command talks to.
+pub(super) enum Target {
+    /// The agent with this state directory.
+    Agent(PathBuf),
+    /// The cluster with these seeds and this join port.
+    Cluster(Vec<String>, Option<u16>),
+}
+
+/// Runs the asynchronous part of a command.
+pub(super) fn block_on<T>(
+    work: impl Future<Output = Result<T, CommandError>>,
+) -> Result<T, CommandError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|why| CommandError::failed(why.to_string()))?;
+    let done = runtime.block_on(work);
+    runtime.shutdown_background();
+    done
 }
 
 impl Connection {
@@ -67,35 +104,78 @@ impl Connection {
     pub(super) fn here(which: Which) -> Self {
         let (seeds, token_file, join_port) = (Vec::new(), None, None);
         let (cert_file, key_file, trusted_ca_file) = (None, None, None);
-        Connection { which, seeds, token_file, join_port, cert_file, key_file, trusted_ca_file }
+        Connection {
+            which,
+            cluster: None,
+            seeds,
+            token_file,
+            join_port,
+            cert_file,
+            key_file,
+            trusted_ca_file,
+        }
     }
 
     /// Connects to the store. If no member answers, this call still succeeds, but the first request
     /// fails.
     pub(super) async fn open(&self) -> Result<Connected, CommandError> {
-        let (access, state_dir) = match self.seeds.is_empty() {
-            true => {
-                let folder = self.which.folder().map_err(CommandError::failed)?;
-                (ask_until_known(&folder).await?, Some(folder))
-            }
-            false => (self.outside().await?, None),
+        let (access, state_dir) = match self.target()? {
+            Target::Agent(folder) => (ask_until_known(&folder).await?, Some(folder)),
+            Target::Cluster(seeds, port) => (self.outside(seeds, port).await?, None),
         };
+        let known = if state_dir.is_none() { certificate::remembered() } else { Vec::new() };
+        let is_used = |it: &&Remembered| it.seeds.iter().any(|seed| access.urls.contains(seed));
+        let name = known.iter().find(is_used).filter(|_| known.len() > 1).map(|it| it.name.clone());
         let by = format!("{}@{}", user(), access.host);
-        Ok(Connected { store: connect(access), by, state_dir })
+        Ok(Connected { store: connect(access), by, state_dir, name })
+    }
+
+    /// Chooses whom to talk to. `--seeds` and `--cluster` come first, then a local agent, and
+    /// then the only cluster that this machine remembers.
+    pub(super) fn target(&self) -> Result<Target, CommandError> {
+        if !self.seeds.is_empty() {
+            return Ok(Target::Cluster(self.seeds.clone(), self.join_port));
+        }
+        let mut no_agent = None;
+        if self.cluster.is_none() {
+            match self.which.folder() {
+                Ok(folder) => return Ok(Target::Agent(folder)),
+                Err(why) if self.which.means_an_agent() => return Err(CommandError::failed(why)),
+                Err(why) => no_agent = Some(why),
+            }
+        }
+        let known = certificate::remembered();
+        let is_meant = |it: &&Remembered| self.cluster.as_ref().is_none_or(|name| *name == it.name);
+        let names = listed(known.iter().map(|it| &it.name));
+        Err(CommandError::failed(
+            match (&known.iter().filter(is_meant).collect::<Vec<_>>()[..], no_agent) {
+                ([only], _) => return Ok(Target::Cluster(only.seeds.clone(), only.join_port)),
+                ([], Some(why)) => why,
+                _ if known.is_empty() => {
+                    "this machine remembers no cluster; pass --seeds".to_owned()
+                }
+                _ => format!("this machine remembers {names}; choose one with --cluster NAME"),
+            },
+        ))
     }
 
     /// Returns the URLs and credentials for reaching the store from a machine that runs no agent.
-    async fn outside(&self) -> Result<StoreAccess, CommandError> {
-        let host = nix::unistd::gethostname().ok();
-        let host = host.and_then(|name| name.into_string().ok()).unwrap_or_default();
-        let access = StoreAccess { urls: self.seeds.clone(), host, ..StoreAccess::default() };
+    pub(super) async fn outside(
+        &self,
+        seeds: Vec<String>,
+        port: Option<u16>,
+    ) -> Result<StoreAccess, CommandError> {
+        let access = StoreAccess { urls: seeds, host: machine(), ..StoreAccess::default() };
         if self.trusted_ca_file.is_some() || self.cert_file.is_some() {
             return self.with_files(access);
         }
-        if self.seeds.iter().all(|url| url.starts_with("http://")) {
+        if access.urls.iter().all(|url| url.starts_with("http://")) {
             return Ok(access);
         }
-        let deployer = self.certificate(&access).await?;
+        let deployer = self.certificate(&access, port).await?;
+        if !self.seeds.is_empty() {
+            certificate::label(&self.seeds, self.cluster.as_deref(), port)?;
+        }
         Ok(with_certificate(access, deployer))
     }
 
@@ -108,8 +188,12 @@ impl Connection {
 
     /// Returns this machine's client certificate. With `--token-file`, requests a new certificate
     /// from the cluster. Otherwise uses the saved certificate, and renews it when due.
-    async fn certificate(&self, access: &StoreAccess) -> Result<Deployer, CommandError> {
-        let (seeds, port) = (&self.seeds, self.join_port);
+    async fn certificate(
+        &self,
+        access: &StoreAccess,
+        port: Option<u16>,
+    ) -> Result<Deployer, CommandError> {
+        let seeds = &access.urls;
         let name = name(&access.host);
         if let Some(file) = &self.token_file {
             let made = Deployer::admit(seeds, port, &name, file).await;
@@ -117,7 +201,7 @@ impl Connection {
             certificate::save(seeds, &made)?;
             return Ok(made);
         }
-        let Saved { folder, deployer: known, .. } = self.saved(access, &name).await?;
+        let Saved { folder, deployer: known, .. } = self.saved(access, port, &name).await?;
         if !known.is_due() {
             return Ok(known);
         }
@@ -135,8 +219,13 @@ impl Connection {
 
     /// Chooses the saved certificate that belongs to the CA of the seeds. If the cluster would not
     /// accept it, the error says why.
-    async fn saved(&self, access: &StoreAccess, name: &str) -> Result<Saved, CommandError> {
-        let seeds = self.seeds.join(", ");
+    async fn saved(
+        &self,
+        access: &StoreAccess,
+        port: Option<u16>,
+        name: &str,
+    ) -> Result<Saved, CommandError> {
+        let seeds = access.urls.join(", ");
         let locked_out = |why: String| {
             CommandError::failed(format!(
                 "{why}; run `quorate cluster token --deployer` on a host in the cluster, and pass \
@@ -144,14 +233,14 @@ impl Connection {
             ))
         };
         let mut missing = format!("this machine has no certificate for {seeds}");
-        for saved in certificate::all(&self.seeds) {
+        for saved in certificate::all(&access.urls) {
             if saved.knows_seed && is_accepted(access, &saved.deployer).await {
                 return Ok(saved);
             }
-            match saved.deployer.standing(&self.seeds, self.join_port, name).await {
+            match saved.deployer.standing(&access.urls, port, name).await {
                 Standing::Fits => {
                     // The list of seeds only saves time, so a read-only home is no obstacle.
-                    drop(certificate::save_in(&saved.folder, &self.seeds, &saved.deployer));
+                    drop(certificate::save_in(&saved.folder, &access.urls, &saved.deployer));
                     return Ok(saved);
                 }
                 Standing::Unknown if saved.knows_seed => return Ok(saved),
@@ -235,6 +324,15 @@ fn ask(folder: &Path) -> Result<StoreAccess, CommandError> {
             folder.display()
         ))),
     }
+}
+
+/// `USER@MACHINE` for a command that does not open the store.
+pub(super) fn operator() -> String {
+    format!("{}@{}", user(), machine())
+}
+
+fn machine() -> String {
+    nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()).unwrap_or_default()
 }
 
 /// The name of the person who runs this command. Under `sudo`, this is the original user.

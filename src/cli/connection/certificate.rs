@@ -1,4 +1,4 @@
-//! Stores the client certificates that `quorate deploy` needs on a machine without an agent. The
+//! Stores the client certificates that commands need on a machine without an agent. The
 //! machine has one certificate for each cluster.
 
 use std::cmp::Reverse;
@@ -22,6 +22,10 @@ const CERTIFICATE: &str = "deployer.crt";
 const KEY: &str = "deployer.key";
 /// The file that lists the seeds that the certificate was used with, one per line.
 const URLS: &str = "urls";
+/// The file with the name from `--cluster`.
+const NAME: &str = "name";
+/// The file with the port from `--join-port`.
+const JOIN_PORT: &str = "join-port";
 /// The certificate for each cluster is saved in a separate directory. The directory's name is the
 /// hash of the cluster's CA certificate, cut to this many digits.
 const DIGITS: usize = 16;
@@ -59,6 +63,67 @@ pub(super) fn all(seeds: &[String]) -> Vec<Saved> {
         Reverse((saved.knows_seed, at))
     });
     all
+}
+
+/// A cluster for which this machine has a certificate.
+pub(super) struct Remembered {
+    pub(super) name: String,
+    pub(super) seeds: Vec<String>,
+    pub(super) join_port: Option<u16>,
+    folder: PathBuf,
+}
+
+/// Returns the clusters that this machine remembers, sorted by name.
+pub(super) fn remembered() -> Vec<Remembered> {
+    let one = |Saved { folder, .. }| {
+        let read = |name: &str| Some(fs::read_to_string(folder.join(name)).ok()?.trim().to_owned());
+        let seeds: Vec<String> = read(URLS)?.lines().map(str::to_owned).collect();
+        let name = read(NAME).or_else(|| seeds.first().map(|seed| default_name(seed)))?;
+        let join_port = read(JOIN_PORT).and_then(|port| port.parse().ok());
+        Some(Remembered { name, seeds, join_port, folder })
+    };
+    let mut known: Vec<Remembered> = all(&[]).into_iter().filter_map(one).collect();
+    known.sort_by(|one, other| one.name.cmp(&other.name));
+    known
+}
+
+/// The host of a seed, with its port unless that is the usual one.
+fn default_name(seed: &str) -> String {
+    let address = plain(seed).trim_start_matches("https://");
+    address.strip_suffix(":2379").unwrap_or(address).to_owned()
+}
+
+/// Checks the value of `--cluster`.
+pub(super) fn parse_name(text: &str) -> Result<String, String> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:[]".contains(c);
+    match (1..=260).contains(&text.len()) && text.chars().all(is_plain) {
+        true => Ok(text.to_owned()),
+        false => Err("use letters, digits, `.`, `_` and `-`".to_owned()),
+    }
+}
+
+/// Notes the name and the join port of the cluster with these seeds. Without a name, the cluster
+/// keeps the one that it has, also when it gets more seeds.
+pub(super) fn label(
+    seeds: &[String],
+    name: Option<&str>,
+    port: Option<u16>,
+) -> Result<(), CommandError> {
+    let known = remembered();
+    let is_own =
+        |it: &Remembered| seeds.iter().any(|seed| it.seeds.iter().any(|url| url == plain(seed)));
+    let Some(own) = known.iter().find(|it| is_own(it)) else { return Ok(()) };
+    let put = |file, text: &str| write(&own.folder.join(file), text.as_bytes(), Survives::Restart);
+    // These two only save typing, so a read-only home is no obstacle.
+    port.filter(|_| port != own.join_port).map(|port| put(JOIN_PORT, &port.to_string()));
+    (!own.folder.join(NAME).exists()).then(|| put(NAME, &own.name));
+    let Some(name) = name.filter(|name| *name != own.name) else { return Ok(()) };
+    if known.iter().any(|it| it.name == name) {
+        let why = format!("another cluster is already called {name}; choose another --cluster");
+        return Err(CommandError::failed(why));
+    }
+    put(NAME, name)
+        .map_err(|why| CommandError::failed(format!("cannot save the name {name}: {why}")))
 }
 
 fn plain(url: &str) -> &str {

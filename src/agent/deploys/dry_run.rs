@@ -1,0 +1,213 @@
+//! Checks this host against a directory that is not deployed, for `quorate deploy plan --live`.
+//!
+//! The resources run one after the other, and change nothing. Guards and outputs are executed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::reader::Reader;
+use super::storage::Storage;
+use crate::agent::event_loop::Agent;
+use crate::agent::exchange::read_all;
+use crate::agent::executor::RunSurroundings;
+use crate::agent::executor::outcome::describe;
+use crate::agent::executor::received::ReceivedValues;
+use crate::agent::executor::runs::Runs;
+use crate::deploy::Directory;
+use crate::diag::Diagnostic;
+use crate::engine::{RunId, State, VertexId, timeout_message};
+use crate::exchange::Site;
+use crate::exchange::collector::KnownExports;
+use crate::expand::OUTPUT;
+use crate::facts::Facts;
+use crate::graph::{Graph, Vertex, ranks};
+use crate::ident::ResourceId;
+use crate::kind::{Context, InGraph, Outcome, PathsInGraph};
+use crate::matching::ThisHost;
+use crate::planner::{Input, Overrides, Planner};
+use crate::questions::Difference;
+use crate::spec::{Fields, Value};
+use crate::store::read_only::ReadOnlyStore;
+
+/// How often the site is expanded, at most. An output can read the value of another one.
+const EXPANSIONS: usize = 8;
+
+/// What a dry run needs to know about its host.
+pub(in crate::agent) struct DryRun {
+    reader: Reader,
+    me: ThisHost,
+    facts: Arc<Facts>,
+    site: Arc<Site>,
+    running: Arc<Graph>,
+    /// The resources of `running` that are not known to be applied.
+    unsettled: BTreeSet<ResourceId>,
+    around: RunSurroundings,
+}
+
+/// The directory with the files of a dry run. It is removed even if the asker gives up.
+struct Scratch(PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        drop(std::fs::remove_dir_all(&self.0));
+    }
+}
+
+impl Agent {
+    /// Returns `None` if the host runs its own graph file. Deployers have no rights there.
+    pub(in crate::agent) fn dry_run(&self) -> Option<DryRun> {
+        let store = ReadOnlyStore::new(self.store.clone(), "this is a dry run".to_owned());
+        let unsettled = self.executor.engine.vertices().filter(|it| it.state != State::Ok);
+        Some(DryRun {
+            reader: self.deploys.as_ref()?.reader.clone(),
+            me: self.exchange.me.clone(),
+            facts: self.facts.borrow().clone(),
+            site: self.exchange.site.clone(),
+            running: self.executor.running.graph.clone(),
+            unsettled: unsettled.map(|it| it.id.resource.clone()).collect(),
+            around: RunSurroundings {
+                store: Arc::new(store),
+                ..self.executor.surroundings.clone()
+            },
+        })
+    }
+}
+
+impl DryRun {
+    /// Returns the differences. Leaves out the resources that the host has applied already.
+    pub(in crate::agent) async fn of(
+        self,
+        directory: Directory,
+    ) -> Result<Vec<Difference>, String> {
+        let folder = Scratch(self.around.state_dir.join("dry-run"));
+        // Only one dry run is under way at a time, so this is the leftover of a killed agent.
+        drop(tokio::fs::remove_dir_all(&folder.0).await);
+        self.check(Storage::new(&folder.0), directory).await
+    }
+
+    async fn check(
+        &self,
+        storage: Storage,
+        directory: Directory,
+    ) -> Result<Vec<Difference>, String> {
+        let prepared =
+            Reader { storage, ..self.reader.clone() }.load(None, Some(directory)).await?;
+        let (mut source, _) = prepared.loaded.map_err(|refused| refused.summary)?;
+        let exports = read_all(&*self.around.store).await.map_err(|error| error.to_string())?;
+        let first_error = |findings: Vec<Diagnostic>| {
+            findings.into_iter().find(Diagnostic::is_error).map(|it| it.message).unwrap_or_default()
+        };
+        let (mut outputs, mut graph) = (BTreeMap::new(), Arc::default());
+        for _ in 0..EXPANSIONS {
+            source.expand((&self.me, &self.facts), &mut outputs).map_err(first_error)?;
+            let input = Input {
+                program: &source.program,
+                me: &self.me,
+                site: &self.site,
+                exports: &exports,
+                known: KnownExports { now: true, once: true },
+                overrides: &Overrides::default(),
+            };
+            graph = Planner::default().step(Duration::ZERO, input).map_err(first_error)?.graph;
+            let is_open = |it: &Vertex| it.id.kind() == OUTPUT && !outputs.contains_key(&it.id);
+            let (_, sent) = self.run(&graph, is_open).await;
+            let before = outputs.len();
+            outputs.extend(sent.into_iter().filter_map(|(id, sent)| match sent.get("value")? {
+                Value::Str(value) if id.kind() == OUTPUT => Some((id, value.clone())),
+                _ => None,
+            }));
+            if outputs.len() == before {
+                break;
+            }
+        }
+        let is_new = |it: &Vertex| {
+            let is_changed = self.running.vertices.get(&it.id).is_none_or(|old| **old != *it);
+            !outputs.contains_key(&it.id) && (is_changed || self.unsettled.contains(&it.id))
+        };
+        Ok(self.run(&graph, is_new).await.0)
+    }
+
+    /// Runs the chosen resources, and those that send values. Returns the differences of the
+    /// chosen ones, and the sent values.
+    async fn run(
+        &self,
+        graph: &Arc<Graph>,
+        is_chosen: impl Fn(&Vertex) -> bool,
+    ) -> (Vec<Difference>, BTreeMap<ResourceId, Fields>) {
+        let received = graph.vertices.values().flat_map(|vertex| vertex.receives.values());
+        let senders: BTreeSet<&ResourceId> = received.map(|receive| &receive.from).collect();
+        let (managing, copying) = (graph.clone(), graph.clone());
+        let managed = PathsInGraph::new(move || managing.managed_paths())
+            .with_copies(move || copying.copied_directories());
+        let (mut runs, mut found) = (Runs::new(), Vec::new());
+        let mut sent: BTreeMap<ResourceId, Fields> = BTreeMap::new();
+        for vertex in in_order(graph).filter(|it| is_chosen(it) || senders.contains(&it.id)) {
+            let id = VertexId { resource: vertex.id.clone(), generation: 0 };
+            let values = vertex.receives.iter().filter_map(|(field, receive)| {
+                Some((field.clone(), sent.get(&receive.from)?.get(&receive.key)?.clone()))
+            });
+            let (result, replaced) =
+                match ReceivedValues::default().resource(&id, vertex, values.collect()).result {
+                    Ok(resource) => {
+                        let context = self.context(graph, vertex, managed.clone());
+                        let cancels = context.cancel.clone().drop_guard();
+                        runs.start(id, RunId(0), resource, context, None);
+                        let limit = vertex.meta.timeout.unwrap_or(Duration::MAX);
+                        if let Ok(mut ended) = tokio::time::timeout(limit, runs.next()).await {
+                            let Some(ended) = ended.pop() else { continue };
+                            sent.insert(vertex.id.clone(), ended.sent);
+                            (ended.result, ended.replaced)
+                        } else {
+                            drop(cancels);
+                            runs.next().await;
+                            (Err(timeout_message(limit)), Vec::new())
+                        }
+                    }
+                    Err(why) => (Ok(Outcome::NotYet(why)), Vec::new()),
+                };
+            let text = result.as_ref().map_or_else(|why| Some(why.clone()), describe);
+            found.extend(text.filter(|_| is_chosen(vertex)).map(|text| Difference {
+                resource: vertex.id.to_string(),
+                text,
+                failed: result.is_err(),
+                overwrites: replaced.iter().map(|it| it.path.display().to_string()).collect(),
+            }));
+        }
+        (found, sent)
+    }
+
+    fn context(&self, graph: &Arc<Graph>, vertex: &Vertex, managed: PathsInGraph) -> Context {
+        Context {
+            store: self.around.store.clone(),
+            host: self.around.host.clone(),
+            labels: Some(Arc::new(self.me.labels.clone())),
+            state_dir: self.around.state_dir.clone(),
+            apply: false,
+            refresh: false,
+            outbox: Default::default(),
+            managed,
+            mover: Default::default(),
+            directories: Default::default(),
+            within: vertex.origin.within(),
+            in_graph: InGraph {
+                id: vertex.id.clone(),
+                graph: graph.clone(),
+                notes: Default::default(),
+            },
+            cancel: Default::default(),
+        }
+    }
+}
+
+/// The resources of a graph, each after its predecessors.
+fn in_order(graph: &Graph) -> impl Iterator<Item = &Arc<Vertex>> {
+    let ids: Vec<&ResourceId> = graph.vertices.keys().collect();
+    let at = |id| ids.binary_search(&id).ok();
+    let edges = graph.edges.keys().filter_map(|(from, to)| at(from).zip(at(to)));
+    let mut ranked: Vec<_> =
+        ranks(ids.len(), edges).into_iter().zip(graph.vertices.values()).collect();
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, vertex)| vertex)
+}

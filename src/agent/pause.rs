@@ -1,0 +1,93 @@
+//! Implements `quorate pause`: for a while, the agent reports drift and does not repair it.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::event_loop::Agent;
+use super::executor::since_1970;
+use crate::cluster::time;
+use crate::engine::State;
+use crate::events::{Action, Event, Kind};
+use crate::exchange::convergence::Pause;
+use crate::ident::counted;
+use crate::journal;
+use crate::state_file::{Survives, write_from_task};
+
+const FILE: &str = "pause.json";
+/// The longest pause.
+pub(super) const LONGEST: Duration = Duration::from_hours(30 * 24);
+
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    v: u32,
+    #[serde(flatten)]
+    pause: Pause,
+}
+
+/// The pause of this agent, if it has one.
+pub(super) struct Pausing {
+    pub(super) current: watch::Sender<Option<Pause>>,
+    /// When the pause ends.
+    pub(super) ends: Option<Instant>,
+}
+
+impl Pausing {
+    /// Continues the pause from before a restart.
+    pub(super) fn recall(state_dir: &Path) -> Pausing {
+        let bytes = std::fs::read(state_dir.join(FILE)).unwrap_or_default();
+        let saved = serde_json::from_slice::<Saved>(&bytes).ok().filter(|saved| saved.v == 1);
+        let pause = saved.map(|it| it.pause).filter(|it| it.until > since_1970().as_secs());
+        pause.iter().for_each(|pause| tracing::warn!("{}", sentence(pause)));
+        Pausing { ends: pause.as_ref().map(end), current: watch::Sender::new(pause) }
+    }
+}
+
+fn end(pause: &Pause) -> Instant {
+    Instant::now() + Duration::from_secs(pause.until).saturating_sub(since_1970()).min(LONGEST)
+}
+
+fn sentence(pause: &Pause) -> String {
+    format!("until {}, this host is {pause}", time::date(pause.until))
+}
+
+impl Agent {
+    /// Begins a pause, or ends it with `None`. Returns a sentence for the operator.
+    pub(super) async fn set_pause(&mut self, pause: Option<Pause>) -> Result<String, String> {
+        let path = self.state_dir.join(FILE);
+        let (action, text, saved) = match &pause {
+            Some(pause) => {
+                let bytes = serde_json::to_vec(&Saved { v: 1, pause: pause.clone() });
+                let saved =
+                    write_from_task(&path, bytes.unwrap_or_default(), Survives::PowerFailure);
+                (Action::Paused, sentence(pause), saved.await)
+            }
+            None if self.pause.ends.is_none() => return Ok("not paused".to_owned()),
+            None => {
+                let text = "the pause is over; this host is repaired again".to_owned();
+                (Action::Resumed, text, tokio::fs::remove_file(&path).await)
+            }
+        };
+        tracing::warn!("{text}");
+        journal::record(Event::new(Kind::Pause, action, &self.settings.host, text));
+        self.pause.ends = pause.as_ref().map(end);
+        self.pause.current.send_replace(pause);
+        self.executor.set_paused(self.pause.ends.is_some()).await;
+        self.publish_turns();
+        let mut done = crate::events::word(&action);
+        let running = self.executor.engine.count(State::Running);
+        if action == Action::Paused && running > 0 {
+            done += &format!("; {} will still finish", counted(running, "running resource"));
+        }
+        match saved {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(format!("{done}, but only until a restart: cannot save {FILE}: {error}"))
+            }
+            _ => Ok(done),
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Answers a [`Query`], whether it has come through the socket or through the store.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use serde_json::json;
+use tokio::sync::{mpsc, oneshot};
+
+use super::socket::{self, Request, Topic};
+use crate::agent::deploys::DryRun;
+use crate::agent::event_loop::Agent;
+use crate::agent::executor::since_1970;
+use crate::agent::{copies, pause};
+use crate::deploy::Directory;
+use crate::engine::State;
+use crate::exchange::convergence::{Pause, WHY_MAX};
+use crate::ident::{counted, shown, shown_up_to};
+use crate::journal;
+use crate::questions::{Query, Reply};
+
+const STOPPING: &str = "the agent is stopping";
+
+/// Work for the agent's loop.
+pub(in crate::agent) enum Control {
+    Retry(oneshot::Sender<Reply>),
+    /// Begins a pause, or ends it with `None`.
+    Pause(Option<Pause>, oneshot::Sender<Reply>),
+    /// Asks for the inputs of a dry run. A host with its own graph file has none.
+    DryRun(oneshot::Sender<Option<DryRun>>),
+}
+
+/// The ways to the agent's loop and to its files.
+#[derive(Clone)]
+pub(in crate::agent) struct Answerer {
+    pub(super) requests: mpsc::Sender<Request>,
+    pub(super) controls: mpsc::Sender<Control>,
+    pub(super) state_dir: Arc<Path>,
+}
+
+impl Answerer {
+    /// Answers a query. Only a dry run needs `directory`.
+    pub(super) async fn answer(&self, query: Query, directory: Option<Directory>) -> Reply {
+        match query {
+            Query::Status => self.topic(Topic::Status).await,
+            Query::Collect => self.topic(Topic::Collect).await,
+            Query::Events(selection) => Ok(json!(journal::read(selection).await)),
+            Query::Copy { n, diff } => {
+                let folder = self.state_dir.clone();
+                let read = tokio::task::spawn_blocking(move || copies::read(&folder, n, diff));
+                Ok(json!(read.await.map_err(|_| STOPPING)??))
+            }
+            Query::Retry => self.control(Control::Retry).await?,
+            Query::Resume => self.control(|reply| Control::Pause(None, reply)).await?,
+            Query::Pause { seconds, message, by } => {
+                let until = since_1970().as_secs() + 1 + seconds.min(pause::LONGEST.as_secs());
+                let message = message.map(|text| shown_up_to(&text, WHY_MAX));
+                let pause = Pause { until, by: shown(&by), message };
+                self.control(|reply| Control::Pause(Some(pause), reply)).await?
+            }
+            Query::DryRun { .. } => {
+                let own = "it runs its own graph file, so it makes no dry run";
+                let run = self.control(Control::DryRun).await?.ok_or(own)?;
+                Ok(json!(run.of(directory.ok_or("the directory has not arrived whole")?).await?))
+            }
+        }
+    }
+
+    async fn topic(&self, topic: Topic) -> Reply {
+        let text = socket::from_loop(&self.requests, topic).await;
+        let text = text.map_err(|_| "the agent is too busy to answer")?;
+        serde_json::from_str(&text).map_err(|why| why.to_string())
+    }
+
+    async fn control<T>(
+        &self,
+        make: impl FnOnce(oneshot::Sender<T>) -> Control,
+    ) -> Result<T, String> {
+        let (reply, answer) = oneshot::channel();
+        self.controls.send(make(reply)).await.map_err(|_| STOPPING)?;
+        Ok(answer.await.map_err(|_| STOPPING)?)
+    }
+}
+
+impl Agent {
+    /// Ignores errors of the replies, because the asker may have gone.
+    pub(in crate::agent) async fn take_control(&mut self, control: Control) {
+        match control {
+            Control::Retry(reply) => {
+                let failed = counted(self.executor.engine.count(State::Failed), "failed resource");
+                tracing::info!("reloading the graph file and retrying {failed} on request");
+                self.retry().await;
+                drop(reply.send(Ok(json!(format!("retrying {failed}")))));
+            }
+            Control::Pause(pause, reply) => {
+                drop(reply.send(self.set_pause(pause).await.map(|text| json!(text))));
+            }
+            Control::DryRun(reply) => drop(reply.send(self.dry_run())),
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Answers the questions that operators put into the store; see [`crate::questions`].
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize as _;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+
+use super::operator::Answerer;
+use crate::agent::exchange::new_key;
+use crate::deploy::Directory;
+use crate::ident::HostName;
+use crate::questions::{self, Query, Question, Reply};
+use crate::seal::{PrivateKey, PublicKey};
+use crate::store::follow::{FollowEvent, follow_quietly};
+use crate::store::{Change, Entry, Op, Store, StoreError, Txn};
+
+/// An answer stays in the store for this time. The asker watches, so it needs much less.
+const LEASE: Duration = Duration::from_secs(10);
+/// A host answers at most this many questions in [`LEASE`]. That bounds its share of the store.
+const RATE: usize = 50;
+/// How many questions a host works on at once. It ignores further ones.
+const AT_ONCE: usize = 8;
+/// How many questions a host remembers, so that it repeats none after it has lost its connection.
+const REMEMBERED: usize = 200;
+/// The time limit for an answer, whatever the asker has said.
+const LONGEST: Duration = Duration::from_secs(3600);
+
+struct Remote {
+    store: Arc<dyn Store>,
+    host: HostName,
+    answerer: Answerer,
+    key: Arc<PrivateKey>,
+    /// Allows one dry run at a time.
+    dry_run: Semaphore,
+}
+
+/// Starts the task that answers questions, until the agent's loop has ended.
+pub(in crate::agent) fn start(store: Arc<dyn Store>, host: HostName, answerer: Answerer) {
+    let Some(key) = new_key() else { return };
+    let remote = Arc::new(Remote { store, host, answerer, key, dry_run: Semaphore::new(1) });
+    tokio::spawn(async move {
+        tokio::select! {
+            () = remote.answerer.controls.closed() => {}
+            () = listen(&remote) => {}
+        }
+    });
+}
+
+async fn listen(remote: &Arc<Remote>) {
+    let mut events = follow_quietly(remote.store.clone(), &questions::prefix());
+    let places = Arc::new(Semaphore::new(AT_ONCE));
+    let (mut since, mut count) = (Instant::now(), 0);
+    let mut taken = VecDeque::new();
+    while let Some(event) = events.recv().await {
+        let (changes, may_be_answered) = match event {
+            FollowEvent::Reset(all) => (all.entries.into_iter().map(Change::Put).collect(), true),
+            FollowEvent::Changes(batch) => (batch.changes, false),
+            FollowEvent::Lost(_) => continue,
+        };
+        for change in changes {
+            // Without a lease, a question would be answered again after each restart.
+            let Change::Put(Entry { key, value, lease: Some(_), .. }) = change else { continue };
+            let Some((id, question)) = Question::for_host(&remote.host, &key, &value) else {
+                continue;
+            };
+            if taken.contains(&id) {
+                continue;
+            }
+            taken.push_front(id.clone());
+            taken.truncate(REMEMBERED);
+            if since.elapsed() > LEASE {
+                (since, count) = (Instant::now(), 0);
+            }
+            count += 1;
+            let place = places.clone().try_acquire_owned().ok().filter(|_| count <= RATE);
+            let (Some(place), remote) = (place, remote.clone()) else { continue };
+            tokio::spawn(async move {
+                if let Err(error) = remote.serve(&id, question, may_be_answered).await {
+                    tracing::warn!(%error, "cannot answer the question of an operator");
+                }
+                drop(place);
+            });
+        }
+    }
+}
+
+impl Remote {
+    async fn serve(
+        &self,
+        id: &str,
+        question: Question,
+        may_be_answered: bool,
+    ) -> Result<(), StoreError> {
+        let key = questions::answer_key(&self.host, id);
+        let Some(asker) = PublicKey::parse(&question.key) else { return Ok(()) };
+        if may_be_answered && !self.store.keys(&key).await?.entries.is_empty() {
+            return Ok(());
+        }
+        let limit = Duration::from_secs(question.seconds).min(LONGEST);
+        // etcd lets a host use only a lease whose keys it may all write, so it needs its own.
+        let Ok(reply) = timeout(limit, self.reply(id, &question)).await else { return Ok(()) };
+        let Some(value) = questions::seal(&self.key, asker, &key, &reply) else { return Ok(()) };
+        let put = Op::Put { key, value, lease: Some(self.store.grant(LEASE).await?) };
+        self.store.txn(Txn { when: Vec::new(), then: vec![put] }).await.map(drop)
+    }
+
+    async fn reply(&self, id: &str, question: &Question) -> Reply {
+        let query = Query::deserialize(&question.query);
+        let query = query.map_err(|_| "its agent is too old for this question; upgrade it")?;
+        let Query::DryRun { sha256 } = &query else {
+            return self.answerer.answer(query, None).await;
+        };
+        let _alone = self.dry_run.acquire().await;
+        let pieces = self.store.range(&questions::data_prefix(id)).await;
+        let pieces = pieces.map_err(|error| error.to_string())?.entries;
+        let directory = Directory::decode(pieces.into_iter().flat_map(|it| it.value).collect());
+        let directory = directory.ok().filter(|directory| directory.sha256() == sha256);
+        self.answerer.answer(query, directory).await
+    }
+}

@@ -1,0 +1,102 @@
+//! `quorate retry`, `quorate pause` and `quorate resume` tell agents what to do.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::cluster::parse_duration;
+use super::connection::operator;
+use super::remote::{self, Hosts, plain};
+use super::site::finish;
+use crate::questions::Query;
+
+const EXIT_CODES: &str = "\
+Exit codes:
+  0  all hosts have done it
+  1  a host has not answered, or another error occurred
+  2  invalid command line";
+
+const RETRY: &str = "\
+Examples:
+  quorate retry              do the same as SIGHUP on this host
+  quorate retry --on 'web*'  do that on other hosts
+
+The agent reads its graph file again, and runs each failed resource. The command does not wait for \
+the results; `quorate status` shows them.";
+
+const PAUSE: &str = "\
+Examples:
+  quorate pause 30m --message 'trying a fix for nginx'
+  quorate pause 2h --on db1
+  quorate resume --on db1
+
+A paused agent checks its resources and reports drift, but changes nothing. It keeps its deploy, \
+so a new deploy waits for it. The pause outlasts a restart. When it ends, the agent repairs the \
+host, and keeps a copy of each edited file.";
+
+/// The flags that the three commands share.
+#[derive(clap::Args)]
+pub(super) struct Common {
+    /// Print one JSON document
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    hosts: Hosts,
+}
+
+/// Arguments of `retry`.
+#[derive(clap::Args)]
+#[command(after_help = format!("{RETRY}\n\n{EXIT_CODES}"))]
+pub(super) struct Retry {
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+/// Arguments of `resume`.
+#[derive(clap::Args)]
+#[command(after_help = format!("{PAUSE}\n\n{EXIT_CODES}"))]
+pub(super) struct Resume {
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+/// Arguments of `pause`.
+#[derive(clap::Args)]
+#[command(after_help = format!("{PAUSE}\n\n{EXIT_CODES}"))]
+pub(super) struct Pause {
+    /// How long, such as 90s, 30m, 2h or 1d; at most 30d
+    #[arg(value_name = "TIME", value_parser = parse_duration)]
+    time: Duration,
+    /// The reason, which `quorate status` and `quorate deploy` show. Every host can read it
+    #[arg(long, short, value_name = "TEXT")]
+    message: Option<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Runs `pause`.
+pub(super) fn pause(args: &Pause) -> ExitCode {
+    let message = args.message.clone().filter(|text| !text.trim().is_empty());
+    run(&args.common, Query::Pause { seconds: args.time.as_secs(), message, by: operator() })
+}
+
+/// Sends a query whose answer is a sentence, and prints the answers.
+pub(super) fn run(Common { json, hosts }: &Common, query: Query) -> ExitCode {
+    if hosts.on.is_empty() {
+        return finish(hosts.ask_local(query).map(|said: String| match json {
+            true => format!("{}\n", json!({"v": 1, "said": said})),
+            false => plain(&said) + "\n",
+        }));
+    }
+    let answers = match hosts.ask::<String>(&query) {
+        Ok(answers) => answers,
+        Err(error) => return finish(Err(error)),
+    };
+    let said = answers.iter().filter_map(|(host, said)| Some((host, said.clone().ok()?)));
+    let code = finish(Ok(match json {
+        true => format!("{}\n", json!({"v": 1, "hosts": remote::entries(&answers, "said")})),
+        false => remote::lines(said) + &remote::unanswered(&answers),
+    }));
+    if answers.values().all(Result::is_ok) { code } else { ExitCode::from(super::EXIT_FAILED) }
+}

@@ -1,0 +1,46 @@
+//! `quorate deploy plan --live` lets the hosts make a dry run, and prints what differs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Answer, failed, show};
+use crate::cli::connection::Connected;
+use crate::cli::{EXIT_FAILED, remote};
+use crate::deploy::Directory;
+use crate::deploy::progress::KnownHost;
+use crate::ident::{HostName, counted};
+use crate::questions::{Difference, Query};
+
+/// Adds the results of the dry runs to the output `plan`. The exit code is 1 if one is missing.
+pub(super) async fn add_to(
+    plan: String,
+    json: bool,
+    (directory, limit): (&Directory, Duration),
+    hosts: BTreeMap<HostName, KnownHost>,
+    connected: &Connected,
+) -> Answer {
+    let query = Query::DryRun { sha256: directory.sha256().to_owned() };
+    let answers = remote::ask::<Vec<Difference>>(connected, &hosts, &query, Some(directory), limit);
+    let answers = answers.await?;
+    let code = if answers.values().all(Result::is_ok) { 0 } else { EXIT_FAILED };
+    if json {
+        let mut document: serde_json::Value = serde_json::from_str(&plan).map_err(failed)?;
+        document["live"] = remote::entries(&answers, "differences");
+        return Ok((show::document(&document), code));
+    }
+    let mut lines = Vec::new();
+    for (host, all) in answers.iter().filter_map(|(host, it)| Some((host, it.as_ref().ok()?))) {
+        lines.extend(all.is_empty().then(|| (host, "nothing would change".to_owned())));
+        lines.extend(all.iter().map(|difference| (host, sentence(difference))));
+    }
+    let (lines, silent) = (remote::lines(lines), remote::unanswered(&answers));
+    Ok((format!("{plan}\ndry run on the hosts:\n{lines}{silent}"), code))
+}
+
+fn sentence(Difference { resource, text, failed, overwrites }: &Difference) -> String {
+    match overwrites.len() {
+        _ if *failed => format!("{resource} fails: {text}"),
+        0 => format!("{resource}: {text}"),
+        count => format!("{resource}: {text}; overwrites {}", counted(count, "existing file")),
+    }
+}

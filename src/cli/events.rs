@@ -1,0 +1,170 @@
+//! `quorate events` lists what has happened on hosts.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::cluster::parse_duration;
+use super::remote::{self, Hosts, plain};
+use super::site::{CommandError, finish};
+use crate::agent::requests::socket;
+use crate::agent::tell;
+use crate::cluster::time;
+use crate::events::{Event, Listing, Selection, word};
+use crate::ident::{HostName, counted};
+use crate::questions::Query;
+
+const HELP: &str = "\
+Examples:
+  quorate events                       list the events of this host
+  quorate events --follow              keep printing new events
+  quorate events --failed --on all     list the failures of all hosts
+  quorate events --drift --since 1h --on role=web
+                                       list what others have changed on these hosts
+
+Times are in UTC. A host keeps its last 1,000 failures, 1,000 drifts, 1,000 other changes and \
+1,000 other events, also across a restart.
+
+With --json, each line is one event with these keys:
+  n, at_ms: its number on that host, and its time in Unix milliseconds
+  host:     the host; only with --on
+  kind:     `resource`, `deploy`, `export`, `role`, `election` or `pause`
+  action:   what has happened, such as `changed`, `would-change` or `failed`
+  subject:  the resource, deploy number, export, role or etcd member
+  text:     a sentence for people
+  cause:    why a resource ran: `start`, `deploy`, `edit`, `export`, `label`,
+            `fact`, `refresh` or `drift`
+  copy:     the number for `quorate copy`, if replaced content was kept
+  step:     the step of a deploy, and the number of its steps
+A line with the key `missed` counts events that the host no longer has.
+
+Exit codes:
+  0  all hosts have answered
+  1  a host has not answered, or another error occurred
+  2  invalid command line";
+
+/// Arguments of `events`.
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub(super) struct Args {
+    /// Keep printing new events of the local agent, until ctrl-c
+    #[arg(long, short, conflicts_with = "on")]
+    follow: bool,
+    /// List failed resources and deploys
+    #[arg(long)]
+    failed: bool,
+    /// List resources that something else has changed
+    #[arg(long)]
+    drift: bool,
+    /// List only the events of this much time, such as 90s, 1h or 2d
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    since: Option<Duration>,
+    /// List only the events after the one with this number
+    #[arg(long, value_name = "N")]
+    after: Option<u64>,
+    /// Print one line of JSON for each event
+    #[arg(long)]
+    json: bool,
+    /// Add the lines of `quorate status --json --watch`, each after the events that it reflects
+    #[arg(long, requires_all = ["follow", "json"])]
+    with_status: bool,
+    #[command(flatten)]
+    hosts: Hosts,
+}
+
+/// Runs the command.
+pub(super) fn run(args: &Args) -> ExitCode {
+    let Args { after, failed, drift, .. } = *args;
+    let selection = Selection { after, seconds: args.since.map(|it| it.as_secs()), failed, drift };
+    if args.follow {
+        return finish(follow(args, selection));
+    }
+    if args.hosts.on.is_empty() {
+        let listing = args.hosts.ask_local(Query::Events(selection));
+        return finish(listing.map(|listing| args.render(&[(None, listing)])));
+    }
+    let answers = match args.hosts.ask::<Listing>(&Query::Events(selection)) {
+        Ok(answers) => answers,
+        Err(error) => return finish(Err(error)),
+    };
+    let listings = answers.iter().filter_map(|(host, it)| Some((Some(host), it.clone().ok()?)));
+    let code = finish(Ok(args.render(&listings.collect::<Vec<_>>())));
+    let silent = remote::unanswered(&answers);
+    tell(&silent);
+    if silent.is_empty() { code } else { ExitCode::from(super::EXIT_FAILED) }
+}
+
+/// Prints events until the agent stops. Ctrl-C simply ends the process.
+fn follow(args: &Args, selection: Selection) -> Result<String, CommandError> {
+    let folder = args.hosts.local()?;
+    let failed = |why| CommandError::failed(super::agents::no_answer(&folder, &why));
+    let mut stream = socket::connect(&folder).map_err(failed)?;
+    let question = socket::events_question(selection, args.with_status);
+    stream.write_all(question.as_bytes()).map_err(failed)?;
+    for line in BufReader::new(stream).lines() {
+        let line = line.map_err(failed)?;
+        let Ok(value) = serde_json::from_str::<Value>(&line) else { break };
+        if let Some(why) = value["error"].as_str() {
+            return Err(CommandError::failed(plain(why)));
+        }
+        let text = match value.get("events").is_some().then(|| serde_json::from_value(value)) {
+            Some(listing) => {
+                args.render(&[(None, listing.map_err(|_| CommandError::unexpected())?)])
+            }
+            None => line + "\n",
+        };
+        if std::io::stdout().write_all(text.as_bytes()).is_err() {
+            return Ok(String::new());
+        }
+    }
+    Err(CommandError::failed("the agent has stopped"))
+}
+
+impl Args {
+    /// Formats the events of all hosts in the order of their times.
+    fn render(&self, listings: &[(Option<&HostName>, Listing)]) -> String {
+        let width = listings.iter().flat_map(|(host, _)| *host).map(|it| it.as_str().len() + 2);
+        let width = width.max().unwrap_or_default();
+        let line = |host: Option<&HostName>, mut json: Value, time: String, text: String| {
+            let name = host.map_or("", HostName::as_str);
+            if !self.json {
+                return format!("{time:23}  {name:width$}{}\n", plain(&text));
+            }
+            host.iter().for_each(|_| json["host"] = name.into());
+            format!("{json}\n")
+        };
+        let mut rows = Vec::new();
+        for (host, Listing { events, missed, .. }) in listings {
+            if *missed > 0 {
+                let text = counted(usize::try_from(*missed).unwrap_or(usize::MAX), "event");
+                let json = json!({"v": 1, "missed": missed});
+                rows.push((0, line(*host, json, String::new(), format!("{text} missed"))));
+            }
+            // A clock may have been set back, but the events of one host keep their order.
+            let mut latest = 0;
+            for event in events {
+                latest = event.at_ms.max(latest);
+                rows.push((
+                    latest,
+                    line(*host, json!(event), moment(event.at_ms), sentence(event)),
+                ));
+            }
+        }
+        rows.sort_by_key(|(at_ms, _)| *at_ms);
+        rows.into_iter().map(|(_, line)| line).collect()
+    }
+}
+
+fn moment(at_ms: u64) -> String {
+    format!("{}.{:03}", time::date(at_ms / 1000).trim_end_matches(" UTC"), at_ms % 1000)
+}
+
+fn sentence(event: &Event) -> String {
+    let notes =
+        event.cause.iter().map(word).chain(event.copy.map(|n| format!("old content in copy {n}")));
+    let notes = notes.collect::<Vec<_>>().join(", ");
+    let notes = if notes.is_empty() { notes } else { format!(" ({notes})") };
+    format!("{:8}  {}{notes}", word(&event.kind), event.text)
+}

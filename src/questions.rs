@@ -1,0 +1,222 @@
+//! Questions of an operator to an agent, and how they and their answers travel through the store.
+//!
+//! The asker writes `ask/ID`, with a public key that it has made for this question. Each named host
+//! writes `answer/HOST/ID`, sealed for that key, because an error text can contain a secret. A
+//! directory for a dry run is in `ask-data/ID/NNNN`. All these keys have leases.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read as _, Write as _};
+
+use flate2::Compression;
+use flate2::read::DeflateDecoder;
+use flate2::write::DeflateEncoder;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::events::Selection;
+use crate::ident::{HostName, Lenient, encode_segment};
+use crate::seal::{PrivateKey, PublicKey};
+use crate::store::PREFIX;
+
+/// The largest question, in bytes. That is enough for thousands of host names.
+pub const QUESTION_BYTES_MAX: usize = 256 << 10;
+/// The largest answer after compression. It holds a copy of 1 MiB, and etcd accepts 1.5 MiB.
+const ANSWER_BYTES_MAX: usize = 1_200 << 10;
+/// The largest answer before compression.
+const PLAIN_BYTES_MAX: u64 = 64 << 20;
+/// The name under which an answer is sealed.
+const ASKER: &str = "asker";
+
+/// What an agent should tell or do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Query {
+    /// Its status.
+    Status,
+    /// Its events.
+    Events(Selection),
+    /// Why it does or does not collect each export.
+    Collect,
+    /// A copy of replaced content, as [`CopyText`].
+    Copy {
+        /// The number of the copy.
+        n: u64,
+        /// Whether to return the difference between today's file and the copy instead.
+        diff: bool,
+    },
+    /// The same as SIGHUP.
+    Retry,
+    /// Change nothing for a while.
+    Pause {
+        /// For how long.
+        seconds: u64,
+        /// The reason, for other operators.
+        message: Option<String>,
+        /// `USER@MACHINE`.
+        by: String,
+    },
+    /// End the pause.
+    Resume,
+    /// Check the host against a directory, and return a list of [`Difference`].
+    DryRun {
+        /// The SHA-256 of the encoded directory.
+        sha256: String,
+    },
+}
+
+/// The answer to [`Query::Copy`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyText {
+    /// The file whose content was replaced.
+    pub path: String,
+    /// The content or the difference, in base64.
+    pub base64: String,
+}
+
+/// A resource that is not as a directory describes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Difference {
+    /// `KIND[NAME]`.
+    pub resource: String,
+    /// What would change, or why the check has failed.
+    pub text: String,
+    /// Whether the check has failed.
+    pub failed: bool,
+    /// The existing files whose content would be replaced.
+    pub overwrites: Vec<String>,
+}
+
+/// The answer of an agent, or why it has none.
+pub type Reply = Result<Value, String>;
+
+/// The record at `ask/ID`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Question {
+    /// The version of the format.
+    pub v: u32,
+    /// The hosts that should answer.
+    pub hosts: BTreeSet<String>,
+    /// The public key of the asker.
+    pub key: String,
+    /// How long the asker waits.
+    pub seconds: u64,
+    /// A [`Query`]. It stays JSON here, so that an agent can say that it does not know the query.
+    pub query: Value,
+}
+
+impl Question {
+    /// Reads the question at `key`, and returns it with its ID if it is meant for `host`.
+    pub fn for_host(host: &HostName, key: &str, value: &[u8]) -> Option<(String, Question)> {
+        let id = key.strip_prefix(&prefix()).filter(|_| value.len() <= QUESTION_BYTES_MAX)?;
+        let is_id = (1..=64).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let question: Question = serde_json::from_slice(value).ok().filter(|_| is_id)?;
+        let is_meant = question.v == 1 && question.hosts.contains(host.as_str());
+        is_meant.then(|| (id.to_owned(), question))
+    }
+}
+
+/// Whether an agent answers questions. An agent that does not say is too old.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Willingness {
+    /// It answers.
+    Yes,
+    /// It runs its own graph file, without the flag that allows questions.
+    No,
+}
+
+/// What a host has said about its [`Willingness`].
+pub type Answers = Option<Lenient<Willingness>>;
+
+/// The prefix of all questions.
+pub fn prefix() -> String {
+    format!("{PREFIX}ask/")
+}
+
+/// The prefix of the pieces of a question's directory.
+pub fn data_prefix(id: &str) -> String {
+    format!("{PREFIX}ask-data/{id}/")
+}
+
+/// The prefix of all answers.
+pub fn answers_prefix() -> String {
+    format!("{PREFIX}answer/")
+}
+
+/// The key of a host's answer to a question.
+pub fn answer_key(host: &HostName, id: &str) -> String {
+    format!("{}{}/{id}", answers_prefix(), encode_segment(host.as_str()))
+}
+
+/// Compresses and seals a reply for the store key `place`. A reply that is too large becomes an
+/// error text. Returns `None` if nothing can be sealed for `asker`.
+pub fn seal(own: &PrivateKey, asker: PublicKey, place: &str, reply: &Reply) -> Option<Vec<u8>> {
+    let mut packed = DeflateEncoder::new(Vec::new(), Compression::fast());
+    packed.write_all(&serde_json::to_vec(reply).ok()?).ok()?;
+    let packed = packed.finish().ok()?;
+    if packed.len() > ANSWER_BYTES_MAX {
+        let why = "the answer is too large for the store; run the command on that host";
+        return seal(own, asker, place, &Err(why.to_owned()));
+    }
+    let readers = BTreeMap::from([(ASKER.to_owned(), asker)]);
+    let sealed = own.seal(place.as_bytes(), &packed, &readers).ok()?;
+    let key = sealed.keys.get(ASKER)?;
+    Some([&[u8::try_from(key.len()).ok()?], &key[..], &sealed.bytes].concat())
+}
+
+/// Reverses [`seal`]. Returns `None` if the answer is damaged, or was made for another question.
+pub fn open(asker: &PrivateKey, place: &str, value: &[u8]) -> Option<Reply> {
+    let (length, rest) = value.split_first()?;
+    let (key, bytes) = rest.split_at_checked(usize::from(*length))?;
+    let packed = asker.open(place.as_bytes(), ASKER, key, bytes)?;
+    let mut plain = Vec::new();
+    DeflateDecoder::new(&packed[..]).take(PLAIN_BYTES_MAX).read_to_end(&mut plain).ok()?;
+    serde_json::from_slice(&plain).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    fn key(seed: u8) -> PrivateKey {
+        PrivateKey::new([seed; 32].into())
+    }
+
+    #[test]
+    fn answer_opens_only_for_its_asker_at_its_place() {
+        let reply = Ok(json!({"error": "the password is hunter2"}));
+        let sealed = seal(&key(1), key(2).public(), "answer/h1/a", &reply).unwrap();
+        assert_eq!(open(&key(2), "answer/h1/a", &sealed), Some(reply));
+        assert_eq!(open(&key(3), "answer/h1/a", &sealed), None);
+        assert_eq!(open(&key(2), "answer/h2/a", &sealed), None);
+    }
+
+    #[test]
+    fn host_takes_only_questions_that_name_it() {
+        let value = json!({"v": 1, "hosts": ["h1"], "key": "", "seconds": 5, "query": "later"});
+        let id = |host: &str, id: &str| {
+            let (host, key) = (HostName::parse(host).unwrap(), prefix() + id);
+            Question::for_host(&host, &key, value.to_string().as_bytes()).map(|(id, _)| id)
+        };
+        assert_eq!(
+            [id("h1", "ab"), id("h2", "ab"), id("h1", "../x")],
+            [Some("ab".into()), None, None]
+        );
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            cases: 32,
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn random_bytes_are_no_answer(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+            prop_assert_eq!(open(&key(2), "a", &bytes), None);
+        }
+    }
+}
