@@ -1,0 +1,4 @@
+graph: site
+resources:
+  file:
+  - {name: /etc/motd, content: "Welcome\n"}
