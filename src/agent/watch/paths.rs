@@ -408,13 +408,15 @@ impl PathRegistry {
             let parent = path.parent().and_then(|parent| self.dirs.get(parent.as_os_str()));
             let parent_is_missing =
                 parent.is_some_and(|dir| matches!(dir.watch, Watch::Refused(Refusal::Missing)));
-            let Some(dir) = self.dirs.get_mut(path.as_os_str()) else { continue };
             if parent_is_missing {
-                // The parent is missing, so this directory is missing as well.
-                dir.set_watch(Watch::Refused(Refusal::Missing), &mut self.refused);
-                self.remove_missing(&path);
-                continue;
+                // This directory is missing as well. It may still have a watch from before a mount.
+                self.armed(&path, false, Err(Refusal::Missing));
+                match self.to_disarm.pop() {
+                    Some(wd) => return Some(WatchCommand::Disarm(wd)),
+                    None => continue,
+                }
             }
+            let Some(dir) = self.dirs.get(path.as_os_str()) else { continue };
             let content = dir.content();
             let follow = self.is_requested(&path);
             return Some(WatchCommand::Arm { dir: path, content, follow });

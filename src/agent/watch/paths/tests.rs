@@ -126,6 +126,16 @@ fn ids(ids: &[u64]) -> BTreeSet<u64> {
 }
 
 #[test]
+fn mount_that_hides_an_ancestor_removes_the_watches_below_it() {
+    let mut world = World::new(&["/", "/a", "/a/b"]);
+    world.add(1, "/a/b/f");
+    world.dirs.retain(|dir, _| !dir.starts_with("/a"));
+    world.registry.arm_again();
+    world.settle();
+    assert_eq!(world.watches.len(), 1);
+}
+
+#[test]
 fn files_need_one_watch_per_directory() {
     let mut world = World::new(&["/", "/srv"]);
     for dir in 0..10 {
