@@ -391,8 +391,8 @@ mod tests {
             (
                 true,
                 Some(DeployStatus { problem: Some(Problem::Exports.into()), ..runs(2) }),
-                "converged, but an export is not applied or not published; run `quorate status` on \
-                 that host",
+                "converged, but an export is not applied or not published; see `quorate status \
+                 --on all`",
             ),
             (false, Some(DeployStatus::default()), "runs its own graph file, but it is offline"),
             (true, Some(DeployStatus::default()), "runs its own graph file"),

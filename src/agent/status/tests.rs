@@ -9,7 +9,7 @@ fn standalone() -> Value {
         "v": 1, "host": "h1", "instance": "i", "pid": 7, "version": "0.1.0", "state_dir": "/s",
         "mode": "standalone", "role": "standalone", "reason": null, "cluster": null,
         "graph": {"name": "site", "file": null, "generation": 1, "error": null},
-        "deploy": null, "converged": true, "waits_for": [],
+        "deploy": null, "converged": true, "paused": null, "drift": 0, "waits_for": [],
         "resources": [{
             "id": "noop[n]", "state": "would-change", "error": null, "blocked_by": [], "from": [],
             "outcome": null, "since_ms": 5, "next_retry_ms": null, "changed_back": null,
