@@ -60,7 +60,7 @@ enum Verb {
         directory: PathBuf,
     },
     /// Serve the pages, run each saved block, and write the output of new blocks into the chapter
-    Write(Serve),
+    Write(Serving),
     /// Run the chapters on new nodes, and compare their output with the text
     #[command(alias = "verify")]
     Check(Options),
@@ -77,7 +77,7 @@ enum Verb {
     /// Make the pages, and serve them to a browser on this machine
     Serve {
         #[command(flatten)]
-        serve: Serve,
+        serve: Serving,
         /// Do the same as `write`
         #[arg(long, hide = true)]
         live: bool,
@@ -107,7 +107,7 @@ enum Verb {
 }
 
 #[derive(clap::Args)]
-struct Serve {
+struct Serving {
     #[command(flatten)]
     build: Build,
     /// Address to listen on
@@ -141,7 +141,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         }
         Verb::Accept { options, manner } => verify::bless(&library()?, &options, manner),
         Verb::Build(args) => build::run(&library()?, &args, mdbook::build),
-        Verb::Serve { serve: Serve { build, addr }, live: false } => {
+        Verb::Serve { serve: Serving { build, addr }, live: false } => {
             let library = library()?;
             build::run(&library, &build, mdbook::build)?;
             Server::new(&addr, &build.folder(&library)?, None)?.run().map(|()| ExitCode::SUCCESS)
@@ -155,7 +155,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 }
 
 /// Serves the pages, and builds them again after each save.
-fn write(library: &Library, Serve { build, addr }: &Serve) -> anyhow::Result<ExitCode> {
+fn write(library: &Library, Serving { build, addr }: &Serving) -> anyhow::Result<ExitCode> {
     let news = tokio::sync::watch::Sender::new(());
     let show = || build::draft(library, build, mdbook::build).map(|()| news.send_replace(()));
     // `live::run` reports a mistake in a chapter, and waits for its correction.
@@ -175,4 +175,14 @@ fn user_cache() -> anyhow::Result<PathBuf> {
     let missing =
         || Exit::error(Exit::MISSING, "there is no cache directory; set HOME or XDG_CACHE_HOME");
     Ok(cache.ok_or_else(missing)?.join("quorate-book"))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    #[test]
+    fn definitions_of_all_commands_are_valid() {
+        super::Cli::command().debug_assert();
+    }
 }
