@@ -30,15 +30,18 @@ const ARCHIVES_KEPT: usize = 3;
 pub(super) const BEFORE_RESTORE: &str = "before-restore";
 
 /// The entries that a state directory may contain: the agent's own files, and `lost+found`.
-const KNOWN: [&str; 24] = [
+const KNOWN: [&str; 29] = [
     "agent.sock",
     "archive",
     "collected.json",
+    "copies",
     "deploy",
+    "dry-run",
     "endpoints.json",
     "etcd",
     "etcd.log",
     "etcd.log.1",
+    "events.jsonl",
     "exchange.json",
     "heard",
     "identity.json",
@@ -46,10 +49,12 @@ const KNOWN: [&str; 24] = [
     "lock",
     "lost+found",
     "members.json",
+    "pause.json",
     "recovery.json",
     "refreshes.json",
     "removes.json",
     "seal.key",
+    "secret-files",
     "site.json",
     "snapshots",
     "sock",
