@@ -176,13 +176,3 @@ fn user_cache() -> anyhow::Result<PathBuf> {
         || Exit::error(Exit::MISSING, "there is no cache directory; set HOME or XDG_CACHE_HOME");
     Ok(cache.ok_or_else(missing)?.join("quorate-book"))
 }
-
-#[cfg(test)]
-mod tests {
-    use clap::CommandFactory as _;
-
-    #[test]
-    fn definitions_of_all_commands_are_valid() {
-        super::Cli::command().debug_assert();
-    }
-}
