@@ -116,7 +116,7 @@ mod tests {
     async fn leftover_process_does_not_block_the_run() {
         // The script waits until its background process has become `sleep 1000`. The test expects
         // to see exactly this command line.
-        let script = "sleep 1000 & until grep -q ^sleep /proc/$!/cmdline; do :; done; \
+        let script = "sleep 1000 & until grep -aq ^sleep /proc/$!/cmdline; do :; done; \
             printf failed; exit 3";
         let ended = run_script(script, 100).await;
         assert_eq!((ended.status.code(), &*ended.output), (Some(3), "failed\nkilled: sleep 1000"));
