@@ -162,7 +162,7 @@ fn of_hosts(mut answers: Answers<Value>, view: &View) -> ExitCode {
     let text = if view.json {
         answers.values_mut().flatten().for_each(|document| view.filter.apply(document));
         format!("{}\n", serde_json::json!({"v": 1, "hosts": remote::entries(&answers, "status")}))
-    } else if view.wide || answers.len() == 1 {
+    } else if view.wide || answers.len() == 1 || answered.is_empty() {
         let shown = answered.iter().map(|(_, answer)| view.show(answer, listing::now_ms()));
         shown.collect::<Vec<_>>().join("\n") + &remote::unanswered(&answers)
     } else {

@@ -313,8 +313,9 @@ fn ask(folder: &Path) -> Result<StoreAccess, CommandError> {
     match answer {
         Ok(Answer::StoreAccess(access)) => Ok(*access),
         Ok(Answer::Alone) => Err(CommandError::failed(
-            "deploys need a cluster, but this host's agent is standalone; to apply a directory \
-             locally, use `quorate run yaml DIRECTORY/site.yaml`",
+            "deploys and --on need a cluster, but this host's agent is standalone; to ask this \
+             agent, leave out --on; to apply a directory locally, use \
+             `quorate run yaml DIRECTORY/site.yaml`",
         )),
         Ok(Answer::Refused(why) | Answer::Failed(why)) => Err(CommandError::failed(why)),
         Ok(_) => Err(CommandError::unexpected()),
