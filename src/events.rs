@@ -40,6 +40,9 @@ pub struct Event {
     /// The step that a deploy has reached, and the number of its steps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step: Option<(u32, u32)>,
+    /// The user's description of a stored deploy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
 }
 
 /// What an event is about.
@@ -136,6 +139,11 @@ impl Event {
         let text = if text.len() > TEXT_MAX { shown_up_to(&text, TEXT_MAX) } else { text };
         let (kind, action, subject) = (kind.into(), action.into(), subject.to_string());
         Event { v: 1, kind, action, subject, text, ..Event::default() }
+    }
+
+    /// Adds the description of a deploy.
+    pub fn with_message(self, message: Option<&str>) -> Event {
+        Event { message: message.map(|message| shown_up_to(message, TEXT_MAX)), ..self }
     }
 
     /// Whether a resource or a deploy has failed.

@@ -38,6 +38,7 @@ With --json, each line is one event with these keys:
             `fact`, `refresh` or `drift`
   copy:     the number for `quorate copy`, if replaced content was kept
   step:     the step of a deploy, and the number of its steps
+  message:  the description of a stored deploy
 A line with the key `missed` counts events that the host no longer has.
 
 Exit codes:

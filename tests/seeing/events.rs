@@ -1,6 +1,7 @@
 //! Tests the events, the copies of replaced content and the pause of one agent.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::PermissionsExt as _;
 
 use nix::sys::signal::Signal;
@@ -63,6 +64,36 @@ fn each_change_names_its_cause_also_after_a_restart() {
     assert_eq!(events(&site, &["--drift", "--since", "1h"]), [drift]);
     let numbers: Vec<_> = events(&site, &[]).iter().map(|it| it["n"].as_u64().unwrap()).collect();
     assert!(numbers.is_sorted_by(|a, b| a < b), "{numbers:?}");
+}
+
+#[test]
+fn stopped_reader_delays_no_run_and_learns_what_it_missed() {
+    let site = Site::new();
+    site.write("site.yaml", GRAPH);
+    let agent = start(&site);
+    let (output, input) = std::io::pipe().unwrap();
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["events", "--follow", "--json", "--prefix"]).arg(site.state()).stdout(input);
+    let reader = support::process::Process::start(&mut command);
+    let mut lines = BufReader::new(output).lines().map(Result::unwrap);
+    assert!(lines.next().is_some());
+    reader.signal(Signal::SIGSTOP);
+    // The events must fill the socket, and then the list of the agent.
+    let files = (0..5_000).map(|n| format!("  - {{name: DIR/{n}, state: exists}}\n"));
+    edit(
+        &site,
+        "site.yaml",
+        &format!("graph: many\nresources:\n  file:\n{}", String::from_iter(files)),
+    );
+    agent.until(|status| status.converged && status.resources.len() == 5_000);
+    reader.signal(Signal::SIGCONT);
+    let (mut counted, mut missed) = (0, 0);
+    while counted + missed < 5_000 {
+        let line: Value = serde_json::from_str(&lines.next().unwrap()).unwrap();
+        counted += u64::from(line["cause"] == "edit");
+        missed += line["missed"].as_u64().unwrap_or(0);
+    }
+    assert!(missed > 0 && counted + missed == 5_000, "{counted} read, {missed} missed");
 }
 
 #[test]

@@ -291,7 +291,9 @@ fn record_change(known: &Deploys, change: &Change) {
             record(Action::RolledBack, (id, None), &format!("rolled back by {}", back.by));
         }
         None if old.is_none_or(|old| old.on != new.on) => {
-            record(Action::Stored, (id, new.step.zip(new.steps)), &format!("stored by {}", new.by));
+            let (step, what) = (new.step.zip(new.steps), format!("stored by {}", new.by));
+            let stored = super::event(Action::Stored, (id, step), &what);
+            crate::journal::record(stored.with_message(new.message.as_deref()));
         }
         _ => {}
     }

@@ -107,13 +107,14 @@ struct Tried {
     step: Option<(u32, u32)>,
 }
 
-/// Records an event about the deploy `id`. `what` follows the number and the step in its text.
-fn record(action: Action, (id, step): (u64, Option<(u32, u32)>), what: &str) {
+/// Creates an event about the deploy `id`. `what` follows the number and the step in its text.
+fn event(action: Action, (id, step): (u64, Option<(u32, u32)>), what: &str) -> Event {
     let at = step.map(|(step, steps)| format!(" (step {step} of {steps})")).unwrap_or_default();
-    journal::record(Event {
-        step,
-        ..Event::new(Kind::Deploy, action, id, format!("{id}{at} {what}"))
-    });
+    Event { step, ..Event::new(Kind::Deploy, action, id, format!("{id}{at} {what}")) }
+}
+
+fn record(action: Action, deploy: (u64, Option<(u32, u32)>), what: &str) {
+    journal::record(event(action, deploy, what));
 }
 
 /// Connects the agent's event loop to the background task that watches for new deploys.
