@@ -23,6 +23,7 @@ mod processes;
 mod random;
 mod test;
 mod tidy;
+mod view;
 
 /// Development tool of quorate.
 #[derive(Parser)]
@@ -64,7 +65,7 @@ enum Verb {
 
 fn main() -> ExitCode {
     let result = match Cli::parse().verb {
-        Verb::Cluster(args) => cluster::run(args, examples::described, panel::watch),
+        Verb::Cluster(args) => cluster::run(args, examples::described, panel::watch, view::run),
         Verb::Image(args) => image::run(args),
         Verb::Doctor(args) => doctor::run(args),
         Verb::Examples(args) => examples::run(args),

@@ -18,19 +18,27 @@ use crate::paths::Exit;
 pub struct Stop {
     code: watch::Receiver<u8>,
     held: Arc<AtomicBool>,
+    /// Whether the command has nothing to undo, and only needs a moment to end.
+    is_brief: Arc<AtomicBool>,
 }
 
 impl Stop {
     /// Creates a `Stop` and its sender. To request the stop, send an exit code.
     pub fn new() -> (watch::Sender<u8>, Stop) {
         let (sender, code) = watch::channel(0);
-        (sender, Stop { code, held: Arc::default() })
+        (sender, Stop { code, held: Arc::default(), is_brief: Arc::default() })
     }
 
     /// Keeps the running command alive after the first Ctrl-C or other stop signal. The command
     /// must then notice the stop request itself and undo its changes.
     pub fn hold(&self) {
         self.held.store(true, Ordering::SeqCst);
+    }
+
+    /// Like [`Stop::hold`], for a command that keeps its changes. The signal prints no message.
+    pub fn hold_briefly(&self) {
+        self.is_brief.store(true, Ordering::SeqCst);
+        self.hold();
     }
 
     /// Reverses [`Stop::hold`], so that a stop signal cancels the running command. Call this when
@@ -121,7 +129,9 @@ where
                 );
                 std::process::exit(code.into());
             }
-            eprintln!("stopping, and undoing the changes of this command");
+            if !stop.is_brief.load(Ordering::SeqCst) {
+                eprintln!("stopping, and undoing the changes of this command");
+            }
             sender.send_replace(code);
         }
     })

@@ -31,5 +31,6 @@ pub mod project;
 pub mod surroundings;
 mod temporary;
 pub mod ui;
+pub mod view;
 
 pub use temporary::*;

@@ -8,6 +8,8 @@ pub const AGENT: &str = "quorate";
 pub(crate) const AGENT_PATH: &str = "/usr/bin/quorate";
 /// The command that prints the state of a node's agent as JSON.
 pub const STATUS: &str = "quorate status --json";
+/// The command that prints the events of a node's agent, and its status after each change.
+pub(crate) const EVENTS: &str = "quorate events --follow --json --with-status";
 /// A shell expression that expands to the path of the agent in a node.
 pub const FIND_AGENT: &str = "\"$(command -v quorate)\"";
 /// The command that prints the version of a node's agent.

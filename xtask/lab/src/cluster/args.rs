@@ -66,6 +66,8 @@ pub(crate) enum Verb {
     /// Show the state of each node. Exit code: 0 if healthy, 1 if degraded, 4 if there is no
     /// cluster
     Status(Status),
+    /// Watch and break the cluster in a browser; if there is no cluster, start one
+    View(View),
     /// Show the logs of the nodes, sorted by time
     Logs(Logs),
     /// Run a command in a node; if the command is a single argument, it is passed to `sh -c`
@@ -326,6 +328,23 @@ pub(crate) struct Status {
     /// Only show whether the nodes are running; omit the status of their agents
     #[arg(long, conflicts_with = "watch")]
     pub(crate) nodes_only: bool,
+}
+
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  cargo xtask cluster view                         open the page
+  cargo xtask cluster view --no-open --port 8080   only print its link
+
+A new cluster runs the example `hello`. Ctrl-C ends the page, and the cluster keeps running. \
+The page listens on 127.0.0.1. To see it from another machine, forward its port with SSH.")]
+pub(crate) struct View {
+    /// Start no browser
+    #[arg(long)]
+    pub(crate) no_open: bool,
+    /// The port of the page [default: a free port]
+    #[arg(long)]
+    pub(crate) port: Option<u16>,
 }
 
 #[derive(clap::Args)]

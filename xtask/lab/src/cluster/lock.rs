@@ -98,12 +98,25 @@ pub(crate) fn lock(cluster: &str) -> anyhow::Result<Lock> {
 /// # Errors
 /// The lock file cannot be created.
 pub(crate) async fn turn() -> anyhow::Result<Lock> {
-    let wait = || -> std::io::Result<Lock> {
+    wait_for("places".to_owned()).await
+}
+
+/// Takes the lock for freezing a node, or for starting a command there in the background. If the
+/// engine freezes a command while it starts, the engine hangs, and cannot thaw the node again.
+///
+/// # Errors
+/// The lock file cannot be created.
+pub(crate) async fn freezing(node: &str) -> anyhow::Result<Lock> {
+    wait_for(format!("freeze-{node}")).await
+}
+
+async fn wait_for(name: String) -> anyhow::Result<Lock> {
+    let wait = move || -> std::io::Result<Lock> {
         let folder = runtime_folder();
         std::fs::create_dir_all(&folder)?;
         // This name cannot collide with a cluster's lock, because cluster names never start with a
         // dot.
-        let path = folder.join(".places.lock");
+        let path = folder.join(format!(".{name}.lock"));
         let file = File::options().create(true).truncate(false).write(true).open(path)?;
         file.lock()?;
         Ok(Lock { _file: file })

@@ -44,13 +44,37 @@ use self::nodes::up::UpOptions;
 use self::plan::measure::Measure;
 use self::plan::objects::Wanted;
 
+/// `cluster view` sets this variable for its commands. `up` then does not suggest the page.
+pub const VIEWED: &str = "QUORATE_VIEWED";
+
+/// What `cluster view` has been asked to show.
+pub struct ViewRequest<'a> {
+    /// The engine of the cluster.
+    pub engine: &'a Engine,
+    /// The name of the cluster.
+    pub cluster: &'a str,
+    /// Whether the cluster has nodes.
+    pub exists: bool,
+    /// The port of the page, or 0 for a free one.
+    pub port: u16,
+    /// Whether to start a browser.
+    pub opens: bool,
+    /// Whether to print the link as JSON.
+    pub is_json: bool,
+    /// Whether to print nothing but the link and errors.
+    pub is_quiet: bool,
+    /// Reports Ctrl-C.
+    pub stop: &'a Stop,
+}
+
 /// Runs a `cluster` subcommand. For `up --example NAME`, the callback `examples` looks up the named
 /// example. `panel` shows `status --watch` on a terminal; it gets the cluster's name, and whether
-/// colours are off.
+/// colours are off. `view` serves the page of `cluster view`.
 pub fn run(
     args: Args,
     examples: plan::example::Examples,
     panel: impl AsyncFnOnce(&Engine, &str, bool) -> anyhow::Result<ExitCode>,
+    view: impl AsyncFnOnce(ViewRequest<'_>) -> anyhow::Result<ExitCode>,
 ) -> anyhow::Result<ExitCode> {
     let Args { global, mut verb } = args;
     match &mut verb {
@@ -74,6 +98,20 @@ pub fn run(
             Verb::Gc { older_than, dry_run } => {
                 let engines = choose::all(global.engine).await?;
                 nodes::down::collect(&engines, older_than, dry_run, &ui).await
+            }
+            Verb::View(how) => {
+                let engine = &choose::one(global.engine, &global.name, true).await?;
+                view(ViewRequest {
+                    engine,
+                    cluster: &global.name,
+                    exists: !find::all(engine).await?.of(&global.name).containers.is_empty(),
+                    port: how.port.unwrap_or(0),
+                    opens: !how.no_open,
+                    is_json: global.json,
+                    is_quiet: global.json || global.quiet,
+                    stop: &stop,
+                })
+                .await
             }
             verb => {
                 let makes =
@@ -119,17 +157,28 @@ async fn act(
         Verb::Up(up) => {
             let sent = up.deploy.as_deref().map(Sent::read).transpose()?;
             let sent = sent.filter(|_| !up.plan);
-            let code = bring_up(engine, global, *up, stop, &ui).await?;
-            match sent {
-                Some(sent) => inside::deploy::deploy(engine, global, &sent, &[], (stop, &ui)).await,
-                None => Ok(code),
+            let names_view = !up.no_agents && std::env::var_os(VIEWED).is_none();
+            let is_new = bring_up(engine, global, *up, stop, &ui).await?;
+            let code = match sent {
+                Some(sent) => {
+                    inside::deploy::deploy(engine, global, &sent, &[], (stop, &ui)).await?
+                }
+                None => ExitCode::SUCCESS,
+            };
+            if names_view && is_new {
+                ui.line(
+                    "watch",
+                    &format!("cargo xtask cluster{} view", plan::names::flag(cluster)),
+                );
             }
+            Ok(code)
         }
         Verb::Deploy(Deploy { directory, flags }) => {
             let sent = Sent::read(&directory)?;
             inside::deploy::deploy(engine, global, &sent, &flags, (stop, &ui)).await
         }
         Verb::Status(status) => status::list::status(engine, global, &status).await,
+        Verb::View(_) => unreachable!("`run` serves the page"),
         Verb::Logs(of) => {
             let nodes = [of.nodes, of.node].concat();
             let what = inside::logs::What {
@@ -284,13 +333,14 @@ async fn bring_back(
     Ok(ExitCode::SUCCESS)
 }
 
+/// Runs `up`, except for its deploy. Returns whether it has started nodes.
 async fn bring_up(
     engine: &Engine,
     global: &Global,
     up: Up,
     stop: &Stop,
     ui: &Ui,
-) -> anyhow::Result<ExitCode> {
+) -> anyhow::Result<bool> {
     let start = Instant::now();
     if engine.is_local() && up.shape.internal {
         let text = "--internal needs containers; plain processes use the network of this machine";
@@ -300,7 +350,7 @@ async fn bring_up(
         ui.line("engine", &format!("docker context {context}"));
     }
     if up.plan {
-        return plan(engine, global, &up, ui).await;
+        return plan(engine, global, &up, ui).await.map(|_| false);
     }
     let lock = lock::lock(&global.name)?;
     let mut image = image::prepare(engine, &up.shape.given, up.shape.debian().as_ref(), ui).await?;
@@ -325,7 +375,7 @@ async fn bring_up(
             let down = format!("cargo xtask cluster{} down", plan::names::flag(&global.name));
             ui.line("kept", &format!("the nodes' other data; to start fresh, first run: {down}"));
         }
-        return Ok(ExitCode::SUCCESS);
+        return Ok(false);
     }
     let loaded = stop.race(image::ensure(engine, &mut image, ui)).await?;
     image::report(ui, &image, &loaded, start);
@@ -349,7 +399,7 @@ async fn bring_up(
         }
     };
     print_made(&view, global, ui);
-    Ok(ExitCode::SUCCESS)
+    Ok(true)
 }
 
 fn print_made(view: &status::View, global: &Global, ui: &Ui) {

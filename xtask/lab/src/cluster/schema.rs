@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use crate::paths::Exit;
 
 /// The names of the JSON outputs for which `cluster schema` can print a schema.
-const VERBS: [&str; 9] =
-    ["cuts", "exec", "faults", "heal", "ls", "plan", "snapshot", "status", "unchanged"];
+const VERBS: [&str; 10] =
+    ["cuts", "exec", "faults", "heal", "ls", "plan", "snapshot", "status", "unchanged", "view"];
 
 /// `cluster schema`: prints the schema of a command, or of all commands. With `check`, validates
 /// the JSON on standard input instead, one value per line.
@@ -77,6 +77,7 @@ pub(super) fn of(verb: &str) -> Option<Value> {
         "heal" => list("healed", &fault()),
         "plan" => list("steps", &text()),
         "unchanged" => whole(&[("cluster", text()), ("changed", json!({"const": false}))]),
+        "view" => whole(&[("cluster", text()), ("url", text())]),
         "snapshot" => {
             whole(&[("cluster", text()), ("node", node()), ("bytes", count()), ("file", text())])
         }

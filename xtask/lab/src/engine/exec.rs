@@ -3,6 +3,7 @@
 use std::pin::Pin;
 
 use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults};
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use tokio::io::AsyncWrite;
 
@@ -77,6 +78,18 @@ impl Engine {
             StartExecResults::Detached => Err(EngineError::other(
                 "cannot attach to the command: the container engine ran it in the background",
             )),
+        }
+    }
+
+    /// Starts a command in a running node, and yields its output while it runs.
+    pub(crate) async fn stream(
+        &self,
+        id: &str,
+        request: ExecRequest,
+    ) -> Answer<BoxStream<'static, Answer<Vec<u8>>>> {
+        match &self.backend {
+            Backend::Docker(_) => Ok(self.attach(id, request, false).await?.shown),
+            Backend::Local(local) => local.stream(id, &request),
         }
     }
 

@@ -18,6 +18,7 @@ use local::Local;
 use crate::paths::Exit;
 use crate::surroundings::Hint;
 
+mod changes;
 mod endpoint;
 mod exec;
 mod files;
@@ -27,6 +28,7 @@ pub mod local;
 mod logs;
 mod objects;
 
+pub(crate) use changes::Change;
 pub use endpoint::Endpoint;
 pub(crate) use exec::{ExecRequest, OUTPUT_LIMIT, Terminal};
 pub use files::FileEntry;
@@ -309,7 +311,7 @@ impl Engine {
     }
 
     /// Whether nodes are plain processes of this machine.
-    pub(crate) fn is_local(&self) -> bool {
+    pub fn is_local(&self) -> bool {
         matches!(self.backend, Backend::Local(_))
     }
 

@@ -6,6 +6,7 @@
 
 mod machines;
 mod process;
+mod recorder;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 
 pub use self::machines::{NodeState, Software, clean, machine_image, update_machines};
 pub use self::process::{Next, Process};
+pub use self::recorder::Recorder;
 pub use crate::cluster::event::{Event, EventKind};
 pub use crate::cluster::inside::command::MARK as COMMAND_MARK;
 pub use crate::cluster::inside::command::Output;

@@ -9,8 +9,9 @@ use std::time::Duration;
 use super::command;
 use super::command::Output;
 use crate::cluster::args::Global;
-use crate::cluster::find;
+use crate::cluster::plan::cuts::{self, Cut};
 use crate::cluster::plan::names;
+use crate::cluster::{find, lock};
 use crate::engine::{Engine, FileEntry, State};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
@@ -96,8 +97,15 @@ pub(crate) async fn deploy(
     flags: &[String],
     (stop, ui): (&Stop, &Ui),
 ) -> anyhow::Result<ExitCode> {
-    let nodes = find::nodes(engine, &global.name, &[]).await?;
-    let Some((host, node)) = nodes.iter().find(|(_, node)| node.state == State::Running) else {
+    let ours = find::cluster(engine, &global.name).await?;
+    // A node that is cut off may have no quorum.
+    let cuts = Vec::from_iter(cuts::recorded(&ours).into_iter().filter(|it| it.holds(lock::now())));
+    let cut_count = |host: &str| {
+        let is_own = |cut: &&Cut| [cut.node, cut.peer].map(Some).contains(&names::number(host));
+        cuts.iter().filter(is_own).count()
+    };
+    let running = ours.nodes().into_iter().filter(|(_, node)| node.state == State::Running);
+    let Some((host, node)) = running.min_by_key(|(host, _)| cut_count(host)) else {
         let start = format!("cargo xtask cluster{} start --all", names::flag(&global.name));
         return Err(Exit::error(
             Exit::CONFLICT,

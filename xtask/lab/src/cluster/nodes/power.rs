@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use futures_util::future::join_all;
 
-use crate::cluster::find;
 use crate::cluster::network::{partition, unplug};
+use crate::cluster::{find, lock};
 use crate::engine::{Engine, Power, Trouble};
 use crate::paths::Exit;
 use crate::ui::Ui;
@@ -28,8 +28,10 @@ pub(crate) async fn power(
     if starts {
         unplug::startable(engine, cluster, &names).await?;
     }
-    let work =
-        nodes.iter().map(|(node, c)| async move { (node, engine.power(&c.id, power).await) });
+    let work = nodes.iter().map(|(node, container)| async move {
+        let _turn = if power == Power::Pause { lock::freezing(node).await.ok() } else { None };
+        (node, engine.power(&container.id, power).await)
+    });
     let (past, mut failed) = (past(power), Vec::new());
     for (node, done) in join_all(work).await {
         match done {

@@ -3,6 +3,7 @@
 
 use std::process::Stdio;
 
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 
@@ -12,6 +13,8 @@ use crate::engine::{Answer, EngineError, ExecRequest, State};
 
 /// The maximum output size of one command. The same limit applies to commands in containers.
 const OUTPUT_LIMIT: u64 = 8 * 1024 * 1024;
+/// How much of a running command's output is read at once: the size of a pipe.
+const PIECE: usize = 64 * 1024;
 
 impl Local {
     /// Runs a command in a running node. Returns its exit code and its output.
@@ -30,6 +33,22 @@ impl Local {
         let (mut out, err, status) = tokio::try_join!(all(out), all(err), child.wait())?;
         out.extend(err);
         Ok((code(status), out))
+    }
+
+    /// Starts a command in a running node, and yields its standard output while it runs.
+    pub(crate) fn stream(
+        &self,
+        id: &str,
+        request: &ExecRequest,
+    ) -> Answer<BoxStream<'static, Answer<Vec<u8>>>> {
+        let mut command = self.node(id).command(request)?;
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let pieces = stream::unfold(command.kill_on_drop(true).spawn()?, async |mut child| {
+            let mut bytes = Vec::with_capacity(PIECE);
+            let count = child.stdout.as_mut()?.read_buf(&mut bytes).await.ok()?;
+            (count > 0).then_some((Ok(bytes), child))
+        });
+        Ok(pieces.boxed())
     }
 
     /// Runs a command in a running node, and returns its exit code. The command uses this process's

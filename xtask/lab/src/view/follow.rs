@@ -1,0 +1,305 @@
+//! Follows a cluster: the engine reports the state of the nodes, and each agent reports its events.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
+
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use serde_json::Value;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{AbortHandle, JoinHandle, JoinSet};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::observation::{Event, Kind, Observation, Power, Role, Settings, Status, VERSION, What};
+use crate::cluster::inside::command;
+use crate::cluster::plan::{Listed, cuts, names};
+use crate::cluster::{find, lock};
+use crate::engine::{Change, Container, Engine, ExecRequest, State};
+use crate::project::{EVENTS, STATE};
+
+/// How many observations may wait. The agents keep further events until there is room.
+const QUEUE: usize = 1_024;
+/// The command in a node ends after this many seconds, so a killed toolkit leaves nothing for long.
+const LIFETIME: &str = "600";
+/// The longest line of an agent. A status with 10,000 resources has about 3 MB.
+const LINE_MAX: usize = 64 << 20;
+/// The shortest and the longest pause before an agent is asked again. Nothing tells the toolkit
+/// that an agent has opened its socket.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// After this time without an answer, a node counts as one without an agent.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The engine may report a change before it lists the new state. So the list is read again.
+const LOOK_AGAIN: Duration = Duration::from_millis(300);
+
+/// The present, in Unix milliseconds.
+pub fn now_ms() -> u64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Yields the observations of one cluster, which need not exist yet.
+#[derive(Debug)]
+pub struct Follower {
+    observations: mpsc::Receiver<Observation>,
+    end: oneshot::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+impl Follower {
+    /// Begins to follow a cluster. Also returns what is known about it: the state of its nodes, and
+    /// the earlier events and the status of each agent.
+    pub async fn start(engine: &Engine, cluster: &str) -> (Follower, Vec<Observation>) {
+        let (sender, mut observations) = mpsc::channel(QUEUE);
+        let (end, ended) = oneshot::channel();
+        let mut watcher = Watcher {
+            engine: engine.clone(),
+            cluster: cluster.to_owned(),
+            sender,
+            mark: command::mark(),
+            nodes: BTreeMap::new(),
+            tasks: JoinSet::new(),
+            ended: BTreeMap::new(),
+            settings: None,
+            cuts: BTreeSet::new(),
+        };
+        let began = now_ms();
+        watcher.look(0).await;
+        let running = watcher.nodes.iter().filter(|(_, node)| node.power == Power::Running);
+        let mut silent: BTreeSet<String> = running.map(|(name, _)| name.clone()).collect();
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                () = watcher.follow(began) => {}
+                _ = ended => {}
+            }
+            watcher.end().await;
+        });
+        let (mut known, deadline) = (Vec::new(), Instant::now() + PATIENCE);
+        while !(silent.is_empty() && observations.is_empty()) {
+            let Ok(Some(next)) = timeout_at(deadline, observations.recv()).await else { break };
+            if matches!(next.what, What::Status(_)) {
+                silent.remove(&next.host);
+            }
+            known.push(next);
+        }
+        (Follower { observations, end, task }, known)
+    }
+
+    /// Waits for the next observations, and returns all that are ready.
+    pub async fn next(&mut self) -> Option<Vec<Observation>> {
+        let mut ready = Vec::new();
+        (self.observations.recv_many(&mut ready, QUEUE).await > 0).then_some(ready)
+    }
+
+    /// Ends the commands in the nodes.
+    pub async fn end(self) {
+        drop(self.end);
+        drop(self.task.await);
+    }
+}
+
+struct Watcher {
+    engine: Engine,
+    cluster: String,
+    sender: mpsc::Sender<Observation>,
+    /// Marks the commands in the nodes.
+    mark: String,
+    nodes: BTreeMap<String, Node>,
+    tasks: JoinSet<()>,
+    /// The containers whose end the engine has reported. Its list follows up to a second later.
+    ended: BTreeMap<String, Power>,
+    settings: Option<Settings>,
+    cuts: BTreeSet<(String, String)>,
+}
+
+struct Node {
+    id: String,
+    power: Power,
+    /// The time of the last change of `power`.
+    since: u64,
+    reader: Option<AbortHandle>,
+}
+
+impl Watcher {
+    async fn follow(&mut self, began: u64) {
+        let mut changes = self.engine.changes(names::container(&self.cluster, ""), began);
+        let mut again = Some(LOOK_AGAIN);
+        loop {
+            let (t, change) = match timeout(again.unwrap_or(Duration::MAX), changes.next()).await {
+                Ok(Some((t, change))) => (t.unwrap_or_else(now_ms), Some(change)),
+                Ok(None) => return,
+                Err(_) => (now_ms(), None),
+            };
+            let is_reported = change.as_ref().is_some_and(|change| *change != Change::Unknown);
+            match change {
+                Some(Change::Killed(id)) => drop(self.ended.insert(id, Power::Killed)),
+                Some(Change::Ended(id)) => drop(self.ended.entry(id).or_insert(Power::Stopped)),
+                Some(Change::Started(id)) => drop(self.ended.remove(&id)),
+                // The engine may have missed a start.
+                Some(Change::Unknown) => self.ended.clear(),
+                Some(Change::Other) | None => {}
+            }
+            let next_end = self.look(t).await;
+            again = if is_reported { Some(LOOK_AGAIN) } else { next_end };
+        }
+    }
+
+    /// Reports what has changed in the engine's lists. Returns the time until a cut ends by itself.
+    async fn look(&mut self, t: u64) -> Option<Duration> {
+        let Ok(all) = find::all(&self.engine).await else { return Some(PAUSES.1) };
+        let ours = all.of(&self.cluster);
+        let (name, local) = (self.cluster.clone(), self.engine.is_local());
+        let settings = Settings { v: VERSION, name, voters: ours.voters(), local };
+        if self.settings.replace(settings.clone()).as_ref() != Some(&settings) {
+            send(&self.sender, t, "", What::Cluster(settings)).await;
+        }
+        let listed = ours.nodes();
+        let is_gone = |_: &String, node: &mut Node| listed.iter().all(|(_, it)| it.id != node.id);
+        for (name, node) in Vec::from_iter(self.nodes.extract_if(.., is_gone)) {
+            node.reader.iter().for_each(AbortHandle::abort);
+            self.ended.remove(&node.id);
+            send(&self.sender, t, &name, What::Power(Power::Removed)).await;
+        }
+        for (name, container) in listed {
+            self.look_at(name, container, t).await;
+        }
+        while self.tasks.try_join_next().is_some() {}
+        self.look_at_cuts(&ours, t).await
+    }
+
+    async fn look_at(&mut self, name: String, container: &Container, t: u64) {
+        let id = container.id.clone();
+        let old = self.nodes.get(&name).map(|node| node.power);
+        let power = match (self.ended.get(&id), container.state, old) {
+            (Some(power), ..) => *power,
+            (_, State::Running, _) => Power::Running,
+            (_, State::Paused, _) => Power::Paused,
+            (_, State::Exited, None | Some(Power::Running | Power::Paused)) => {
+                let ended = self.engine.ended(&id).await.ok().flatten();
+                let is_killed = ended.is_some_and(|ended| ended.code == 137);
+                if is_killed { Power::Killed } else { Power::Stopped }
+            }
+            _ => return,
+        };
+        if old == Some(power) {
+            return;
+        }
+        send(&self.sender, t, &name, What::Power(power)).await;
+        // A new container can have the events of an earlier one, if the cluster keeps its data.
+        let created = u64::try_from(container.created).unwrap_or_default() * 1_000;
+        let known = self.nodes.remove(&name).map(|it| (it.since, it.reader));
+        let (since, mut reader) = known.unwrap_or((created.min(t), None));
+        if matches!(power, Power::Killed | Power::Stopped) {
+            reader.take().iter().for_each(AbortHandle::abort);
+        } else if power == Power::Running && reader.is_none() {
+            let words = ["timeout", "-s", "KILL", LIFETIME].into_iter().chain(EVENTS.split(' '));
+            let argv = words.chain(["--prefix", STATE]).map(str::to_owned).collect();
+            let agent = Agent {
+                host: name.clone(),
+                sender: self.sender.clone(),
+                newest: (since, 0),
+                status: None,
+            };
+            let request = ExecRequest { argv, env: vec![self.mark.clone()] };
+            reader = Some(self.tasks.spawn(agent.follow(self.engine.clone(), id.clone(), request)));
+        }
+        self.nodes.insert(name, Node { id, power, since: t, reader });
+    }
+
+    async fn look_at_cuts(&mut self, ours: &Listed, t: u64) -> Option<Duration> {
+        let now = lock::now();
+        let holding =
+            BTreeSet::from_iter(cuts::recorded(ours).into_iter().filter(|it| it.holds(now)));
+        let numbers = Vec::from_iter(self.nodes.keys().filter_map(|name| names::number(name)));
+        let pairs = numbers.iter().flat_map(|a| numbers.iter().map(move |b| (*a, *b)));
+        let is_cut = |(a, b): &(u8, u8)| {
+            a < b && (cuts::parts(*a, *b, &holding) || cuts::parts(*b, *a, &holding))
+        };
+        let cuts = pairs.filter(is_cut).map(|(a, b)| (names::node(a), names::node(b))).collect();
+        if self.cuts != cuts {
+            self.cuts = cuts;
+            send(&self.sender, t, "", What::Cuts(self.cuts.clone())).await;
+        }
+        let end = holding.iter().filter_map(|cut| cut.until).min()?;
+        Some(Duration::from_secs(end - now))
+    }
+
+    /// A paused node runs no command. Its reader ends with its [`LIFETIME`].
+    async fn end(mut self) {
+        self.tasks.shutdown().await;
+        let running = self.nodes.values().filter(|node| node.power == Power::Running);
+        let sweeps = running.map(|node| self.engine.exec(&node.id, command::sweep(&self.mark)));
+        drop(timeout(PATIENCE, join_all(sweeps)).await);
+    }
+}
+
+async fn send(sender: &mpsc::Sender<Observation>, t: u64, host: &str, what: What) {
+    // If nobody listens, the task is about to end.
+    drop(sender.send(Observation { t, host: host.to_owned(), what }).await);
+}
+
+/// The agent of one running node.
+struct Agent {
+    host: String,
+    sender: mpsc::Sender<Observation>,
+    /// The time and the number of the newest event. The number alone would not do: an agent with
+    /// a new state directory counts from 1 again.
+    newest: (u64, u64),
+    /// The last status, unless an event has made it outdated.
+    status: Option<Status>,
+}
+
+impl Agent {
+    async fn follow(mut self, engine: Engine, id: String, request: ExecRequest) {
+        let (mut pause, mut heard) = (PAUSES.0, Instant::now());
+        loop {
+            if self.read(&engine, &id, request.clone()).await == Some(true) {
+                (pause, heard) = (PAUSES.0, Instant::now());
+            } else if heard.elapsed() >= PATIENCE / 2 {
+                self.report(Status { role: Role::NoAgent, ..Status::default() }).await;
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(PAUSES.1);
+        }
+    }
+
+    /// Runs the command once. Returns whether the agent has answered.
+    async fn read(&mut self, engine: &Engine, id: &str, request: ExecRequest) -> Option<bool> {
+        let turn = lock::freezing(&self.host).await;
+        let mut output = engine.stream(id, request).await.ok()?.peekable();
+        // The first output shows that the command has started.
+        drop(timeout(PATIENCE, std::pin::Pin::new(&mut output).peek()).await);
+        drop(turn);
+        let (mut line, mut has_answered) = (Vec::new(), false);
+        while let Some(Ok(bytes)) = output.next().await {
+            for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+                line.extend_from_slice(if line.len() < LINE_MAX { part } else { &[] });
+                if part.ends_with(b"\n")
+                    && let Ok(value) = serde_json::from_slice(&std::mem::take(&mut line))
+                {
+                    has_answered = true;
+                    self.take(&value).await;
+                }
+            }
+        }
+        Some(has_answered)
+    }
+
+    async fn take(&mut self, line: &Value) {
+        if line.get("resources").is_some() {
+            return self.report(Status::of(line)).await;
+        }
+        let Some(stamp) = line["at_ms"].as_u64().zip(line["n"].as_u64()) else { return };
+        let Some(event) = Event::of(line).filter(|_| stamp > self.newest) else { return };
+        self.newest = stamp;
+        if matches!(event.kind, Kind::Resource | Kind::Deploy) {
+            self.status = None;
+        }
+        send(&self.sender, stamp.0, &self.host, What::Event(event)).await;
+    }
+
+    async fn report(&mut self, status: Status) {
+        if self.status.replace(status.clone()).as_ref() != Some(&status) {
+            send(&self.sender, now_ms(), &self.host, What::Status(Box::new(status))).await;
+        }
+    }
+}

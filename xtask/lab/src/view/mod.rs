@@ -1,0 +1,30 @@
+//! The cluster as a picture that moves: for `cargo xtask cluster view`, and for recordings.
+//!
+//! Data flows one way. `follow` reads the nodes and the engine, and yields [`Observation`]s. A
+//! [`Story`] turns them into [`Step`]s. The scripts in `page/` add the steps up, and draw the sum.
+
+mod follow;
+mod history;
+mod observation;
+mod story;
+
+pub use follow::{Follower, now_ms};
+pub use history::History;
+pub use observation::{Observation, What, plain, recording};
+pub use story::{Button, FIRST_DEPLOY, Step, Story};
+
+/// The styles of the picture. They apply only below an element of the class `view`.
+pub const STYLE: &str = include_str!("page/style.css");
+/// The script that draws a picture.
+pub const DRAW: &str = include_str!("page/draw.js");
+/// The script that plays steps, and starts the recordings of a page. It needs [`DRAW`].
+pub const TIME: &str = include_str!("page/time.js");
+
+/// The files of the live page, each with its path and its media type.
+pub const FILES: [(&str, &str, &str); 5] = [
+    ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
+    ("/style.css", "text/css; charset=utf-8", STYLE),
+    ("/draw.js", "text/javascript; charset=utf-8", DRAW),
+    ("/time.js", "text/javascript; charset=utf-8", TIME),
+    ("/buttons.js", "text/javascript; charset=utf-8", include_str!("page/buttons.js")),
+];

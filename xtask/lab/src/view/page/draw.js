@@ -1,0 +1,196 @@
+// Draws a picture: the sum of some steps. Text from hosts only ever becomes text nodes.
+/* exported drawCluster, sendParcels */
+"use strict";
+
+/**
+ * The values of a picture's keys. A field that is false or empty is left out.
+ * @typedef {{word: string, node: string, label: string, command: string}} Button
+ * @typedef {{name: string, leader?: string, voters: number[], exports: number, focus?: string,
+ *   buttons?: Button[]}} Cluster The key `cluster`.
+ * @typedef {{role: string, election?: string, reason?: string, ring?: boolean, down?: boolean,
+ *   trouble?: boolean, more?: number, buttons?: Button[]}} Host The keys `host/H`.
+ * @typedef {{id?: number, file?: boolean, rejected?: string}} Runs The keys `runs/H`.
+ * @typedef {{state: string, from?: string, error?: string}} Resource The keys `resource/H/ID`.
+ * @typedef {{state: string, step: number, steps?: string[][], message?: string, error?: string}}
+ *   Deploy The keys `deploy/N`.
+ * @typedef {Map<string, any>} Picture
+ * @typedef {Record<string, string | number | boolean>} Attributes
+ * @typedef {Map<string, {x: number, y: number}>} Places
+ */
+
+/** How many resources of a host get a dot. More become one bar. */
+const DOTS = 9;
+/** How long a parcel travels, in milliseconds. */
+const TRAVEL = 800;
+
+/** @type {<T extends Element>(made: T, attributes: Attributes, inner: (Node | string)[]) => T} */
+const filled = (made, attributes, inner) => {
+  for (const [key, value] of Object.entries(attributes)) made.setAttribute(key, String(value));
+  made.append(...inner);
+  return made;
+};
+/** @type {(tag: string, attributes?: Attributes, ...inner: (Node | string)[]) => HTMLElement} */
+const html = (tag, attributes = {}, ...inner) => filled(document.createElement(tag), attributes, inner);
+/** @type {(tag: string, attributes?: Attributes, ...inner: (Node | string)[]) => SVGElement} */
+const svg = (tag, attributes = {}, ...inner) =>
+  filled(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, inner);
+
+/**
+ * Replaces the children that differ. The keyboard's focus stays on the element with the same key.
+ * @type {(parent: Element, children: Node[]) => void}
+ */
+const update = (parent, children) => {
+  const focused = parent.contains(document.activeElement) && document.activeElement;
+  const key = focused && focused.getAttribute("data-key");
+  const old = [...parent.childNodes];
+  children.forEach((child, at) => {
+    if (!old[at]) parent.append(child);
+    else if (!old[at].isEqualNode(child)) old[at].replaceWith(child);
+  });
+  old.slice(children.length).forEach((child) => child.remove());
+  const same = key && parent.querySelector(`[data-key="${CSS.escape(key)}"]`);
+  if (same instanceof HTMLElement || same instanceof SVGElement) same.focus({ preventScroll: true });
+};
+
+const byName = new Intl.Collator("en", { numeric: true }).compare;
+/**
+ * The values whose keys start with `prefix`, each with the rest of its key.
+ * @type {(picture: Picture, prefix: string) => [string, any][]}
+ */
+const below = (picture, prefix) => {
+  const keys = [...picture.keys()].filter((key) => key.startsWith(prefix)).sort(byName);
+  return keys.map((key) => [key.slice(prefix.length), picture.get(key)]);
+};
+/** @type {(count: number, noun: string) => string} */
+const counted = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
+/** @type {(host: Host) => string} */
+const roleOf = (host) => host.election === "candidate" ? "asks for votes" : host.election || host.role;
+
+/**
+ * Collects what a disc and a tile both show.
+ * @param {Picture} picture
+ * @param {string} name
+ * @param {string} selected
+ */
+const describe = (picture, name, selected) => {
+  /** @type {Host} */
+  const host = picture.get(`host/${name}`);
+  /** @type {Runs} */
+  const runs = picture.get(`runs/${name}`) || {};
+  /** @type {[string, Resource][]} */
+  const resources = below(picture, `resource/${name}/`);
+  const states = resources.map(([, it]) => host.down ? "unknown" : it.state);
+  const failures = states.filter((it) => it === "failed").length + (runs.rejected && !host.down ? 1 : 0);
+  const [newest] = below(picture, "deploy/").filter(([, it]) => it.state !== "rolled back").pop() || [];
+  const source = runs.id ? `deploy ${runs.id}` : runs.file ? "own file" : "";
+  const isOk = !host.down && states.every((it) => ["ok", "failed"].includes(it));
+  const classes = [host.election, host.trouble && "trouble", !host.down && runs.id === Number(newest) && "newest"];
+  const count = counted(resources.length + (host.more || 0), "resource");
+  const attributes = {
+    "class": ["host", failures ? "failed" : isOk && "ok", ...classes].filter(Boolean).join(" "),
+    "data-key": name,
+    "data-host": name,
+    "aria-pressed": name === selected,
+    "aria-label": [name, roleOf(host), source, count, failures && `${failures} failed`].filter(Boolean).join(", "),
+  };
+  return { host, runs, resources, states, failures, source, isOk, attributes };
+};
+
+/** @type {(x: number, y: number) => SVGElement} */
+const failureMark = (x, y) => svg("g", { transform: `translate(${x} ${y})` },
+  svg("circle", { class: "dot failed", r: 10 }), svg("path", { class: "cross", d: "M-4-4L4 4M-4 4L4-4" }));
+
+/** @type {(picture: Picture, name: string, selected: string, x: number, y: number) => SVGElement} */
+const disc = (picture, name, selected, x, y) => {
+  const { host, resources, states, failures, source, isOk, attributes } = describe(picture, name, selected);
+  const dots = resources.length > DOTS ? [svg("path", { class: `bar ${isOk ? "ok" : ""}`, d: "M-40-24A47 47 0 0 1 40-24" })]
+    : resources.map(([id, resource], at) => {
+      const angle = (at - (resources.length - 1) / 2) * 0.4;
+      const [dx, dy] = [Math.round(49 * Math.sin(angle)), Math.round(-49 * Math.cos(angle))];
+      if (states[at] === "failed") return failureMark(dx, dy);
+      const [kind, title] = [`dot ${states[at]}`, svg("title", {}, `${id}: ${states[at]}`)];
+      return resource.from ? svg("rect", { class: kind, x: dx - 5, y: dy - 5, width: 10, height: 10, rx: 2 }, title)
+        : svg("circle", { class: kind, cx: dx, cy: dy, r: 5.5 }, title);
+    });
+  if (failures && (resources.length > DOTS || !states.includes("failed"))) dots.push(failureMark(44, 14));
+  return svg("g", { ...attributes, role: "button", tabindex: 0, transform: `translate(${x} ${y})` },
+    ...name === selected ? [svg("circle", { class: "halo", r: 64 })] : [],
+    svg("circle", { class: "disc", r: 35 }), ...dots,
+    svg("text", { class: "name", y: source ? -7 : 0 }, name), svg("text", { class: "runs", y: 11 }, source),
+    svg("text", { class: "role", y: 49 }, roleOf(host)));
+};
+
+/** @type {(picture: Picture, name: string, selected: string) => HTMLElement} */
+const tile = (picture, name, selected) => {
+  const { host, runs, failures, attributes } = describe(picture, name, selected);
+  return html("li", {}, html("button", attributes, html("small", { class: "runs" }, runs.id ? `#${runs.id}` : ""),
+    html("span", { class: "name" }, name), html("small", {}, failures ? "\u2715 failed" : host.role)));
+};
+
+/**
+ * Draws the ring with the store, and the tiles. Returns the places for parcels.
+ * @type {(ring: SVGElement, tiles: HTMLElement, picture: Picture, selected: string) => Places}
+ */
+const drawCluster = (ring, tiles, picture, selected) => {
+  /** @type {Cluster} */
+  const cluster = picture.get("cluster");
+  /** @type {[string, Host][]} */
+  const hosts = below(picture, "host/");
+  const members = hosts.filter(([, host]) => host.ring);
+  const seats = Math.max(3, members.length);
+  const radius = seats > 5 ? 140 : 124;
+  const isWide = ring.clientWidth > 520;
+  const centre = { x: isWide ? 300 : 222, y: radius + 68 };
+  /** @type {(seat: number) => {x: number, y: number}} */
+  const place = (seat) => ({
+    x: Math.round(centre.x + radius * (isWide ? 1.65 : 1.14) * Math.sin(2 * Math.PI * seat / seats)),
+    y: Math.round(centre.y - radius * Math.cos(2 * Math.PI * seat / seats)),
+  });
+  const height = members.length === 1 && hosts.length > 1 ? centre.y + 84 : place(Math.floor(seats / 2)).y + 68;
+  const links = members.flatMap(([one, a], i) => members.flatMap(([other, b], j) => {
+    if (j <= i || [a, b].some((host) => host.down || host.role === "starting")) return [];
+    const [from, to, isCut] = [place(i), place(j), picture.has(`link/${one}/${other}`)];
+    const line = svg("path", { class: isCut ? "link cut" : "link", d: `M${from.x} ${from.y}L${to.x} ${to.y}` });
+    const turn = Math.round(Math.atan2(to.y - from.y, to.x - from.x) * 180 / Math.PI);
+    const transform = `translate(${(from.x + to.x) / 2} ${(from.y + to.y) / 2}) rotate(${turn})`;
+    return isCut ? [line, svg("path", { class: "gap", d: "M-4-9V9M4-9V9", transform })] : [line];
+  }));
+  const store = svg("g", { transform: `translate(${centre.x} ${centre.y})` },
+    svg("rect", { class: cluster.leader ? "store" : "store stuck", x: -44, y: -22, width: 88, height: 44, rx: 8 }),
+    svg("text", { y: -8 }, "store"),
+    cluster.leader ? svg("text", { y: 9 }, counted(cluster.exports, "export"))
+      : svg("text", { y: 9, class: "wrong" }, "no writes"));
+  const discs = members.map(([name], seat) => disc(picture, name, selected, place(seat).x, place(seat).y));
+  ring.setAttribute("viewBox", `0 0 ${2 * centre.x} ${height}`);
+  update(ring.children[0], [svg("g", {}, ...links), store, ...discs]);
+  update(tiles, hosts.filter(([, host]) => !host.ring).map(([name]) => tile(picture, name, selected)));
+  /** @type {Places} */
+  const places = new Map([["store", centre], ["", { x: centre.x, y: height - 30 }]]);
+  members.forEach(([name], seat) => places.set(name, place(seat)));
+  return places;
+};
+
+/**
+ * Lets parcels travel. The parcels of all tiles become one, with their number.
+ * @type {(ring: SVGElement, places: Places, ways: string[][]) => void}
+ */
+const sendParcels = (ring, places, ways) => {
+  /** @type {Map<string, string[]>} */
+  const labels = new Map();
+  for (const [from, to, label] of ways) {
+    const key = [from, to].map((name) => places.has(name) ? name : "").join("/");
+    labels.set(key, [...labels.get(key) || [], label]);
+  }
+  ring.children[1].replaceChildren(...[...labels].map(([key, all], at) => {
+    const ends = key.split("/");
+    const shape = ends.includes("store") ? svg("rect", { x: -8, y: -8, width: 16, height: 16, rx: 4 }) : svg("circle", { r: 8 });
+    const label = all.length > 1 ? counted(all.length, "host") : all[0].length > 20 ? `${all[0].slice(0, 19)}\u2026` : all[0];
+    // Many labels would cover each other.
+    const isLabelled = labels.size <= 3 || at === 0 || all.length > 1;
+    const parcel = svg("g", { class: "parcel" }, shape, svg("text", { y: 20 }, isLabelled ? label : ""));
+    const frames = ends.map((name) => places.get(name) || { x: 0, y: 0 })
+      .map(({ x, y }) => ({ transform: `translate(${x}px, ${y}px)` }));
+    parcel.animate(frames, { duration: TRAVEL, easing: "ease-in-out", fill: "both" }).onfinish = () => parcel.remove();
+    return parcel;
+  }));
+};

@@ -1,0 +1,138 @@
+//! Describes the world as the keys and values that `page/draw.js` draws. Its types list the fields.
+
+use serde_json::{Value, json};
+
+use super::world::{Deploy, Host, World, sorted};
+use super::{Picture, buttons};
+use crate::view::observation::{Power, Role, VERSION};
+
+/// Everything except the resources.
+pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
+    let mut picture = Picture::new();
+    let mut put = |key: String, mut value: Value| {
+        if let Some(fields) = value.as_object_mut() {
+            fields.retain(|_, field| ![Value::Null, json!(false), json!([])].contains(field));
+        }
+        picture.insert(key, value);
+    };
+    let ring = world.ring();
+    for (name, host) in &world.hosts {
+        let election = match &world.leader {
+            Some(leader) if leader == name => Some("leader"),
+            _ => world.candidates.contains(name).then_some("candidate"),
+        };
+        let status = &host.status;
+        let is_down = !host.is_alive();
+        let reason = status.reason.as_ref().filter(|_| !is_down && status.role != Role::Waiting);
+        put(
+            format!("host/{name}"),
+            json!({
+                "role": role(host),
+                "election": election,
+                "reason": reason,
+                "ring": ring.contains(name.as_str()),
+                "down": is_down,
+                "trouble": is_down || host.lacks_quorum || status.role == Role::Blocked,
+                "more": Some(status.more).filter(|more| *more > 0),
+                "buttons": has_buttons.then(|| buttons::of_host(world, name)),
+            }),
+        );
+        let runs =
+            json!({"id": status.deploy, "file": status.has_file, "rejected": status.rejected});
+        put(format!("runs/{name}"), runs);
+    }
+    for (id, one) in &world.deploys {
+        put(format!("deploy/{id}"), deploy(one));
+    }
+    for (one, other) in &world.cuts {
+        put(format!("link/{one}/{other}"), json!({"cut": true}));
+    }
+    let is_up = |name: &&String| {
+        let host = world.hosts.get(*name).filter(|host| host.is_alive());
+        let is_apart = |host: &Host| host.lacks_quorum && world.leader.is_some();
+        host.is_some_and(|host| host.status.role != Role::Starting && !is_apart(host))
+    };
+    put(
+        "cluster".to_owned(),
+        json!({
+            "v": VERSION,
+            "name": world.settings.name,
+            "leader": world.leader,
+            "voters": [world.voters().filter(is_up).count(), world.voters().count()],
+            "exports": world.hosts.iter().map(|(name, it)| exports(world, name, it)).sum::<usize>(),
+            "focus": world.focus,
+            "buttons": has_buttons.then(|| buttons::of_cluster(world, false)),
+        }),
+    );
+    picture
+}
+
+/// The resources of one host.
+pub(super) fn resources(world: &World, host: &str) -> Picture {
+    let resources = world.hosts.get(host).into_iter().flat_map(|it| &it.status.resources);
+    resources.map(|(id, resource)| (format!("resource/{host}/{id}"), json!(resource))).collect()
+}
+
+fn role(host: &Host) -> &'static str {
+    match (host.power, host.status.role) {
+        (Power::Killed, _) => "killed",
+        (Power::Stopped | Power::Removed, _) => "shut down",
+        (Power::Paused, _) => "frozen",
+        (_, Role::Waiting) if host.lacks_quorum => "no quorum",
+        (_, Role::Voter | Role::Waiting) => "voter",
+        (_, Role::Learner) => "learner",
+        (_, Role::Volunteer) => "spare",
+        (_, Role::Client) => "client",
+        (_, Role::Standalone) => "standalone",
+        (_, Role::Starting) => "starting",
+        (_, Role::Leaving) => "leaving",
+        (_, Role::Removed) => "removed",
+        (_, Role::Blocked) => "blocked",
+        (_, Role::NoAgent) => "no agent",
+    }
+}
+
+/// The exports of a host that is down expire. They count while another host still has one.
+fn exports(world: &World, name: &String, host: &Host) -> usize {
+    let running = world.hosts.values().filter(|it| it.power == Power::Running);
+    let mut resources = running.flat_map(|it| it.status.resources.values());
+    let is_live =
+        host.power == Power::Running || resources.any(|it| it.from.as_ref() == Some(name));
+    if is_live { host.exports.len().max(host.status.exports) } else { 0 }
+}
+
+fn state(deploy: &Deploy) -> &'static str {
+    match deploy {
+        Deploy { is_rolled_back: true, .. } => "rolled back",
+        Deploy { failure: Some(_), .. } => "failed",
+        Deploy { step: (step, steps), .. } if step < steps => "running",
+        _ => "done",
+    }
+}
+
+fn deploy(deploy: &Deploy) -> Value {
+    let hosts = |step| sorted(deploy.hosts.iter().filter(|(_, it)| **it == step).map(|it| it.0));
+    let error = deploy.failure.as_ref().map(|failure| {
+        let resource = failure.resource.as_ref().map(|id| format!("{id} on "));
+        format!("{}{}: {}", resource.unwrap_or_default(), failure.host, failure.error)
+    });
+    json!({
+        "message": deploy.message,
+        "step": deploy.step.0,
+        "steps": Vec::from_iter((1..=deploy.step.1).map(hosts)),
+        "state": state(deploy),
+        "error": error,
+    })
+}
+
+/// Describes the world without what differs between runs, such as the name of the leader.
+pub(super) fn outcome(world: &World) -> Vec<String> {
+    let host = |(name, host): (&String, &Host)| {
+        let deploy = host.status.deploy.map(|id| format!(", deploy {id}")).unwrap_or_default();
+        let failed: String = host.failed().flat_map(|id| [", failed ", id]).collect();
+        format!("{name}: {}{deploy}{failed}", role(host))
+    };
+    let deploys = world.deploys.iter().map(|(id, it)| format!("deploy {id}: {}", state(it)));
+    let leader = if world.leader.is_some() { "a leader" } else { "no leader" };
+    world.hosts.iter().map(host).chain(deploys).chain([leader.to_owned()]).collect()
+}

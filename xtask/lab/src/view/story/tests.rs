@@ -1,0 +1,308 @@
+//! Tests the sentences and the picture with made-up and with stored observations.
+
+use proptest::prelude::*;
+use serde_json::json;
+
+use super::*;
+use crate::view::observation::{Event, Status};
+
+fn seen(t: u64, host: &str, key: &str, value: Value) -> Observation {
+    serde_json::from_value(json!({"t": t, "host": host, key: value})).unwrap()
+}
+
+/// `words` has the kind, the action, the subject and, for a resource, the cause.
+fn event(t: u64, host: &str, words: &str) -> Observation {
+    let words = Vec::from_iter(words.split(' '));
+    let line = json!({"kind": words[0], "action": words[1], "subject": words[2],
+        "cause": words.get(3), "text": format!("{} {}: why", words[2], words[1])});
+    Observation { t, host: host.into(), what: What::Event(Event::of(&line).unwrap()) }
+}
+
+/// The status of a voter that runs deploy 1. The ID of each member is its number.
+fn status(t: u64, host: &str, leader: &str, resources: Value) -> Observation {
+    let members =
+        ["1", "2", "3"].map(|id| json!({"id": id, "host": format!("h{id}"), "role": "voter"}));
+    let line = json!({"host": host, "role": "voter", "deploy": {"follows": true, "id": 1},
+        "cluster": {"quorum": true, "leader": leader, "members": members},
+        "graph": {"name": "hello-first"}, "resources": resources});
+    Observation { t, host: host.into(), what: What::Status(Box::new(Status::of(&line))) }
+}
+
+/// Tells what happens to three voters, of which h1 leads.
+fn tell(later: impl IntoIterator<Item = Observation>) -> (Story, Vec<Step>) {
+    let mut all =
+        vec![seen(0, "", "cluster", json!({"v": 1, "name": "demo", "voters": 3, "local": false}))];
+    for host in ["h1", "h2", "h3"] {
+        all.extend([seen(0, host, "power", json!("running")), status(0, host, "h1", json!([]))]);
+    }
+    all.extend(later);
+    Story::of_recording(all)
+}
+
+fn sentences(later: impl IntoIterator<Item = Observation>) -> Vec<String> {
+    tell(later).1.into_iter().skip(1).map(|step| step.say).filter(|say| !say.is_empty()).collect()
+}
+
+fn sum(steps: &[Step]) -> Picture {
+    let mut sum: Picture = steps.iter().flat_map(|step| step.set.clone()).collect();
+    sum.retain(|_, value| !value.is_null());
+    sum
+}
+
+#[test]
+fn election_is_told_in_order_whatever_its_times_say() {
+    let said = sentences([
+        seen(100, "h1", "power", json!("killed")),
+        event(1_090, "h3", "role changed waiting"),
+        event(1_100, "h3", "election elected 2"),
+        event(1_101, "h3", "election voted 2"),
+        event(1_102, "h2", "election candidate 2"),
+        event(1_103, "h2", "election elected 2"),
+    ]);
+    let expected = [
+        "h1 is killed. The cluster has no leader and takes no writes.",
+        "h2 asks for votes.",
+        "h3 votes for h2.",
+        "h2 leads. The cluster had no leader for 1.0\u{a0}s.",
+    ];
+    assert_eq!(said, expected);
+}
+
+#[test]
+fn late_rival_does_not_depose_the_winner() {
+    let said = sentences([
+        seen(100, "h1", "power", json!("killed")),
+        event(1_100, "h2", "election candidate 2"),
+        event(1_101, "h2", "election elected 2"),
+        event(1_102, "h3", "election candidate 3"),
+        event(1_103, "h3", "election elected 2"),
+    ]);
+    assert_eq!(said[1], "h2 and h3 ask for votes.");
+    assert!(said.len() == 3 && said[2].starts_with("h2 leads."), "{said:?}");
+}
+
+#[test]
+fn stopped_cluster_is_not_created_again() {
+    let (_, steps) = Story::of_recording(vec![
+        seen(0, "h1", "power", json!("stopped")),
+        seen(100, "h1", "power", json!("running")),
+        event(900, "h1", "election candidate 1"),
+        event(901, "h1", "election elected 1"),
+    ]);
+    assert_eq!(steps.last().unwrap().say, "h1 leads the cluster now.");
+}
+
+#[test]
+fn voter_without_an_agent_does_not_count() {
+    let silent = |host| seen(100, host, "status", json!({"role": "no-agent"}));
+    let cluster = &sum(&tell([silent("h2"), silent("h3")]).1)["cluster"];
+    assert_eq!((&cluster["voters"], &cluster["leader"]), (&json!([1, 3]), &Value::Null));
+}
+
+#[test]
+fn restart_leaves_a_host_in_its_step_of_the_deploy() {
+    let applied = |t, step| {
+        let event = json!({"kind": "deploy", "action": "applied", "subject": "2", "text": "",
+            "step": [step, 2]});
+        seen(t, "h1", "event", event)
+    };
+    let (_, steps) = tell([applied(100, 1), applied(9_000, 2)]);
+    assert_eq!(steps[2].say, "h1 applies deploy 2.");
+    assert_eq!(sum(&steps)["deploy/2"]["steps"], json!([["h1"], []]));
+}
+
+#[test]
+fn status_names_the_leader_if_etcd_uses_other_words() {
+    let said = sentences([
+        seen(100, "h1", "power", json!("killed")),
+        status(2_100, "h3", "h3", json!([])),
+    ]);
+    assert_eq!(said[1], "h3 leads. The cluster had no leader for 2.0\u{a0}s.");
+}
+
+#[test]
+fn old_status_does_not_bring_the_old_leader_back() {
+    let handover =
+        [event(100, "h2", "election candidate 2"), event(101, "h2", "election elected 2")];
+    let (_, steps) = tell(handover.into_iter().chain([status(900, "h1", "h1", json!([]))]));
+    assert_eq!(sum(&steps)["cluster"]["leader"], "h2");
+}
+
+#[test]
+fn loss_of_the_majority_ends_the_writes() {
+    let said = sentences(
+        [100, 900]
+            .into_iter()
+            .zip(["h2", "h3"])
+            .map(|(t, it)| seen(t, it, "power", json!("killed"))),
+    );
+    assert_eq!(
+        said,
+        ["h2 is killed.", "h3 is killed. The cluster has no leader and takes no writes."]
+    );
+}
+
+#[test]
+fn short_cut_needs_no_election() {
+    let said = sentences([
+        seen(100, "", "cuts", json!([["h1", "h2"]])),
+        seen(110, "", "cuts", json!([["h1", "h2"], ["h1", "h3"]])),
+        seen(600, "", "cuts", json!([])),
+    ]);
+    let expected = [
+        "h1 is cut off from h2 and h3. The cluster has no leader and takes no writes.",
+        "h1 reaches h2 and h3 again. h1 leads. The cluster had no leader for 0.5\u{a0}s.",
+    ];
+    assert_eq!(said, expected);
+}
+
+#[test]
+fn failure_outlasts_an_older_status_and_the_rollback() {
+    let failure = [
+        event(100, "h2", "deploy applied 2"),
+        status(101, "h2", "h1", json!([{"id": "exec[a]", "state": "ok"}])),
+        event(102, "h2", "resource failed exec[a] deploy"),
+    ];
+    let picture = sum(&tell(failure.clone()).1);
+    assert_eq!(picture["resource/h2/exec[a]"], json!({"state": "failed", "error": "why"}));
+    assert_eq!(picture["runs/h2"]["id"], 2);
+    let rollback = [event(200, "h2", "deploy rolled-back 2"), event(201, "h2", "deploy applied 1")];
+    let (_, steps) = tell(failure.into_iter().chain(rollback));
+    assert_eq!(sum(&steps)["deploy/2"]["error"], "exec[a] on h2: why");
+    assert!(steps.iter().any(|it| it.say == "Deploy 2 is rolled back. h2 returns to deploy 1."));
+}
+
+#[test]
+fn rollback_without_an_error_names_the_silent_host() {
+    let stored =
+        json!({"kind": "deploy", "action": "stored", "subject": "2", "text": "", "step": [3, 3]});
+    let (_, steps) = tell([
+        seen(100, "h3", "power", json!("killed")),
+        seen(1_000, "h1", "event", stored),
+        event(9_000, "h1", "deploy rolled-back 2"),
+    ]);
+    assert_eq!(steps[2].say, "Deploy 2 begins step 3 of 3. h3 is out of reach.");
+    assert_eq!(steps[3].say, "Deploy 2 is rolled back. h3 is out of reach.");
+    assert_eq!(sum(&steps)["deploy/2"]["error"], "h3: the host was out of reach");
+}
+
+#[test]
+fn retries_of_a_failure_are_told_once() {
+    let runs = ["failed", "failed", "failed", "recovered"].into_iter().zip(1..);
+    let said = sentences(
+        runs.map(|(run, n)| event(n * 1_000, "h1", &format!("resource {run} exec[a] drift"))),
+    );
+    assert_eq!(said, ["exec[a] fails on h1: why.", "exec[a] works again on h1."]);
+}
+
+#[test]
+fn export_is_told_before_its_collection() {
+    let said = sentences([
+        event(100, "h2", "resource changed file[a] export"),
+        event(101, "h1", "export published file[a]"),
+        event(102, "h3", "resource changed file[a] export"),
+    ]);
+    assert_eq!(said, ["h1 exports file[a].", "h2 and h3 collect file[a]."]);
+}
+
+#[test]
+fn picture_has_200_resources_of_a_host_and_failed_ones_first() {
+    let state = |n| if n == 9_999 { "failed" } else { "ok" };
+    let all =
+        Vec::from_iter((0..10_000).map(|n| json!({"id": format!("file[{n}]"), "state": state(n)})));
+    let changes =
+        (0..10_000).map(|n| event(100, "h1", &format!("resource changed file[{n}] edit")));
+    let late = event(5_000, "h1", "resource failed file[5000] drift");
+    let (_, steps) = tell(changes.chain([status(200, "h1", "h1", json!(all)), late]));
+    assert_eq!(steps[1].say, "h1 applies 10000 resources.");
+    let picture = sum(&steps);
+    assert_eq!(picture.keys().filter(|key| key.starts_with("resource/")).count(), 200);
+    assert_eq!(picture["host/h1"]["more"], 9_800);
+    for id in ["file[9999]", "file[5000]"] {
+        assert_eq!(picture[&format!("resource/h1/{id}")]["state"], "failed");
+    }
+}
+
+#[test]
+fn busy_cluster_is_told_while_it_is_busy() {
+    let (mut story, _) = tell([]);
+    (1..100)
+        .for_each(|n| story.push(event(n * 20, "h1", "resource changed file[a] drift"), n * 20));
+    assert_eq!(story.steps(2_000).len(), 1);
+}
+
+#[test]
+fn late_observations_still_share_a_step() {
+    let (mut story, _) = tell([]);
+    for (host, now) in [("h1", 900), ("h2", 950), ("h3", 1_100)] {
+        story.push(event(100, host, "deploy applied 2"), now);
+        assert_eq!(story.steps(now), []);
+    }
+    assert_eq!(story.steps(1_400)[0].say, "All hosts apply deploy 2.");
+    story.push(event(600, "h1", "resource changed exec[a] refresh"), 1_500);
+    assert_eq!(story.steps(2_000)[0].say, "");
+}
+
+#[test]
+fn text_from_a_host_is_one_line_without_marks() {
+    assert_eq!(crate::view::plain("a\nb\u{202e}c\u{1b}[0m"), "a b\u{fffd}c\u{fffd}[0m");
+    assert_eq!(crate::view::plain(&"ä".repeat(5_000)).chars().count(), 2_001);
+}
+
+#[test]
+fn recording_of_version_1_is_read() {
+    let lines = include_str!("recording-1.jsonl").lines();
+    let (story, steps) =
+        Story::of_recording(lines.map(|it| serde_json::from_str(it).unwrap()).collect());
+    assert_eq!(story.outcome()[..2], ["h1: voter, deploy 4", "h2: voter, deploy 4"]);
+    assert!(story.outcome().contains(&"deploy 5: rolled back".to_owned()));
+    assert!(steps.iter().any(|step| step.say.starts_with("exec[health] fails on h2")));
+}
+
+fn any_observation() -> impl Strategy<Value = Observation> {
+    const EVENTS: [&str; 12] = [
+        "role changed voter",
+        "role changed waiting",
+        "election candidate 2",
+        "election elected 3",
+        "election lost-leader 1",
+        "deploy stored 2",
+        "deploy applied 2",
+        "deploy applied 1",
+        "deploy rolled-back 2",
+        "resource failed exec[a] deploy",
+        "resource changed file[b] export",
+        "new-kind new-action x",
+    ];
+    (1..5_000_u64, 1..=3, 0..18_usize).prop_map(|(t, number, kind)| {
+        let host = format!("h{number}");
+        match kind {
+            12..16 => seen(
+                t,
+                &host,
+                "power",
+                ["running", "killed", "paused", "removed"][kind - 12].into(),
+            ),
+            16 => seen(t, "", "cuts", json!([["h1", host]])),
+            17 => status(t, &host, &host, json!([{"id": "file[c]", "state": "ok"}])),
+            _ => event(t, &host, EVENTS[kind]),
+        }
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 128,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn steps_add_up_to_the_world(later in prop::collection::vec(any_observation(), 0..40)) {
+        let (story, steps) = tell(later);
+        let mut whole = picture::cluster(&story.world, false);
+        whole.extend(story.world.hosts.keys().flat_map(|it| picture::resources(&story.world, it)));
+        prop_assert_eq!(sum(&steps), whole);
+        prop_assert!(steps.windows(2).all(|it| it[0].n + 1 == it[1].n && it[0].t <= it[1].t));
+    }
+}

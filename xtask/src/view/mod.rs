@@ -1,0 +1,227 @@
+//! `cargo xtask cluster view`: shows a cluster in the browser.
+//!
+//! This file follows the cluster, and runs the commands of the buttons. `server` talks to the page.
+
+mod server;
+
+use std::os::unix::process::CommandExt as _;
+use std::process::{ExitCode, Stdio};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use lab::cluster::{VIEWED, ViewRequest};
+use lab::interrupt::Stop;
+use lab::paths::{self, Exit};
+use lab::view::{FIRST_DEPLOY, Follower, History, Observation, Story, What, now_ms, plain};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpListener;
+use tokio::process::{Child, Command};
+use tokio::sync::{mpsc, watch};
+
+use self::server::{Access, Answer, Click};
+
+/// How many of the last lines of a failed command the page shows.
+const LINES_SHOWN: usize = 8;
+
+/// Runs the command until it is interrupted.
+pub(crate) async fn run(request: ViewRequest<'_>) -> anyhow::Result<ExitCode> {
+    let ViewRequest { engine, cluster, port, stop, .. } = request;
+    let listener = TcpListener::bind(("127.0.0.1", port)).await.map_err(|why| {
+        let text = format!("cannot listen on port {port}: {why}. Choose another with --port");
+        Exit::error(Exit::CONFLICT, text)
+    })?;
+    let address = format!("http://{}", listener.local_addr()?);
+    let access = Access::new()?;
+    let url = format!("{address}/#{}", access.token);
+    if request.is_json {
+        println!("{}", serde_json::json!({"schema": 1, "cluster": cluster, "url": url}));
+    } else {
+        println!("page      {url}");
+    }
+    if request.opens {
+        // Other users can read the arguments of the browser. So it gets a link that works once.
+        let (link, used) =
+            (format!("{address}/open/{}", access.ticket), access.is_ticket_used.clone());
+        std::thread::spawn(move || {
+            // In a group of its own, a new browser survives Ctrl-C.
+            let starts = |mut launcher: std::process::Command| {
+                launcher.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+                launcher.process_group(0).status().is_ok_and(|status| status.success())
+            };
+            if !open::commands(link).into_iter().any(starts) {
+                used.store(true, Ordering::SeqCst);
+                eprintln!("notice: no browser has started; open the link yourself");
+            }
+        });
+    }
+    let (history, steps) = watch::channel(History::default());
+    let (sender, clicks) = mpsc::channel(1);
+    tokio::spawn(server::serve(listener, access, steps, sender));
+
+    stop.hold_briefly();
+    let (mut follower, known) = Follower::start(engine, cluster).await;
+    let (story, first) = Story::begin(known, now_ms(), true);
+    history.send_modify(|history| history.push(first));
+    let mut session = Session { request, story, history, running: None };
+    let result = session.follow(&mut follower, clicks).await;
+    follower.end().await;
+    if let Some(running) = session.running {
+        running.interrupt().await;
+    }
+    result
+}
+
+struct Session<'a> {
+    request: ViewRequest<'a>,
+    story: Story,
+    history: watch::Sender<History>,
+    /// One command runs at a time.
+    running: Option<Running>,
+}
+
+/// A command of the toolkit.
+struct Running {
+    child: Child,
+    /// The output so far, if a page waits for it.
+    output: Option<(tokio::net::unix::pipe::Receiver, Vec<u8>)>,
+    /// Gets the message of a failure. `None` if the command starts the cluster.
+    answer: Option<Answer>,
+    /// The exit code that needs no message.
+    expected: u8,
+}
+
+impl Session<'_> {
+    async fn follow(
+        &mut self,
+        follower: &mut Follower,
+        mut clicks: mpsc::Receiver<Click>,
+    ) -> anyhow::Result<ExitCode> {
+        let stop: &Stop = self.request.stop;
+        if self.request.exists {
+            self.say_how_to_end();
+        } else {
+            self.start(&format!("cluster up --deploy {FIRST_DEPLOY}"), 0, None)?;
+        }
+        loop {
+            let wait = self.story.due().map(|due| due.saturating_sub(now_ms()));
+            tokio::select! {
+                biased;
+                _ = stop.race(std::future::pending::<anyhow::Result<()>>()) => {
+                    return Ok(ExitCode::SUCCESS);
+                }
+                Some(click) = clicks.recv() => self.click(click)?,
+                code = end_of(&mut self.running) => match self.end(code?) {
+                    Some(failure) => return Ok(failure),
+                    None => continue,
+                },
+                Some(observations) = follower.next() => {
+                    observations.into_iter().for_each(|it| self.story.push(it, now_ms()));
+                }
+                () = tokio::time::sleep(wait.map_or(Duration::MAX, Duration::from_millis)) => {}
+            }
+            let steps = self.story.steps(now_ms());
+            if !steps.is_empty() {
+                self.history.send_modify(|all| steps.into_iter().for_each(|it| all.push(it)));
+            }
+        }
+    }
+
+    /// Before `cluster up` has ended, Ctrl-C would remove the new nodes.
+    fn say_how_to_end(&self) {
+        if !self.request.is_quiet {
+            println!("viewing   Ctrl-C ends the page, and the cluster keeps running");
+        }
+    }
+
+    fn click(&mut self, Click { word, node, answer }: Click) -> anyhow::Result<()> {
+        let mut buttons = self.story.buttons().into_iter();
+        let refusal = match buttons.find(|it| it.word == word && it.node == node) {
+            _ if self.running.is_some() => {
+                "Another command is still running. Try again in a moment."
+            }
+            None => "This is not possible any more. The page now shows the present.",
+            Some(button) => return self.start(&button.command, button.exit, Some(answer)),
+        };
+        drop(answer.send(Err(refusal)));
+        Ok(())
+    }
+
+    fn start(&mut self, line: &str, expected: u8, answer: Option<Answer>) -> anyhow::Result<()> {
+        let mut command = Command::new(paths::program()?);
+        command.args(line.split(' ')).current_dir(paths::root()).stdin(Stdio::null());
+        let engine = if self.request.engine.is_local() { "local" } else { "docker" };
+        command.envs([("QUORATE_CLUSTER", self.request.cluster), ("QUORATE_ENGINE", engine)]);
+        command.env(VIEWED, "1");
+        let mut output = None;
+        if answer.is_some() {
+            let (writer, reader) = tokio::net::unix::pipe::pipe()?;
+            let writer = writer.into_blocking_fd()?;
+            command.stdout(writer.try_clone()?).stderr(writer);
+            output = Some((reader, Vec::new()));
+        } else if self.request.is_quiet {
+            command.stdout(Stdio::null());
+        }
+        // In a group of its own, the command gets only one signal for a Ctrl-C: ours.
+        let child = command.process_group(0).spawn()?;
+        self.running = Some(Running { child, output, answer, expected });
+        self.note(format!("cargo xtask {line}"));
+        Ok(())
+    }
+
+    fn note(&mut self, command: String) {
+        let (t, what) = (now_ms(), What::Command(command));
+        self.story.push(Observation { t, host: String::new(), what }, t);
+    }
+
+    /// Returns an exit code if the cluster could not be started.
+    fn end(&mut self, code: u8) -> Option<ExitCode> {
+        let Running { output, answer, expected, .. } = self.running.take()?;
+        let code = if code == expected { 0 } else { code };
+        if code != 0 {
+            self.note(String::new());
+        }
+        let Some(answer) = answer else {
+            if code != 0 {
+                return Some(code.into());
+            }
+            self.say_how_to_end();
+            return None;
+        };
+        let bytes = output.filter(|_| code != 0).map(|(_, bytes)| bytes).unwrap_or_default();
+        let mut lines = Vec::from_iter(String::from_utf8_lossy(&bytes).lines().map(plain));
+        lines.drain(..lines.len().saturating_sub(LINES_SHOWN));
+        lines.extend((code != 0).then(|| format!("The command has ended with exit code {code}.")));
+        drop(answer.send(Ok(lines.join("\n"))));
+        None
+    }
+}
+
+/// Waits for the exit code of the running command. Without one, it waits for ever.
+async fn end_of(running: &mut Option<Running>) -> std::io::Result<u8> {
+    let Some(Running { child, output, .. }) = running else { return std::future::pending().await };
+    let reading = async {
+        if let Some((reader, bytes)) = output {
+            while reader.read_buf(bytes).await.is_ok_and(|count| count > 0) {}
+        }
+        std::future::pending().await
+    };
+    // A node that is a plain process may keep the pipe open, so its end is not awaited.
+    let status = tokio::select! {
+        biased;
+        never = reading => never,
+        status = child.wait() => status?,
+    };
+    Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(Exit::FAILED))
+}
+
+impl Running {
+    /// Lets the command undo what it has begun.
+    async fn interrupt(mut self) {
+        if let Some(pid) = self.child.id().and_then(|pid| i32::try_from(pid).ok()) {
+            let _ended = kill(Pid::from_raw(pid), Signal::SIGINT);
+        }
+        drop(self.child.wait().await);
+    }
+}
