@@ -26,3 +26,5 @@ mod runner;
 mod settings;
 pub mod shell;
 pub mod verify;
+
+pub use checks::devtools;

@@ -22,6 +22,7 @@ pub fn run(library: &Library, json: bool) -> anyhow::Result<ExitCode> {
                 Action::File(_) => "file",
                 Action::Event { .. } => "event",
                 Action::Topology { .. } | Action::Timeline { .. } | Action::Picture(_) => "picture",
+                Action::Recording(_) | Action::Replay { .. } => "recording",
                 Action::Made { .. } => "made",
                 Action::Provenance => "provenance",
             };

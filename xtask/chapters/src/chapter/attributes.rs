@@ -3,7 +3,7 @@
 use crate::problem::{At, Problem};
 
 /// Every attribute, for hints in error messages.
-pub(crate) const KNOWN: [&str; 30] = [
+pub(crate) const KNOWN: [&str; 33] = [
     "node",
     "host",
     "id",
@@ -34,6 +34,9 @@ pub(crate) const KNOWN: [&str; 30] = [
     "owner",
     "event",
     "picture",
+    "recording",
+    "from",
+    "of",
 ];
 
 /// One attribute of a code block, such as `node=h1`. Some attributes, such as `hide`, have no

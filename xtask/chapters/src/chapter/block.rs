@@ -7,6 +7,7 @@ use super::pattern::{Match, Pattern};
 use super::source::Source;
 use crate::output::generated::Made;
 use crate::output::picture::Picture;
+use crate::output::recording::Clip;
 use crate::problem::At;
 
 /// A chapter, ready to run.
@@ -114,6 +115,15 @@ pub enum Action {
     },
     /// Draws a timeline that shows when each resource on each node reached its current state.
     Timeline {
+        /// Text under the picture.
+        caption: String,
+    },
+    /// Plays what has happened in the cluster during some of the blocks before this one.
+    Recording(Clip),
+    /// Plays the recording of another block, which may be in another chapter. Runs nothing.
+    Replay {
+        /// The ID of that block.
+        of: String,
         /// Text under the picture.
         caption: String,
     },
@@ -252,10 +262,12 @@ pub struct Shown {
 impl Action {
     /// Whether running the action gives something to record.
     pub(crate) fn has_output(&self) -> bool {
-        !matches!(
-            self,
-            Action::File(_) | Action::Event { .. } | Action::NotRun(_) | Action::Provenance
-        )
+        !self.is_idle() && !matches!(self, Action::File(_) | Action::Event { .. })
+    }
+
+    /// Whether the action needs no nodes, and never runs.
+    pub(crate) fn is_idle(&self) -> bool {
+        matches!(self, Action::NotRun(_) | Action::Provenance | Action::Replay { .. })
     }
 }
 

@@ -25,6 +25,7 @@ use self::pattern::{Match, Pattern};
 use self::source::Source;
 use super::output::generated::Made;
 use super::output::picture::Picture;
+use super::output::recording::Clip;
 use super::problem::{At, Problem};
 use lab::project::CHAPTER_HEADER;
 
@@ -71,6 +72,11 @@ pub fn chapter(
         problems.extend(unseen::includes(&source, &blocks));
     }
     problems.extend(sequence::resolve(&header, &mut blocks));
+    for block in &blocks {
+        if let Action::Recording(clip) = &block.action {
+            problems.extend(clip.blocks(&blocks, block).err());
+        }
+    }
     let cuts = |block: &Block| {
         matches!(&block.action, Action::Event { event, .. }
             if !matches!(event.kind, lab::EventKind::Power(_)))
@@ -197,6 +203,8 @@ impl Reader<'_> {
             Action::Topology { caption: self.text("caption").unwrap_or_default() }
         } else if self.flag("timeline") {
             Action::Timeline { caption: self.text("caption").unwrap_or_default() }
+        } else if self.flag("recording") {
+            self.recording(&place)
         } else if self.flag("provenance") {
             Action::Provenance
         } else if let Some(made) = self.made() {
@@ -212,12 +220,16 @@ impl Reader<'_> {
             self.wrong("the block has no id; give it `id=some-name`");
         }
         let stops = matches!(&action, Action::Console(Console { mode: Mode::Stop { .. }, .. }));
-        if place == Place::Nowhere && runs && !(is_two && stops) {
+        let is_recording = matches!(action, Action::Recording(_));
+        if place == Place::Nowhere && runs && !(is_two && stops) && !is_recording {
             self.wrong("the block has neither `host` nor `node=`");
         }
         let asks_agent = matches!(
             action,
-            Action::Topology { .. } | Action::Timeline { .. } | Action::Made { .. }
+            Action::Topology { .. }
+                | Action::Timeline { .. }
+                | Action::Made { .. }
+                | Action::Recording(_)
         );
         if self.header.machines.is_some() && (place == Place::Host || asks_agent) {
             self.wrong(
@@ -327,8 +339,9 @@ impl Reader<'_> {
     /// Where a block of version 2 runs if it does not say so. A block with `stop` gets the node of
     /// its background command later.
     fn default_place(&self) -> Place {
-        let runs_nowhere = ["event", "norun", "provenance", "stop"].iter().any(|key| self.has(key))
-            || (self.has("file") && !self.has("to"));
+        let runs_nowhere =
+            ["event", "norun", "provenance", "recording", "stop"].iter().any(|key| self.has(key))
+                || (self.has("file") && !self.has("to"));
         if runs_nowhere || self.header.making == Making::Page {
             Place::Nowhere
         } else if self.has("picture") {
@@ -362,6 +375,17 @@ impl Reader<'_> {
             self.problems.push(Problem::new(self.source.at(self.open + 1 + line), why));
         }
         Action::Picture(picture)
+    }
+
+    fn recording(&mut self, place: &Place) -> Action {
+        if *place != Place::Nowhere || !self.body().is_empty() {
+            self.wrong("a recording shows all nodes, and has no `node`, no `host` and no body");
+        }
+        let caption = self.text("caption").unwrap_or_default();
+        if let Some(of) = self.text("of") {
+            return Action::Replay { of, caption };
+        }
+        Action::Recording(Clip { from: self.text("from"), to: self.text("to"), caption })
     }
 
     fn body(&self) -> &[String] {

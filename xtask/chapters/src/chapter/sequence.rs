@@ -49,8 +49,7 @@ impl Sequence<'_> {
 
     fn block(&mut self, block: &mut Block) {
         let at = &block.at.clone();
-        let idle = matches!(block.action, Action::NotRun(_) | Action::Provenance);
-        if self.header.making == Making::Nothing && !idle {
+        if self.header.making == Making::Nothing && !block.action.is_idle() {
             self.wrong(
                 at,
                 "the chapter has no header `<!-- quorate: nodes = N -->` in its first line",

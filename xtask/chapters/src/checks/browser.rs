@@ -4,7 +4,7 @@
 //! anything outside the book's folder. Both colour schemes must have the same layout. The command
 //! output on a page must match the output that was recorded when the commands ran.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::LazyLock;
 
 use regex::Regex;
@@ -12,17 +12,14 @@ use serde::Deserialize;
 use serde_json::Value;
 use url::Url;
 
-use super::devtools::{Tab, View};
+use super::devtools::{Tab, View, program, said};
 use super::shown;
 use crate::chapter::block::Action;
 use crate::library::{Library, Page};
 use crate::output::generated::Made;
 use crate::progress::Progress;
 use crate::records::BlockRecord;
-use lab::paths::Exit;
 
-/// Names of the browser, in the order in which they are tried.
-const PROGRAMS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 /// The width and height of a phone's screen, in CSS pixels.
 const PHONE: (u32, u32) = (390, 844);
 /// The size of the browser window on a desktop computer.
@@ -177,17 +174,6 @@ fn only_recorded<'a>(texts: &str, shown: &[(&'a Page, BlockRecord)]) -> Option<(
     words.iter().find(alone).map(|(word, page)| ((*word).to_owned(), *page))
 }
 
-fn program() -> anyhow::Result<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = PROGRAMS
-        .iter()
-        .flat_map(|name| std::env::split_paths(&path).map(move |folder| folder.join(name)))
-        .find(|file| file.is_file());
-    found.ok_or_else(|| {
-        Exit::error(Exit::MISSING, "Chromium is not in PATH; on Debian, run: apt install chromium")
-    })
-}
-
 /// Lists the problems of a page: elements that are too wide, console messages, and requests for
 /// anything outside the book's folder.
 fn faults(looks: &Looks, events: &[Value], base: &str) -> Vec<String> {
@@ -196,32 +182,6 @@ fn faults(looks: &Looks, events: &[Value], base: &str) -> Vec<String> {
     let said = said.map(|line| format!("the browser's console says: {line}"));
     let asked = events.iter().filter_map(|event| asked(event, base));
     wide.chain(said).chain(asked.map(|url| format!("the page requests {url}"))).collect()
-}
-
-/// The console message in a browser event, if the event has one.
-fn said(event: &Value) -> Option<String> {
-    let what = &event["params"];
-    match event["method"].as_str()? {
-        "Runtime.exceptionThrown" => {
-            let details = &what["exceptionDetails"];
-            let thrown = details["exception"]["description"].as_str();
-            thrown.or(details["text"].as_str()).map(str::to_owned)
-        }
-        "Runtime.consoleAPICalled" => {
-            let words = what["args"].as_array()?.iter();
-            let word = |one: &'_ Value| match one["value"].as_str() {
-                Some(text) => text.to_owned(),
-                None => one["description"].as_str().unwrap_or("?").to_owned(),
-            };
-            Some(words.map(word).collect::<Vec<_>>().join(" "))
-        }
-        "Log.entryAdded" => {
-            let entry = &what["entry"];
-            let (text, url) = (entry["text"].as_str()?, entry["url"].as_str().unwrap_or_default());
-            Some(format!("{text} {url}"))
-        }
-        _ => None,
-    }
 }
 
 /// Returns the URL if this browser event is a request for something outside the book's folder.

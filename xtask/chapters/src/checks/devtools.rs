@@ -3,7 +3,7 @@
 //! machines, because it cannot resolve any name.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
@@ -12,9 +12,12 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use lab::paths::Exit;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+/// Names of the browser, in the order in which they are tried.
+const PROGRAMS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 /// Time limit for a response from the browser. It is long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A shell script that starts the browser. It moves stdin and stdout to the file descriptors 3 and
@@ -22,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const PIPES: &str = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null";
 /// The browser's flags. Nodes and CI run as root, and Chromium starts as root only with
 /// `--no-sandbox`. Disabling the sandbox is safe, because the browser opens only the pages of this
-/// book.
+/// project.
 const FLAGS: [&str; 11] = [
     "--headless",
     "--remote-debugging-pipe",
@@ -34,24 +37,24 @@ const FLAGS: [&str; 11] = [
     "--disable-extensions",
     "--disable-sync",
     "--no-first-run",
-    "--host-resolver-rules=MAP * ~NOTFOUND",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 ];
 
 /// The size and colours in which a page is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct View {
+pub struct View {
     /// The view's name in messages and file names.
     pub name: &'static str,
     /// Width and height in CSS pixels.
     pub size: (u32, u32),
     /// Whether the browser emulates a phone.
-    pub(crate) phone: bool,
+    pub phone: bool,
     /// Whether the reader prefers dark pages.
-    pub(crate) dark: bool,
+    pub dark: bool,
 }
 
 /// A browser tab. Dropping it ends the browser.
-pub(crate) struct Tab {
+pub struct Tab {
     browser: Child,
     input: ChildStdin,
     messages: Receiver<Value>,
@@ -63,7 +66,7 @@ pub(crate) struct Tab {
 
 impl Tab {
     /// Starts the browser and opens a tab in it.
-    pub(crate) fn open(program: &Path) -> anyhow::Result<Tab> {
+    pub fn open(program: &Path) -> anyhow::Result<Tab> {
         let profile = tempfile::tempdir()?;
         let log = std::fs::File::create(profile.path().join("log"))?;
         let mut browser = Command::new("sh")
@@ -101,7 +104,7 @@ impl Tab {
     }
 
     /// Sets the window size and the colour scheme for the pages that are opened next.
-    pub(crate) fn view(&mut self, view: View) -> anyhow::Result<()> {
+    pub fn view(&mut self, view: View) -> anyhow::Result<()> {
         let (width, height) = view.size;
         let size = json!({"width": width, "height": height, "deviceScaleFactor": 1,
             "mobile": view.phone});
@@ -112,7 +115,7 @@ impl Tab {
     }
 
     /// Opens an address and waits until the page and all its resources are loaded.
-    pub(crate) fn go(&mut self, address: &str) -> anyhow::Result<()> {
+    pub fn go(&mut self, address: &str) -> anyhow::Result<()> {
         self.events.clear();
         let page = self.call("Page.navigate", &json!({"url": address}))?;
         if let Some(error) = page["errorText"].as_str() {
@@ -132,7 +135,7 @@ impl Tab {
     }
 
     /// Evaluates an expression in the page. If the result is a promise, waits for its value.
-    pub(crate) fn value(&mut self, expression: &str) -> anyhow::Result<Value> {
+    pub fn value(&mut self, expression: &str) -> anyhow::Result<Value> {
         let what = json!({"expression": expression, "awaitPromise": true, "returnByValue": true});
         let mut answer = self.call("Runtime.evaluate", &what)?;
         if let Some(wrong) = answer.get("exceptionDetails") {
@@ -142,7 +145,7 @@ impl Tab {
     }
 
     /// Takes a PNG screenshot of the top `height` pixels of the page.
-    pub(crate) fn picture(&mut self, view: View, height: u64) -> anyhow::Result<Vec<u8>> {
+    pub fn picture(&mut self, view: View, height: u64) -> anyhow::Result<Vec<u8>> {
         let clip = json!({"x": 0, "y": 0, "width": view.size.0, "height": height, "scale": 1});
         let what = json!({"format": "png", "captureBeyondViewport": true, "clip": clip});
         let answer = self.call("Page.captureScreenshot", &what)?;
@@ -151,11 +154,12 @@ impl Tab {
     }
 
     /// All events from the browser since the page was opened.
-    pub(crate) fn events(&mut self) -> Vec<Value> {
+    pub fn events(&mut self) -> Vec<Value> {
         std::mem::take(&mut self.events)
     }
 
-    fn call(&mut self, method: &str, params: &Value) -> anyhow::Result<Value> {
+    /// Sends a command of the protocol, and returns its result.
+    pub fn call(&mut self, method: &str, params: &Value) -> anyhow::Result<Value> {
         self.last += 1;
         let mut message = json!({"id": self.last, "method": method, "params": params});
         if let Some(session) = &self.session {
@@ -192,5 +196,43 @@ impl Drop for Tab {
         // The browser may have ended already.
         drop(self.browser.kill());
         drop(self.browser.wait());
+    }
+}
+
+/// Finds the browser.
+pub fn program() -> anyhow::Result<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found = PROGRAMS
+        .iter()
+        .flat_map(|name| std::env::split_paths(&path).map(move |folder| folder.join(name)))
+        .find(|file| file.is_file());
+    found.ok_or_else(|| {
+        Exit::error(Exit::MISSING, "Chromium is not in PATH; on Debian, run: apt install chromium")
+    })
+}
+
+/// The console message in a browser event, if the event has one.
+pub fn said(event: &Value) -> Option<String> {
+    let what = &event["params"];
+    match event["method"].as_str()? {
+        "Runtime.exceptionThrown" => {
+            let details = &what["exceptionDetails"];
+            let thrown = details["exception"]["description"].as_str();
+            thrown.or(details["text"].as_str()).map(str::to_owned)
+        }
+        "Runtime.consoleAPICalled" => {
+            let words = what["args"].as_array()?.iter();
+            let word = |one: &'_ Value| match one["value"].as_str() {
+                Some(text) => text.to_owned(),
+                None => one["description"].as_str().unwrap_or("?").to_owned(),
+            };
+            Some(words.map(word).collect::<Vec<_>>().join(" "))
+        }
+        "Log.entryAdded" => {
+            let entry = &what["entry"];
+            let (text, url) = (entry["text"].as_str()?, entry["url"].as_str().unwrap_or_default());
+            Some(format!("{text} {url}"))
+        }
+        _ => None,
     }
 }

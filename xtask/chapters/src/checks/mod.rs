@@ -1,7 +1,7 @@
 //! Checks of a book's text and of its built pages.
 
 pub(crate) mod browser;
-mod devtools;
+pub mod devtools;
 pub(crate) mod links;
 pub(crate) mod shown;
 pub(crate) mod size;

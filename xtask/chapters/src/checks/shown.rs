@@ -123,6 +123,8 @@ fn wanted(
         | Action::Picture(_)
         | Action::Topology { .. }
         | Action::Timeline { .. }
+        | Action::Recording(_)
+        | Action::Replay { .. }
         | Action::Made { .. }
         | Action::Provenance => return None,
     };

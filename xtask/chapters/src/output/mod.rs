@@ -4,5 +4,6 @@
 pub(crate) mod colour;
 pub(crate) mod generated;
 pub(crate) mod picture;
+pub(crate) mod recording;
 pub(crate) mod timeline;
 pub(crate) mod topology;

@@ -7,7 +7,7 @@ use crate::chapter::block::{Action, Block, Chapter, Console, Mode, Shown};
 use crate::chapter::header::Language;
 use crate::output::picture;
 use crate::output::topology::escape;
-use crate::output::{colour, timeline, topology};
+use crate::output::{colour, recording, timeline, topology};
 use crate::provenance::Stamp;
 use crate::records::real;
 use crate::records::{BlockRecord, ChapterRecord, FileRecord, StepRecord, compare};
@@ -36,6 +36,8 @@ pub(crate) struct Sources<'a> {
     pub(crate) checked: Option<String>,
     /// Whether blocks may lack a record. The page then says that they have not run yet.
     pub(crate) is_draft: bool,
+    /// The lines of the recordings that the chapter plays again, by ID.
+    pub(crate) replayed: BTreeMap<String, Vec<String>>,
 }
 
 #[cfg(test)]
@@ -46,7 +48,8 @@ impl<'a> Sources<'a> {
         files: &'a crate::library::Files,
         rules: &'a Rules,
     ) -> Sources<'a> {
-        Sources { record, files, rules, stamp: None, checked: None, is_draft: false }
+        let replayed = BTreeMap::new();
+        Sources { record, files, rules, stamp: None, checked: None, is_draft: false, replayed }
     }
 }
 
@@ -214,6 +217,14 @@ fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> String {
                 "<figure class=\"timeline\" id=\"{id}\">{svg}<figcaption>{caption}</figcaption>\
                  </figure>\n\n"
             )
+        }
+        Action::Recording(clip) => {
+            let lines = steps.first().map(|step| step.lines.as_slice()).unwrap_or_default();
+            recording::html(block.id.as_deref(), lines, &clip.caption)
+        }
+        Action::Replay { of, caption } => {
+            let lines = sources.replayed.get(of).map(Vec::as_slice).unwrap_or_default();
+            recording::html(block.id.as_deref(), lines, caption)
         }
         Action::Made { made, caption } => {
             let lines = steps.first().map(|step| step.lines.as_slice()).unwrap_or_default();

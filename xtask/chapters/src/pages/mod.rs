@@ -6,9 +6,12 @@ mod lines;
 use std::collections::BTreeMap;
 
 use super::chapter::header::Language;
-use super::library::Library;
+use super::library::{Library, Page};
 use super::provenance;
+use crate::chapter::block::{Action, Block};
 use crate::checked;
+use crate::output::recording;
+use crate::problem::{self, Problem};
 use crate::records::compare;
 use lab::paths::Exit;
 
@@ -29,7 +32,7 @@ pub fn render_all(library: &Library, is_draft: bool) -> anyhow::Result<BTreeMap<
     let mut texts = BTreeMap::new();
     let mut problems = Vec::new();
     // mdBook handles the other pages by itself.
-    let is_ours = |page: &&crate::library::Page| {
+    let is_ours = |page: &&Page| {
         page.chapter.header.language == Language::One
             || page.chapter.source.lines[0].contains(lab::project::CHAPTER_HEADER)
             || !page.chapter.blocks.is_empty()
@@ -42,7 +45,14 @@ pub fn render_all(library: &Library, is_draft: bool) -> anyhow::Result<BTreeMap<
         problems.extend(secrets.iter().map(|drift| library.report(drift)));
         let checked = checked::line(library, &page.chapter);
         let stamp = stamp.as_ref();
-        let sources = chapter::Sources { record, files, rules: &rules, stamp, checked, is_draft };
+        let mut replayed = BTreeMap::new();
+        for block in &page.chapter.blocks {
+            if let Action::Replay { of, .. } = &block.action {
+                replayed.insert(of.clone(), recorded(library, &all, (block, of))?);
+            }
+        }
+        let rules = &rules;
+        let sources = chapter::Sources { record, files, rules, stamp, checked, is_draft, replayed };
         match chapter::page(&page.chapter, &sources) {
             Ok(text) => drop(texts.insert(page.path.clone(), with_styles(&text))),
             Err(drifts) => problems.extend(drifts.iter().map(|drift| library.report(drift))),
@@ -58,11 +68,35 @@ pub fn render_all(library: &Library, is_draft: bool) -> anyhow::Result<BTreeMap<
     Err(Exit::error(Exit::FAILED, format!("the records are stale\n{}", problems.concat())))
 }
 
+/// Finds the lines of the recording that a block plays again.
+fn recorded(
+    library: &Library,
+    all: &[Page],
+    (own, id): (&Block, &str),
+) -> anyhow::Result<Vec<String>> {
+    let blocks = all.iter().flat_map(|page| page.chapter.blocks.iter().map(move |it| (it, page)));
+    let recordings = blocks.filter(|(block, _)| matches!(block.action, Action::Recording(_)));
+    let pages =
+        BTreeMap::from_iter(recordings.filter_map(|(it, page)| Some((it.id.as_deref()?, page))));
+    let Some(page) = pages.get(id) else {
+        let ids = Vec::from_iter(pages.into_keys());
+        return problem::refuse(&[Problem::unknown(own.at.clone(), "recording", id, &ids)])
+            .map(|()| Vec::new());
+    };
+    // A missing record is reported for its own chapter.
+    let records = library.record(&page.chapter.name)?.blocks.into_iter().filter(|it| it.id == id);
+    Ok(records.flat_map(|record| record.steps).flat_map(|step| step.lines).collect())
+}
+
 /// Adds the styles and the script that the blocks need. An mdBook preprocessor cannot add files.
 /// The styles are in a layer, so that each rule of a book's own style sheet wins.
 fn with_styles(page: &str) -> String {
     let (styles, script) = (include_str!("style.css"), include_str!("copy.js"));
-    format!("<style>@layer quorate {{\n{styles}}}</style>\n\n<script>\n{script}</script>\n\n{page}")
+    let player = if page.contains(recording::MARK) { recording::player() } else { String::new() };
+    format!(
+        "<style>@layer quorate {{\n{styles}}}</style>\n\n<script>\n{script}</script>\n\n\
+         {player}{page}"
+    )
 }
 
 #[cfg(test)]

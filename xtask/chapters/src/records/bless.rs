@@ -326,9 +326,8 @@ fn fences(chapter: &Chapter, seen: &BTreeMap<usize, Seen>, old: &[String]) -> Ve
 /// Whether a block acts on the nodes, either to modify them or to query them.
 fn runs(block: &Block) -> bool {
     match &block.action {
-        Action::NotRun(_) | Action::Provenance => false,
         Action::File(shown) => shown.to.is_some(),
-        _ => true,
+        action => !action.is_idle(),
     }
 }
 
@@ -346,6 +345,7 @@ fn still_good(chapter: &Chapter, block: &Block, record: &BlockRecord, seen: Opti
         let Some(now) = seen.and_then(|seen| seen.steps.first()) else { return true };
         let same = match &block.action {
             Action::Timeline { .. } => timeline::same,
+            Action::Recording(_) => crate::output::recording::same,
             Action::Made { .. } | Action::Picture(_) => {
                 |then: &[String], now: &[String]| then == now
             }

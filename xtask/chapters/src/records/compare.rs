@@ -12,6 +12,7 @@ use super::{BlockRecord, ChapterRecord, FileRecord, StepRecord};
 use crate::chapter::block::{Action, Block, Chapter, Console, Step};
 use crate::chapter::header::Language;
 use crate::chapter::pattern::{Match, Op, json};
+use crate::output::recording;
 use crate::problem::{At, printable};
 use crate::runner::redact::Rules;
 use lab::surroundings::Hint;
@@ -272,7 +273,10 @@ pub(crate) fn secrets(chapter: &Chapter, record: &ChapterRecord, rules: &Rules) 
     let has_secret = |block: &&Block| {
         let own = record.blocks.iter().find(|own| Some(&own.id) == block.id.as_ref());
         chapter.header.language == Language::Two
-            && matches!(block.action, Action::Console(_) | Action::Picture(_))
+            && matches!(
+                block.action,
+                Action::Console(_) | Action::Picture(_) | Action::Recording(_)
+            )
             && own.is_some_and(|own| own.has_secret(&chapter.name, rules))
     };
     let drift = |block: &Block| Drift {
@@ -353,6 +357,12 @@ fn block_record(chapter: &Chapter, block: &Block, record: Option<&BlockRecord>) 
     }
     if record.fence != block.digest {
         return drift("was edited since it was recorded", record_diff(chapter, block, record));
+    }
+    if let Action::Recording(clip) = &block.action {
+        let covered = &chapter.blocks[clip.blocks(&chapter.blocks, block).ok()?];
+        if !record.steps.first().is_some_and(|it| recording::has_commands(&it.lines, covered)) {
+            return drift("was recorded with other commands", Vec::new());
+        }
     }
     None
 }

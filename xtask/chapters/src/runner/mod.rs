@@ -14,7 +14,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use self::redact::{Memory, Rules};
@@ -26,11 +26,13 @@ use super::chapter::block::{
 use super::chapter::header::Language;
 use super::chapter::{attributes, sum};
 use super::output::generated::Made;
-use super::output::{colour, timeline, topology};
+use super::output::recording::Clip;
+use super::output::{colour, recording, timeline, topology};
 use super::records::compare::{Drift, Seen};
 use super::records::{StepRecord, compare};
 use lab::Output;
 use lab::project::STATUS;
+use lab::view::now_ms;
 
 /// The working directory of commands in a node.
 const HOME: &str = "/root";
@@ -111,6 +113,8 @@ pub(crate) struct Left {
     /// nodes. Each such block adds one event when it runs, unless the block is hidden. An event
     /// holds the block's start time (Unix time in milliseconds) and the block's label.
     events: Vec<(u64, String)>,
+    /// The time at which each block has begun, in Unix milliseconds.
+    starts: Vec<u64>,
 }
 
 impl Left {
@@ -142,11 +146,24 @@ pub(crate) fn resume(
         deadline,
         left: left.last().cloned().unwrap_or_default(),
         raw: Vec::new(),
+        observed: None,
     };
     let mut outcome = Outcome::default();
     let wanted = chapter.blocks.iter().enumerate().take(run.blocks.end);
+    let clip = |block: &Block| match &block.action {
+        Action::Recording(clip) => clip.blocks(&chapter.blocks, block).ok(),
+        _ => None,
+    };
+    let clips: Vec<Range<usize>> = chapter.blocks.iter().filter_map(clip).collect();
+    if left.is_empty() && !clips.is_empty() {
+        stage.record();
+    }
     for (index, block) in wanted.skip(left.len()) {
-        if matches!(block.action, Action::NotRun(_) | Action::Provenance) {
+        if clips.iter().any(|clip| clip.end == index) {
+            player.observed = stage.observations();
+        }
+        player.left.starts.push(now_ms());
+        if block.action.is_idle() {
             left.push(player.left.clone());
             continue;
         }
@@ -185,6 +202,8 @@ struct Player<'a> {
     left: Left,
     /// The output of the last command, before redaction.
     raw: Vec<String>,
+    /// What the cluster has shown up to the end of the latest recording.
+    observed: Option<Vec<lab::view::Observation>>,
 }
 
 impl Player<'_> {
@@ -192,9 +211,7 @@ impl Player<'_> {
         let is_two = self.chapter.header.language == Language::Two;
         let started = Instant::now();
         if block.place == Place::Host && !block.hide {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-            self.left.events.push((now, block.label()));
+            self.left.events.push((now_ms(), block.label()));
         }
         let fired = self.left.memory.fired.clone();
         let mut seen = Seen::default();
@@ -207,7 +224,8 @@ impl Player<'_> {
             Action::Topology { .. } => self.topology(block, &mut seen),
             Action::Timeline { .. } => self.timeline(block, &mut seen),
             Action::Made { made, .. } => self.made(block, made, &mut seen),
-            Action::NotRun(_) | Action::Provenance => Ok(()),
+            Action::Recording(clip) => self.recording(block, clip, &mut seen),
+            Action::NotRun(_) | Action::Provenance | Action::Replay { .. } => Ok(()),
         };
         if let Err(error) = result {
             seen.trouble = Some(format!("{error:#}"));
@@ -511,6 +529,20 @@ impl Player<'_> {
         let lines = timeline::describe(&self.statuses(block), &self.left.events);
         let command = STATUS.to_owned();
         seen.steps.push(StepRecord { command, exit: 0, lines, ..StepRecord::default() });
+        Ok(())
+    }
+
+    fn recording(&self, block: &Block, clip: &Clip, seen: &mut Seen) -> anyhow::Result<()> {
+        let blocks = &self.chapter.blocks;
+        let covered = clip.blocks(blocks, block).map_err(|problem| anyhow::anyhow!("{problem}"))?;
+        let observations = self.observed.clone().or_else(|| self.stage.observations());
+        let observations = observations.ok_or_else(|| {
+            anyhow::anyhow!("the nodes were not observed from the start; run the chapter again")
+        })?;
+        let times = &self.left.starts[covered.start..=covered.end];
+        let lines = recording::lines(observations, &blocks[covered], times)?;
+        let lines = lines.iter().map(|line| self.stage.generalise(line)).collect();
+        seen.steps.push(StepRecord { lines, ..StepRecord::default() });
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use crate::chapter::block::Chapter;
@@ -19,7 +19,8 @@ use crate::chapter::digest;
 use crate::chapter::header::Making;
 use crate::library::Library;
 use crate::output::colour;
-use lab::{Acting, Event, Lab, LabSpec, Lease, Next, NodeState, Output};
+use lab::view::Observation;
+use lab::{Acting, Event, Lab, LabSpec, Lease, Next, NodeState, Output, Recorder};
 
 /// In the book, the addresses of every cluster are shown with this prefix.
 const BOOK_SUBNET: &str = "10.91.1.";
@@ -90,10 +91,18 @@ pub(crate) trait Stage: Sync {
     fn localise(&self, text: &str) -> String;
     /// Replaces the real name and addresses of this cluster with the book's fixed values.
     fn generalise(&self, text: &str) -> String;
+    /// Begins to observe the cluster, for recordings.
+    fn record(&self) {}
+    /// Waits until the cluster is at rest, and returns all observations. `None` if the cluster is
+    /// not observed.
+    fn observations(&self) -> Option<Vec<Observation>> {
+        None
+    }
 }
 
 /// A cluster of real nodes. It is removed when this value is dropped or a signal stops the process.
 pub(crate) struct Real {
+    recorder: OnceLock<Option<Recorder>>,
     lab: Lab,
     /// The folder of the project. A chapter's `host` blocks run there.
     root: PathBuf,
@@ -130,7 +139,8 @@ impl Real {
         }
         if header.making != Making::Fresh {
             let lab = Lab::promised(&name, header.nodes, header.debian.as_ref())?;
-            return Ok(Real { lab, root, subnet: Mutex::new(None), packages });
+            let (recorder, subnet) = Default::default();
+            return Ok(Real { recorder, lab, root, subnet, packages });
         }
         let agent = header.agents.of_node();
         let (nodes, voters) = (header.nodes, header.voters);
@@ -142,7 +152,8 @@ impl Real {
 
     fn of(lab: Lab, root: PathBuf, packages: tempfile::TempDir) -> anyhow::Result<Real> {
         let hosts = lab.exec(&lab.nodes()[0], "cat /etc/hosts", Duration::from_secs(10))?;
-        Ok(Real { subnet: Mutex::new(subnet_of(&hosts.lines)), lab, root, packages })
+        let subnet = Mutex::new(subnet_of(&hosts.lines));
+        Ok(Real { recorder: OnceLock::new(), lab, root, subnet, packages })
     }
 
     /// Runs a shell script in a node, on the user's terminal.
@@ -156,6 +167,7 @@ impl Real {
 
     /// Removes the cluster, and fails if a part of it cannot be removed.
     pub(crate) fn down(self) -> anyhow::Result<()> {
+        drop(self.recorder);
         self.lab.down()
     }
 
@@ -230,6 +242,14 @@ impl Stage for Real {
 
     fn logs(&self, node: &str) -> anyhow::Result<Vec<String>> {
         self.lab.logs(node)
+    }
+
+    fn record(&self) {
+        self.recorder.get_or_init(|| self.lab.record().ok());
+    }
+
+    fn observations(&self) -> Option<Vec<Observation>> {
+        self.recorder.get()?.as_ref()?.at_rest().ok()
     }
 
     fn localise(&self, text: &str) -> String {

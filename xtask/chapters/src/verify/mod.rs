@@ -24,7 +24,7 @@ use super::chapter::block::{Action, Block, Chapter};
 use super::chapter::header::{Language, Making, Need};
 use super::checks::size;
 use super::library::{Library, Page};
-use super::output::{timeline, topology};
+use super::output::{recording, timeline, topology};
 use super::problem::{self, Problem};
 use super::records::cache::{Around, Cache};
 use super::records::compare::Drift;
@@ -451,6 +451,7 @@ fn stored(library: &Library, played: &Played, record: &ChapterRecord) -> Vec<Dri
             Action::Timeline { .. } => {
                 (timeline::same, "shows a timeline that differs from its record")
             }
+            Action::Recording(_) => (recording::same, "ends with another state than its record"),
             Action::Made { .. } | Action::Picture(_) => (MADE, "differs from its record"),
             _ => continue,
         };
@@ -458,12 +459,16 @@ fn stored(library: &Library, played: &Played, record: &ChapterRecord) -> Vec<Dri
         let (Some(now), Some(then)) = (seen.steps.first(), recorded.steps.first()) else {
             continue;
         };
+        let shown = |lines: &[String]| match block.action {
+            Action::Recording(_) => recording::summary(lines),
+            _ => lines.to_vec(),
+        };
         if !same(&then.lines, &now.lines) {
             drifts.push(Drift {
                 at: block.at.clone(),
                 label: format!("block {}", block.label()),
                 what: what.into(),
-                diff: compare::unified(&then.lines, &now.lines),
+                diff: compare::unified(&shown(&then.lines), &shown(&now.lines)),
                 next: format!(
                     "accept with: {} --block {}",
                     lab::surroundings::Hint::Accept,
