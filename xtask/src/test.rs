@@ -45,7 +45,7 @@ pub(crate) struct Args {
     #[arg(long)]
     long: bool,
     /// Run all tests of the groups whose names contain TEXT. The groups include unit, toolkit, cli,
-    /// etcd, containers, timing, examples and book. Uses the debug agent, unless you add --full
+    /// etcd, containers, view, timing, examples and book. Uses the debug agent without --full
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
 }

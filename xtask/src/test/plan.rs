@@ -143,10 +143,16 @@ impl Job {
         let mut modules: Vec<&str> = name.split("::").collect();
         let function = modules.pop().unwrap_or(name);
         let needs_engine = !program.is_of_agent() && function.starts_with("engine_");
-        let subject = if needs_engine { "containers" } else { group_of(program) };
-        // These two modules start clusters, although the rest of their programs does not.
-        let has_cluster =
-            matches!((subject, &modules[..]), ("toolkit", ["local"]) | ("surface", ["cluster"]));
+        let subject = match (program.name.as_str(), modules.first()) {
+            ("engine_cluster", Some(&"view")) => "view",
+            _ if needs_engine => "containers",
+            _ => group_of(program),
+        };
+        // These modules start clusters or a browser, although the rest of their programs does not.
+        let has_cluster = matches!(
+            (subject, &modules[..]),
+            ("toolkit", ["local"]) | ("surface", ["cluster"]) | ("view", _)
+        );
         let (group, load) = if modules.contains(&"figures") {
             ("figures".to_owned(), Load::Alone)
         } else if modules.last() == Some(&"timing") {
@@ -285,6 +291,7 @@ fn slow_jobs(tests: &[Job]) -> Vec<Job> {
             "etcd" | "etcd_tls" => "store",
             "etcd timing" | "etcd_tls timing" => "store timing",
             "cluster_commands" | "life" | "deploy" if recovers => "recovery",
+            "view timing" if job.name.contains("election") => "store timing",
             _ => continue,
         };
         jobs.extend(SUITES.map(|suite| Job {
@@ -330,7 +337,7 @@ pub(super) fn needs_programs(
     let mut groups: Vec<String> = programs.iter().map(|it| group_of(it).to_owned()).collect();
     groups.sort();
     groups.dedup();
-    groups.extend(["containers", "figures", "timing"].map(Into::into));
+    groups.extend(["containers", "figures", "timing", "view"].map(Into::into));
     let mut commands = vec!["examples", "book"];
     if selection.long {
         let subjects = ["store", "store timing", "recovery"];

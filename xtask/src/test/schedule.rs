@@ -168,7 +168,10 @@ fn command(job: &Job, environment: &TestEnvironment) -> anyhow::Result<Command> 
     command.envs(environment.agent.iter().map(|agent| ("QUORATE_AGENT", agent)));
     if job.needs_engine {
         command.envs(environment.engine.iter().map(|address| ("DOCKER_HOST", address)));
-    } else if let Some(Ok(etcd)) = environment.etcds.get(&job.suite) {
+    }
+    let etcd =
+        environment.etcds.get(&job.suite).filter(|_| !job.needs_engine || job.suite.is_some());
+    if let Some(Ok(etcd)) = etcd {
         command.env("QUORATE_ETCD", etcd);
     }
     command.envs(job.variable);

@@ -9,13 +9,13 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// A cluster in its own folder. Dropping this value removes the cluster and the folder.
-struct Local {
+pub(super) struct Local {
     folder: TempDir,
     name: &'static str,
 }
 
 impl Local {
-    fn new(name: &'static str) -> Local {
+    pub(super) fn new(name: &'static str) -> Local {
         let folder = tempfile::Builder::new().prefix("q").tempdir_in("/tmp").unwrap();
         Local { folder, name }
     }
@@ -24,7 +24,7 @@ impl Local {
         self.command(engine, arguments).output().unwrap()
     }
 
-    fn command(&self, engine: &str, arguments: &[&str]) -> Command {
+    pub(super) fn command(&self, engine: &str, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
         command.arg("cluster").args(arguments).env("QUORATE_CLUSTER", self.name);
         command.env("QUORATE_LOCAL", self.folder.path()).env("QUORATE_ENGINE", engine);
@@ -34,7 +34,7 @@ impl Local {
         command
     }
 
-    fn expect(&self, code: i32, arguments: &[&str]) -> String {
+    pub(super) fn expect(&self, code: i32, arguments: &[&str]) -> String {
         let output = self.run("local", arguments);
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let said = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -33,6 +33,7 @@ mod refused;
 mod screen;
 mod snapshots;
 mod stuck;
+mod view;
 mod wire;
 mod worn;
 

@@ -1,0 +1,105 @@
+//! Tests the recordings of books.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::json;
+
+use super::Page;
+use crate::{eventually, need_engine};
+
+/// The pages of quorate's book that have a recording, each with some of its sentences in order.
+const CLIPS: [(&str, &[&str]); 7] = [
+    ("index", &["exec[health] fails on h2", "h3 and h4 never ran deploy 5"]),
+    ("three-nodes", &["h1 creates a cluster and leads it", "as a voter"]),
+    ("etcd1", &["h1 is killed", "h2 exports file[fileb]", "h1 collects file[fileb]"]),
+    ("deploy", &["Step 1 of 3: h1", "Step 2 of 3: h2", "Deploy 5 is rolled back"]),
+    ("node-dies", &["h1 is killed", "asks for votes", "votes for", "had no leader for"]),
+    ("network-splits", &["h1 is cut off", "h1 restores file[fileb]", "h1 reaches h2 and h3"]),
+    ("web-farm", &["h2 restores svc[nginx]", "svc[nginx] fails on h2", "never ran deploy 3"]),
+];
+
+/// Runs `cargo xtask book`, and returns whether it has succeeded, and its output.
+fn book(words: &[&str], last: &Path) -> (bool, String) {
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_xtask")).arg("book").args(words).arg(last).output();
+    let output = output.unwrap();
+    (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+/// The name says `engine_`, so that `quorate-book` is built before the test begins.
+#[test]
+fn engine_case_15_clips_play_from_files_and_without_scripts() {
+    let Some(mut page) = Page::blank() else { return };
+    let out = tempfile::tempdir().unwrap();
+    let (is_built, said) = book(&["build", "--out"], out.path());
+    assert!(is_built, "{said}");
+    let address = |name: &str| format!("file://{}/{name}.html", out.path().display());
+    for (name, parts) in CLIPS {
+        page.0.call("Emulation.setScriptExecutionDisabled", &json!({"value": true})).unwrap();
+        page.0.go(&address(name)).unwrap();
+        let list = "[...document.querySelectorAll('figure.view > ol > li')]";
+        let sentences = page.texts(&format!("{list}.map((it) => it.lastChild.textContent)"));
+        let text = sentences.join("\n");
+        let rest =
+            parts.iter().try_fold(text.as_str(), |rest, part| Some(rest.split_once(part)?.1));
+        assert!(rest.is_some(), "{name}: {text}");
+        // The chapters show these contents of files.
+        let steps = page.value("document.querySelector('figure.view').dataset.steps").to_string();
+        assert!(["i am f", "This is h", "open-sesame"].iter().all(|it| !steps.contains(it)));
+
+        page.0.call("Emulation.setScriptExecutionDisabled", &json!({"value": false})).unwrap();
+        page.0.go(&address(name)).unwrap();
+        assert_eq!(page.sentences(), sentences);
+        assert_eq!(page.value("document.querySelector('.play').ariaLabel"), "Play");
+        assert_eq!(page.text(".caption"), sentences[0]);
+        page.value("const wait = setTimeout; window.setTimeout = (then) => wait(then, 1)");
+        page.click(".play");
+        eventually(|| {
+            (page.value("document.querySelector('.story li:last-child').className") == "here")
+                .then_some(())
+                .ok_or(name)
+        });
+        assert_eq!(Some(&page.text(".caption")), sentences.last());
+        page.assert_console_is_empty();
+    }
+    page.0.go(&format!("{}?search=votes+asks+killed", address("index"))).unwrap();
+    page.shows("a[href*='node-dies.html?highlight=']", "Kill the leader");
+}
+
+#[test]
+fn engine_case_16_recording_changes_only_with_its_commands() {
+    const CHAPTER: &str = r#"<!-- quorate: nodes = 1 -->
+# Clip
+
+```console {host id=freeze}
+$ cargo xtask cluster -q pause h1
+```
+
+```diagram {recording from=freeze id=clip caption="h1 freezes"}
+```
+"#;
+    need_engine();
+    let root = tempfile::tempdir().unwrap();
+    let folder = root.path().join("book");
+    fs::create_dir_all(folder.join("src")).unwrap();
+    fs::write(folder.join("book.toml"), "[preprocessor.quorate]\n").unwrap();
+    fs::write(folder.join("src/SUMMARY.md"), "- [Clip](frozen.md)\n").unwrap();
+    fs::write(folder.join("src/frozen.md"), CHAPTER).unwrap();
+    let bless = |flags: &[&str]| {
+        let (is_done, said) = book(&[&["bless", "--yes"], flags, &["--book"]].concat(), &folder);
+        assert!(is_done, "{said}");
+        fs::read_to_string(folder.join("verified/frozen.json")).unwrap()
+    };
+    let first = bless(&[]);
+    assert!(first.contains("paused"), "{first}");
+    assert_eq!(bless(&[]), first);
+    let build = || book(&["build", "--book"], &folder);
+    assert!(build().0, "{}", build().1);
+
+    fs::write(folder.join("src/frozen.md"), CHAPTER.replace("pause", "kill")).unwrap();
+    bless(&["--block", "freeze"]);
+    let (is_built, said) = build();
+    assert!(!is_built && said.contains("frozen.md:8") && said.contains("other commands"), "{said}");
+}

@@ -1,0 +1,380 @@
+//! Tests the page with real nodes.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::Value;
+
+use super::Page;
+use crate::local::Local;
+use crate::{Named, eventually, need_engine, wait_for};
+
+/// The last sentence of a new cluster.
+const COLLECTED: &str = "collect";
+/// The error of the broken change.
+const ERROR: &str = "`/bin/sh` exited with code 1; its last output: the notice is empty";
+
+/// A running `cluster view`.
+struct Viewer {
+    process: Child,
+    /// Keeps the pipe open.
+    _output: BufReader<ChildStdout>,
+    url: String,
+}
+
+impl Viewer {
+    /// Starts the command, and opens its page. The link must be the first line of its output.
+    fn open(mut command: Command, page: &mut Page) -> Viewer {
+        let mut process = command.arg("--no-open").stdout(Stdio::piped()).spawn().unwrap();
+        let (mut output, mut line) =
+            (BufReader::new(process.stdout.take().unwrap()), String::new());
+        output.read_line(&mut line).unwrap();
+        let url = line.trim().strip_prefix("page      ").unwrap_or_else(|| panic!("{line}"));
+        page.0.go(url).unwrap();
+        Viewer { url: url.to_owned(), process, _output: output }
+    }
+
+    /// Starts a new cluster, and waits until its hosts have their greetings.
+    fn of_hello(demo: &Named, page: &mut Page) -> Viewer {
+        let viewer = Viewer::open(demo.command(&["view"]), page);
+        page.shows(".story", COLLECTED);
+        // The page takes commands as soon as `cluster up` has ended.
+        wait_for("the end of `up`", || viewer.act("", "").contains("not possible"));
+        viewer
+    }
+
+    fn token(&self) -> String {
+        format!("Authorization: Bearer {}", self.url.split_once('#').unwrap().1)
+    }
+
+    /// Sends a request with these header lines.
+    fn send(&self, request: &str, headers: [&str; 2], body: &str) -> TcpStream {
+        let mut stream = TcpStream::connect(self.url.split('/').nth(2).unwrap()).unwrap();
+        let (headers, length) = (headers.join("\r\n"), body.len());
+        write!(stream, "{request} HTTP/1.0\r\n{headers}\r\nContent-Length: {length}\r\n\r\n{body}")
+            .unwrap();
+        stream
+    }
+
+    fn ask(&self, request: &str, headers: [&str; 2], body: &str) -> String {
+        let mut answer = String::new();
+        self.send(request, headers, body).read_to_string(&mut answer).unwrap();
+        answer
+    }
+
+    fn act(&self, word: &str, node: &str) -> String {
+        let body = serde_json::json!({"word": word, "node": node}).to_string();
+        self.ask("POST /act", ["Host: localhost", &self.token()], &body)
+    }
+
+    /// The stream up to the line that contains `last`.
+    fn steps(&self, last: &str) -> String {
+        let mut stream =
+            BufReader::new(self.send("GET /steps", ["Host: localhost", &self.token()], ""));
+        let mut text = String::new();
+        while !text.contains(last) {
+            assert_ne!(stream.read_line(&mut text).unwrap(), 0, "{text}");
+        }
+        text
+    }
+
+    fn interrupt(&mut self) -> Option<i32> {
+        let _ended = kill(Pid::from_raw(self.process.id().cast_signed()), Signal::SIGINT);
+        self.process.wait().unwrap().code()
+    }
+}
+
+impl Drop for Viewer {
+    fn drop(&mut self) {
+        if self.process.try_wait().unwrap().is_none() {
+            self.interrupt();
+        }
+    }
+}
+
+impl Page {
+    /// Goes to the present, and waits until a disc or a tile has this label.
+    #[track_caller]
+    fn host_becomes(&mut self, host: &str, wanted: &str) {
+        eventually(|| {
+            self.click(".now");
+            let label =
+                self.value(&format!("document.querySelector('[data-host={host}]')?.ariaLabel"));
+            let has = label.as_str().is_some_and(|label| label.contains(wanted));
+            if has { Ok(()) } else { Err(format!("{wanted} in {label}")) }
+        });
+    }
+
+    /// Presses a button, and returns the new sentences up to the one that contains `last`.
+    #[track_caller]
+    fn act(&mut self, word: &str, last: &str) -> Vec<String> {
+        let before = self.sentences().len();
+        self.click(".now");
+        self.click(&format!("body:not([aria-busy]) [data-word={word}]"));
+        eventually(|| {
+            let new = self.sentences().split_off(before);
+            let end = new.iter().position(|sentence| sentence.contains(last));
+            let is_idle = self.value("document.body.ariaBusy").is_null();
+            match end.filter(|_| is_idle) {
+                Some(end) => Ok(new[..=end].to_vec()),
+                None => Err(format!("{last:?} in {new:?}; {}", self.text("pre"))),
+            }
+        })
+    }
+
+    /// Moves the focus with the tab key until it is on this element, and presses Enter.
+    #[track_caller]
+    fn reach(&mut self, selector: &str) {
+        wait_for(selector, || {
+            self.press("Tab");
+            self.value(&format!("document.activeElement.matches({selector:?})")) == true
+        });
+        self.press("Enter");
+    }
+}
+
+fn json(demo: &Named, arguments: &[&str]) -> Value {
+    serde_json::from_slice(&demo.run(arguments).stdout).unwrap()
+}
+
+#[test]
+fn engine_cases_01_06_07_deploy_rolls_out_and_back() {
+    need_engine();
+    let Some(mut page) = Page::blank() else { return };
+    let demo = Named::new("roll");
+    let _viewer = Viewer::of_hello(&demo, &mut page);
+    page.host_becomes("h1", "deploy 1, 6 resources");
+    let restored = page.act("delete", "restores");
+    assert_eq!(restored.last().unwrap(), "h1 restores file[hello-h1]: created.");
+
+    page.act("change", "h3 applies deploy 2");
+    let deploys = json(&demo, &["exec", "h1", "--", "quorate deploy status --json"]);
+    assert_eq!(deploys["hosts"].as_array().unwrap().len(), 3, "{deploys}");
+    for host in deploys["hosts"].as_array().unwrap() {
+        let deploy = host["text"].as_str().and_then(|text| text.strip_prefix("converged on "));
+        let deploy = deploy.unwrap_or_else(|| panic!("{deploys}"));
+        page.host_becomes(host["host"].as_str().unwrap(), &format!("{deploy},"));
+    }
+
+    for id in 3..23 {
+        let before = page.sentences().len();
+        page.act("break", &format!("Deploy {id} is rolled back"));
+        eventually(|| {
+            let said = page.sentences().split_off(before).join("\n");
+            let (_, rest) =
+                said.split_once(&format!("h2 applies deploy {id}.")).ok_or(said.clone())?;
+            let (_, rest) =
+                rest.split_once(&format!("fails on h2: {ERROR}.")).ok_or(said.clone())?;
+            (rest.contains("h2 return")).then_some(()).ok_or(said.clone())
+        });
+        for host in ["h1", "h2"] {
+            page.host_becomes(host, "deploy 2,");
+        }
+        assert!(page.text("#deploys li:first-child").contains(ERROR));
+        assert_eq!(page.text("pre").trim(), "");
+    }
+    let labels = page.texts(
+        "[...document.querySelectorAll('.story button')].map((step) => {
+            step.click();
+            return document.querySelector('[data-host=h3] .runs')?.textContent || '';
+        })",
+    );
+    let others = labels.iter().filter(|it| !["", "deploy 1", "deploy 2"].contains(&it.as_str()));
+    assert_eq!(Vec::from_iter(others), Vec::<&String>::new());
+    let events = demo.expect(0, &["exec", "h2", "--", "quorate events --failed"]);
+    assert_eq!(events.matches(&format!("exec[health] failed: {ERROR}")).count(), 20, "{events}");
+    page.assert_console_is_empty();
+}
+
+#[test]
+fn engine_cases_03_08_11_spare_fails_and_text_stays_text() {
+    const GRAPH: &str = r#"
+graph: site
+resources:
+  file:
+  - {name: /tmp/own, content: secret-content}
+  - {name: shared, path: /tmp/shared, content: secret-export, export: true}
+  - {name: sealed, path: /tmp/sealed, content: secret-seal, export: {to: [h1], seal: [content]}}
+  exec:
+  - name: <img src=x onerror=alert(1)>
+    shell: /bin/sh
+    env: {PASSWORD: secret-password}
+    cmd: printf '<b>one</b>\ntwo \342\200\256three'; exit 1
+"#;
+    need_engine();
+    let Some(mut page) = Page::blank() else { return };
+    let demo = Named::new("text");
+    demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "120s"]);
+    let viewer = Viewer::open(demo.command(&["view"]), &mut page);
+    page.host_becomes("h2", "spare");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, GRAPH).unwrap();
+    demo.expect(0, &["cp", file.path().to_str().unwrap(), "h2:/etc/quorate/site.yaml"]);
+
+    page.host_becomes("h2", "1 failed");
+    assert!(page.text(".tiles [data-host=h2]").contains('✕'));
+    page.click("[data-host=h1]");
+    assert_eq!(page.text("#resources .failed"), "");
+    page.click("[data-host=h2]");
+    let status = json(&demo, &["exec", "h2", "--", "quorate status --json"]);
+    let mut errors = status["resources"].as_array().unwrap().iter().map(|it| &it["error"]);
+    let error = errors.find_map(Value::as_str).unwrap();
+    assert!(error.contains("<b>one</b>"), "{error}");
+    let shown = format!("exec[<img src=x onerror=alert(1)>]failed: {}", lab::view::plain(error));
+    assert_eq!(page.text("#resources .failed"), shown);
+    assert!(!page.text("main").contains(['\u{202e}', '\u{1b}']));
+    assert_eq!(page.value("document.querySelectorAll('img, .story b').length"), 0);
+    assert_eq!(page.value("document.querySelectorAll('[data-word=delete]').length"), 0);
+    page.assert_console_is_empty();
+
+    let events = demo.expect(0, &["exec", "h2", "--", "quorate events --json"]);
+    for text in [viewer.steps("h2 exports"), events] {
+        assert!(text.contains("file[sealed]") && !text.contains("secret-"), "{text}");
+    }
+}
+
+#[test]
+fn engine_node_thaws_although_it_froze_right_after_its_start() {
+    need_engine();
+    let Some(mut page) = Page::blank() else { return };
+    let demo = Named::new("thaw");
+    demo.expect(0, &["up", "--nodes", "1", "--wait", "120s"]);
+    let _viewer = Viewer::open(demo.command(&["view"]), &mut page);
+    for verb in ["kill", "start", "pause", "unpause"].repeat(3) {
+        demo.expect(0, &[verb, "h1"]);
+    }
+    page.host_becomes("h1", "leader");
+}
+
+#[test]
+fn case_09_plain_processes_cannot_be_cut_off() {
+    let Some(mut page) = Page::blank() else { return };
+    let demo = Local::new("t-view");
+    demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "120s"]);
+    let _viewer = Viewer::open(demo.command("local", &["view"]), &mut page);
+    page.host_becomes("h1", "leader");
+    assert_eq!(
+        page.texts("[...document.querySelectorAll('[data-word]')].map((it) => it.dataset.word)"),
+        ["kill"]
+    );
+    demo.expect(0, &["kill", "h2"]);
+    page.host_becomes("h2", "killed");
+    page.click("[data-host=h2]");
+    page.act("start", "h2 starts again");
+    page.host_becomes("h2", "spare");
+}
+
+/// The order of the steps of several hosts is certain only if their events arrive in time.
+mod timing {
+    use super::*;
+    use crate::within;
+
+    #[test]
+    fn engine_cases_05_12_14_election_guards_and_keyboard() {
+        need_engine();
+        let Some(mut page) = Page::blank() else { return };
+        let demo = Named::new("vote");
+        demo.expect(0, &["up", "--wait", "120s"]);
+        let mut viewer = Viewer::open(demo.command(&["view"]), &mut page);
+        page.shows("#summary", "3 of 3 voters");
+
+        let (token, kill_h3) = (viewer.token(), r#"{"word":"kill","node":"h3"}"#);
+        for headers in [
+            ["Host: localhost", "Accept: */*"],
+            ["Host: localhost", "Authorization: Bearer 0"],
+            ["Host: localhost.example", &token],
+            ["Accept: */*", &token],
+        ] {
+            for request in ["GET /steps", "POST /act"] {
+                let answer = viewer.ask(request, headers, kill_h3);
+                assert!(answer.contains(" 403 ") && !answer.contains("h1"), "{answer}");
+            }
+        }
+        for (word, node) in [("down", ""), ("kill", "h9"), ("kill", "--all"), ("break", "")] {
+            assert!(viewer.act(word, node).contains(" 409 "), "{word} {node}");
+        }
+        let ticket = viewer.ask("GET /open/0", ["Host: localhost", "Accept: */*"], "");
+        assert!(ticket.contains("location: /#\r\n"), "{ticket}");
+        let status = eventually(|| {
+            Some(json(&demo, &["status", "--json"]))
+                .filter(|it| it["healthy"] == true)
+                .ok_or("health")
+        });
+
+        let old = status["leader"].as_str().unwrap();
+        page.host_becomes(old, "leader");
+        let before = page.sentences().len();
+        page.reach(&format!("[data-host={old}]"));
+        page.reach(&format!("[data-word=kill][data-node={old}]"));
+        page.shows(".story", &format!("kill {old}"));
+        // On a busy machine, a vote can be split, or the new leader can lose its place again.
+        let (new, said) = eventually(|| {
+            let leader = json(&demo, &["status", "--json"])["leader"].take();
+            let said = page.sentences().split_off(before);
+            let last = said.iter().rfind(|it| it.contains(" leads")).map(|it| it[..2].to_owned());
+            last.filter(|last| leader == **last).map(|it| (it, said.clone())).ok_or(said.join("\n"))
+        });
+        let expected = [
+            format!("{old} is killed. The cluster has no leader and takes no writes."),
+            format!("{new} asks for votes."),
+            format!(" votes for {new}."),
+            format!("{new} leads. The cluster had no leader for "),
+        ];
+        let mut rest = said.iter();
+        assert!(expected.iter().all(|part| rest.any(|it| it.contains(part))), "{said:#?}");
+
+        page.host_becomes(&new, "leader");
+        page.reach(".back");
+        let place = "[...document.querySelectorAll('.story li')].findIndex((it) => it.className)";
+        let at = usize::try_from(page.value(place).as_u64().unwrap()).unwrap();
+        assert_eq!(
+            (page.text(".caption"), page.text(".now")),
+            (page.sentences()[at].clone(), "To live".into())
+        );
+        assert!(at + 1 < page.sentences().len());
+        page.assert_console_is_empty();
+
+        let readers =
+            || demo.expect(0, &["exec", &new, "--", "ps | grep -c '[q]uorate events' || true"]);
+        assert_ne!(readers(), "0\n");
+        assert_eq!(viewer.interrupt(), Some(0));
+        wait_for("the end of the readers", || readers() == "0\n");
+        page.shows("#connection", "disconnected");
+    }
+
+    #[test]
+    fn engine_cases_04_06_07_09_page_keeps_up() {
+        need_engine();
+        let Some(mut page) = Page::blank() else { return };
+        let demo = Named::new("soon");
+        // The image is built before the time counts.
+        let image = Command::new(env!("CARGO_BIN_EXE_xtask")).args(["image", "build"]).output();
+        assert!(image.unwrap().status.success());
+        let viewer = within("a new cluster", 30.0, || {
+            let viewer = Viewer::open(demo.command(&["view"]), &mut page);
+            page.shows(".story", "The cluster has no hosts yet.");
+            page.shows(".ring", "3 exports");
+            viewer
+        });
+        assert!(page.text("#summary").starts_with("3 of 3 voters, h"));
+        assert_eq!(page.text(".leader .role"), "leader");
+        assert_eq!(page.text(".ring .runs"), ["deploy 1"; 3].join("\n"));
+        wait_for("the end of `up`", || viewer.act("", "").contains("not possible"));
+        let step = |n: u32, id: u32| format!("Step {n} of 3: h{n} applies deploy {id}.");
+        assert_eq!(page.act("change", "Step 3"), [1, 2, 3].map(|n| step(n, 2)));
+        let failure = format!("exec[health] fails on h2: {ERROR}.");
+        let said = page.act("break", "rolled back");
+        assert_eq!(said[..3], [step(1, 3), step(2, 3), failure]);
+        for (command, sentence) in [
+            ("isolate h2", "h2 is cut off from h1 and h3."),
+            ("heal", "h2 reaches h1 and h3 again."),
+            ("kill h2", "h2 is killed."),
+        ] {
+            demo.expect(0, &Vec::from_iter(command.split(' ')));
+            within(command, 2.0, || page.shows(".story", sentence));
+        }
+    }
+}

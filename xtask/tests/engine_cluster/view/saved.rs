@@ -1,0 +1,173 @@
+//! Tests the page with saved streams. They are the answers to `GET /steps` of real clusters.
+
+use chapters::devtools::View;
+use serde_json::json;
+
+use super::{DESK, Page};
+use crate::wait_for;
+
+const THREE: &str = include_str!("streams/3.jsonl");
+const STREAMS: [(usize, &str); 3] =
+    [(3, THREE), (10, include_str!("streams/10.jsonl")), (30, include_str!("streams/30.jsonl"))];
+
+/// Replaces the server with `feed(lines)`, and the clock with `tick()`, which ends the time of a
+/// step.
+const HARNESS: &str = "
+    const stream = new ReadableStream({start(it) { window.source = it; }});
+    window.fetch = async () => new Response(stream);
+    window.feed = (lines) => source.enqueue(new TextEncoder().encode(lines));
+    let timer;
+    window.setTimeout = (then, ms) => ms > 2500 ? 2 : (timer = then, 1);
+    window.clearTimeout = (id) => { if (id === 1) timer = undefined; };
+    window.tick = () => { const then = timer; timer = undefined; then?.(); };
+    const parts = ['header', '.ring > g', '.tiles', '.caption', '.selected', '.deploys', '.here'];
+    window.look = () => parts.map((it) => document.querySelector(it).innerHTML).join();";
+
+/// Lists the elements that are wider than the screen, and the names that overlap or are cut off.
+const FAULTS: &str = "(() => {
+    const box = (it) => it.getBoundingClientRect();
+    const all = (query) => [...document.querySelectorAll(query)].filter((it) => box(it).width);
+    const width = document.documentElement.clientWidth;
+    const isOutside = (it) => box(it).left < 0 || box(it).right > width;
+    const texts = all('.ring > g:first-child text, .tiles .name, .tiles .runs');
+    const overlap = (a, b) => Math.min(a.right, b.right) - Math.max(a.left, b.left) > 1
+        && Math.min(a.bottom, b.bottom) - Math.max(a.top, b.top) > 3;
+    const overlaps = (it) => texts.some((other) => other !== it && overlap(box(it), box(other)));
+    const isCut = (it) => it.scrollWidth > it.clientWidth;
+    return [...all('body :not(.parcel, .parcel *)').filter(isOutside), ...texts.filter(overlaps),
+        ...all('.tiles button').filter(isCut)].map((it) => it.outerHTML.slice(0, 200));
+})()";
+
+fn open() -> Option<Page> {
+    let mut page = Page::blank()?;
+    page.0.call("Page.addScriptToEvaluateOnNewDocument", &json!({"source": HARNESS})).unwrap();
+    Some(page)
+}
+
+impl Page {
+    fn load(&mut self, lines: &str) {
+        let file = lab::paths::root().join("xtask/lab/src/view/page/index.html");
+        self.0.go(&format!("file://{}", file.display())).unwrap();
+        self.feed(lines);
+    }
+
+    /// Sends steps, and waits until the page lists them.
+    fn feed(&mut self, lines: &str) {
+        let told = lines.lines().filter(|line| !line.contains(r#""say":"""#)).count();
+        let count = self.sentences().len() + told;
+        self.value(&format!("feed({})", json!(lines)));
+        wait_for("the steps", || self.sentences().len() == count);
+    }
+
+    /// Evaluates an expression at each step, after a jump there.
+    fn at_each_step(&mut self, expression: &str) -> Vec<String> {
+        let steps = "[...document.querySelectorAll('.story button')]";
+        self.texts(&format!("{steps}.flatMap((step) => (step.click(), {expression}))"))
+    }
+}
+
+#[test]
+fn case_10_a_step_looks_the_same_however_it_is_reached() {
+    let Some(mut page) = open() else { return };
+    let middle = THREE.match_indices('\n').nth(THREE.lines().count() / 2).unwrap().0 + 1;
+    page.load(&THREE[..middle]);
+    page.click(".story li:nth-child(4) button");
+    let old = page.value("look()");
+    page.feed(&THREE[middle..]);
+    assert_eq!(page.value("tick(), look()"), old);
+
+    let jumped = page.at_each_step("look()");
+    let count = jumped.len();
+    assert!(count > 20 && jumped.windows(2).all(|pair| pair[0] != pair[1]));
+    let back = "const seen = look(); document.querySelector('.back').click(); return seen;";
+    let mut returned = page.texts(&format!("Array.from(Array({count}), () => {{ {back} }})"));
+    returned.reverse();
+    assert_eq!(returned, jumped);
+    page.click(".play");
+    let play = "const seen = look(); tick(); return seen;";
+    let played = page.texts(&format!("Array.from(Array({count} - 1), () => {{ {play} }})"));
+    assert_eq!(played, jumped[1..]);
+    page.assert_console_is_empty();
+}
+
+#[test]
+fn case_13_many_hosts_fit_each_screen() {
+    let Some(mut page) = open() else { return };
+    let phone = View { size: (390, 844), phone: true, ..DESK };
+    for (hosts, stream) in STREAMS {
+        for view in [phone, View { dark: true, ..phone }, DESK, View { dark: true, ..DESK }] {
+            page.0.view(view).unwrap();
+            page.load(stream);
+            assert_eq!(page.at_each_step(FAULTS), Vec::<String>::new(), "{hosts} hosts, {view:?}");
+            assert_eq!(page.value("document.querySelectorAll('[data-host]').length"), hosts);
+            page.assert_console_is_empty();
+        }
+    }
+}
+
+#[test]
+fn case_14_nothing_moves_without_a_reason() {
+    let Some(mut page) = open() else { return };
+    page.load(THREE);
+    let parcels = "[...document.querySelectorAll('.parcel')].map((it) => it.textContent)";
+    let labels = page.at_each_step(parcels);
+    assert!(
+        ["vote?", "yes", "deploy 2"].iter().all(|it| labels.contains(&(*it).into())),
+        "{labels:?}"
+    );
+    page.click(".now");
+    wait_for("the arrival", || page.value("document.getAnimations().length") == 0);
+
+    page.0.call("Performance.enable", &json!({})).unwrap();
+    let work = |page: &mut Page| {
+        let metrics = page.0.call("Performance.getMetrics", &json!({})).unwrap()["metrics"].take();
+        let is_drawing = |it: &&serde_json::Value| {
+            ["LayoutCount", "RecalcStyleCount"].iter().any(|name| it["name"] == *name)
+        };
+        Vec::from_iter(metrics.as_array().unwrap().iter().filter(is_drawing).cloned())
+    };
+    page.value("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))");
+    page.value("window.frames = 0; window.requestAnimationFrame = () => { window.frames += 1; }");
+    let before = work(&mut page);
+    // This time is what the test is about. The line is the server's keep-alive.
+    page.value("feed('\\n'), tick()");
+    std::thread::sleep(std::time::Duration::from_secs(10));
+    assert_eq!((before.len(), work(&mut page)), (2, before));
+    assert_eq!(page.value("window.frames + document.getAnimations().length"), 0);
+
+    let calm = json!({"features": [{"name": "prefers-reduced-motion", "value": "reduce"}]});
+    page.0.call("Emulation.setEmulatedMedia", &calm).unwrap();
+    assert_eq!(page.at_each_step(parcels), Vec::<String>::new());
+}
+
+/// With `QUORATE_BLESS=1`, this test saves the picture of the README.
+#[test]
+fn failure_selects_its_host_and_shows_the_error() {
+    let Some(mut page) = open() else { return };
+    page.load(THREE);
+    let place = page.sentences().iter().position(|it| it.contains(" fails on ")).unwrap();
+    page.click(&format!(".story li:nth-child({}) button", place + 1));
+    assert_eq!(page.text("#who"), "h2 voter");
+    assert!(page.text("#resources li:first-child").contains("the notice is empty"));
+    if std::env::var_os("QUORATE_BLESS").is_some() {
+        let picture = page.0.picture(DESK, 819).unwrap();
+        std::fs::write(lab::paths::root().join("docs/view.png"), picture).unwrap();
+    }
+}
+
+#[test]
+fn page_keeps_2000_steps_and_the_sum_of_older_ones() {
+    let Some(mut page) = open() else { return };
+    page.load(THREE);
+    page.click(".now");
+    let ring = page.text(".ring > g");
+    let step = |n| json!({"n": n, "t": 0, "say": format!("step {n}"), "set": {}, "go": []});
+    page.value(&format!(
+        "feed({})",
+        json!(String::from_iter((0..2_010).map(|n| format!("{}\n", step(n)))))
+    ));
+    page.shows(".story li:last-child", "step 2009");
+    page.click(".story button");
+    assert_eq!((page.sentences().len(), page.text(".caption")), (2_000, "step 10".into()));
+    assert_eq!(page.text(".ring > g"), ring);
+}
