@@ -100,7 +100,8 @@ mod tests {
     fn every_example_can_be_followed_from_its_first_files_on() {
         for name in Library::own().unwrap().examples().unwrap() {
             let example = described(&name).unwrap();
-            assert!(!example.files.is_empty(), "{name}");
+            // Nodes that wait for a deploy can get it from this machine.
+            assert!(!example.files.is_empty() || example.agent == Agent::Empty, "{name}");
             for file in &example.files {
                 assert!(paths::root().join(&file.path).is_file(), "{file:?}");
                 assert!(file.to.starts_with('/'), "{file:?}");
