@@ -7,14 +7,14 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::{Lab, runtime};
-use crate::view::{Follower, Observation};
+use crate::view::{Follower, Observation, Story};
 
 /// Later observations are dropped. They would not fit into a recording anyway.
 const OBSERVATIONS_MAX: usize = 100_000;
-/// A cluster is at rest after this silence. An agent probes the other members once a second.
+/// A cluster at rest has been silent for this time. An agent probes the members once a second.
 const SILENCE: Duration = Duration::from_millis(1_500);
-/// How long to wait for that silence.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long to wait for a cluster to come to rest.
+const PATIENCE: Duration = Duration::from_secs(45);
 
 /// Collects observations until it is dropped. Its commands in the nodes end with the nodes.
 #[derive(Debug)]
@@ -46,8 +46,17 @@ impl Recorder {
     pub fn at_rest(&self) -> anyhow::Result<Vec<Observation>> {
         let mut observations = self.observations.clone();
         runtime()?.block_on(async {
-            let rest =
-                async { while let Ok(Ok(())) = timeout(SILENCE, observations.changed()).await {} };
+            let rest = async {
+                loop {
+                    while let Ok(Ok(())) = timeout(SILENCE, observations.changed()).await {}
+                    let all = observations.borrow_and_update().clone();
+                    if Story::of_recording(all).0.is_at_rest()
+                        || observations.changed().await.is_err()
+                    {
+                        break;
+                    }
+                }
+            };
             // A busy cluster is recorded as it is.
             drop(timeout(PATIENCE, rest).await);
         });

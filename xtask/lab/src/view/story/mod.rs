@@ -142,6 +142,11 @@ impl Story {
         picture::outcome(&self.world)
     }
 
+    /// Whether nothing is known to be under way, such as an election or a rollback.
+    pub fn is_at_rest(&self) -> bool {
+        self.world.is_at_rest()
+    }
+
     /// The longer a burst lasts, the shorter is the silence that ends it. So a busy cluster is told
     /// too.
     fn burst_length(&self) -> usize {

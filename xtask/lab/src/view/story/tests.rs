@@ -187,6 +187,20 @@ fn rollback_without_an_error_names_the_silent_host() {
 }
 
 #[test]
+fn cluster_is_not_at_rest_before_a_host_is_back() {
+    let mut later = vec![];
+    for (next, is_at_rest) in [
+        (seen(100, "h1", "power", json!("killed")), false),
+        (event(1_100, "h2", "election elected 2"), true),
+        (seen(2_000, "h1", "power", json!("running")), false),
+        (event(9_000, "h1", "role changed voter"), true),
+    ] {
+        later.push(next);
+        assert_eq!(tell(later.clone()).0.is_at_rest(), is_at_rest, "{later:?}");
+    }
+}
+
+#[test]
 fn retries_of_a_failure_are_told_once() {
     let runs = ["failed", "failed", "failed", "recovered"].into_iter().zip(1..);
     let said = sentences(

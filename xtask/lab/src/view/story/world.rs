@@ -151,6 +151,20 @@ impl World {
         is_alive(host) && (all == 0 || reached.count() * 2 > all)
     }
 
+    pub(super) fn is_at_rest(&self) -> bool {
+        let is_busy = |(name, host): (&String, &Host)| {
+            let Status { role, deploy, resources, .. } = &host.status;
+            let deploy = deploy.and_then(|id| self.deploys.get(&id));
+            let has_settled = match (self.has_majority(name), role) {
+                (false, role) => *role != Role::Voter,
+                (true, Role::Starting | Role::Learner | Role::Waiting | Role::Leaving) => false,
+                (true, _) => self.leader.is_some() && !deploy.is_some_and(|it| it.is_rolled_back),
+            };
+            !has_settled || resources.values().any(|it| it.state == State::Running)
+        };
+        !self.hosts.iter().filter(|(_, host)| host.is_alive()).any(is_busy)
+    }
+
     /// The members, and the hosts that are about to become members. These have their places on the
     /// ring from the start.
     pub(super) fn ring(&self) -> BTreeSet<&str> {
