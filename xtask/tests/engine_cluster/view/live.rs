@@ -364,9 +364,15 @@ mod timing {
         assert_eq!(page.text(".ring .runs"), ["deploy 1"; 3].join("\n"));
         wait_for("the end of `up`", || viewer.act("", "").contains("not possible"));
         let step = |n: u32, id: u32| format!("Step {n} of 3: h{n} applies deploy {id}.");
-        assert_eq!(page.act("change", "Step 3"), [1, 2, 3].map(|n| step(n, 2)));
+        // If a host is slow, the page also says that a step begins, or what the host changes.
+        let mut act = |word, last| {
+            let is_main =
+                |it: &String| ["Step", "fails", "rolled"].iter().any(|part| it.contains(part));
+            Vec::from_iter(page.act(word, last).into_iter().filter(is_main))
+        };
+        assert_eq!(act("change", "Step 3"), [1, 2, 3].map(|n| step(n, 2)));
         let failure = format!("exec[health] fails on h2: {ERROR}.");
-        let said = page.act("break", "rolled back");
+        let said = act("break", "rolled back");
         assert_eq!(said[..3], [step(1, 3), step(2, 3), failure]);
         for (command, sentence) in [
             ("isolate h2", "h2 is cut off from h1 and h3."),
