@@ -11,7 +11,7 @@ fn engine_example_starts_with_its_files() {
     assert!(plan.ends_with(&format!("would copy {file}\n")), "{plan}");
     let text = demo.expect(0, &["up", "--example", "standalone"]);
     let wanted = format!("copied    {file}\nfollow    examples/standalone/README.md\n");
-    assert!(text.contains(&wanted) && text.ends_with(" shell h1\n"), "{text}");
+    assert!(text.contains(&wanted) && text.contains(" shell h1\nwatch "), "{text}");
     demo.expect(0, &["exec", "h1", "--", "cd; quorate check site.yaml"]);
     let text = demo.expect(1, &["exec", "h1", "--", "quorate status"]);
     assert!(text.contains("no agent is running on this host"), "{text}");

@@ -17,7 +17,9 @@ fn engine_directory_of_this_machine_is_deployed_to_all_nodes() {
     fs::write(home.path().join("motd"), "one\n").unwrap();
     let up = ["up", "--nodes", "2", "--wait", "60s", "--deploy", directory];
     let text = demo.expect(0, &up);
-    assert!(text.ends_with("h1 h2     converged\n"), "{text}");
+    let end =
+        format!("h1 h2     converged\nwatch     cargo xtask cluster --name {} view\n", demo.0);
+    assert!(text.ends_with(&end), "{text}");
 
     demo.expect(0, &["node", "rm", "h2", "--wait", "60s"]);
     fs::write(home.path().join("motd"), "two\n").unwrap();
