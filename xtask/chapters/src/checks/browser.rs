@@ -169,7 +169,8 @@ fn only_recorded<'a>(texts: &str, shown: &[(&'a Page, BlockRecord)]) -> Option<(
     }
     let alone = |(word, page): &&(&str, &Page)| {
         let same = |(other, at): &(&str, &Page)| other != word || at.path == page.path;
-        !texts.contains(word) && words.iter().all(same)
+        // The search compares stems. With a common stem, the page may not be among the results.
+        !texts.contains(&word[..5]) && words.iter().all(same)
     };
     words.iter().find(alone).map(|(word, page)| ((*word).to_owned(), *page))
 }
