@@ -43,7 +43,7 @@ fn runs(agent: &Agent) -> Vec<(String, Option<u64>)> {
 }
 
 #[test]
-fn case_11_removed_item_runs_no_other_resource() {
+fn removed_item_runs_no_other_resource() {
     let text = |items| {
         format!(
             "resources:\n  exec:\n  - {{name: '{{{{ item }}}}', for_each: [{items}], shell: \
@@ -61,7 +61,7 @@ fn case_11_removed_item_runs_no_other_resource() {
 }
 
 #[test]
-fn case_13_edit_of_three_uses_reloads_once_after_all() {
+fn edit_of_three_uses_reloads_once_after_all() {
     let site = site(
         "resources:\n  exec:\n  - {name: reload, shell: /bin/sh, refreshonly: true, \
          cmd: 'cat DIR/a DIR/b DIR/c >> DIR/reloads'}\n\
@@ -156,7 +156,7 @@ fn reader_never_runs_with_an_old_or_missing_output() {
 }
 
 #[test]
-fn case_19_dry_run_uses_the_real_output() {
+fn dry_run_uses_the_real_output() {
     let site = site(OUTPUT);
     site.write("in", "1\n");
     site.write("same", "1");
@@ -168,7 +168,7 @@ fn case_19_dry_run_uses_the_real_output() {
 }
 
 #[test]
-fn case_09_secret_arrives_byte_for_byte() {
+fn secret_arrives_byte_for_byte() {
     let Some(age) = Age::key() else { return };
     let site = site(
         "vars: {pw: }\noverrides: [{hosts: [h1], secrets: {pw: pw.age}}]\n\
@@ -196,7 +196,7 @@ fn case_09_secret_arrives_byte_for_byte() {
 }
 
 #[test]
-fn case_15_new_address_runs_only_its_reader() {
+fn new_address_runs_only_its_reader() {
     let site = site(
         "resources:\n  file:\n  - {name: DIR/ip, content: '{{ me.facts.ip }}'}\n  \
          - {name: DIR/cpus, content: '{{ me.facts.cpus }}'}\n",

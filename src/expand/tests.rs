@@ -138,7 +138,7 @@ fn only_the_first_key_makes_a_site() {
 }
 
 #[test]
-fn case_01_plain_resources_mean_the_same_in_a_site() {
+fn plain_resources_mean_the_same_in_a_site() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/yaml");
     let mut compared = 0;
     for path in std::fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()) {

@@ -186,7 +186,7 @@ mod tests {
     const USUAL: &str = "eth0 10.0.0.7/24 10.0.0.1 2001:db8::7/64 fe80::1";
 
     #[test]
-    fn case_16_virtual_address_or_bridge_leaves_ip_unchanged() {
+    fn virtual_address_or_bridge_leaves_ip_unchanged() {
         for more in [
             " !10.0.0.100/24",
             " 10.0.0.100/32",

@@ -109,7 +109,7 @@ fn isolated(script: &str) -> Command {
 }
 
 #[test]
-fn case_16_facts_follow_only_real_changes_of_the_machine() {
+fn facts_follow_only_real_changes_of_the_machine() {
     let mut host = Host::new("h1");
     let os_release = host.write("os-release", "ID=one\n");
     let setup = host.fill(SETUP);

@@ -67,7 +67,7 @@ fn running(cluster: &Cluster, host: &str) -> BTreeMap<String, Option<String>> {
 }
 
 #[test]
-fn case_03_graph_of_each_host_equals_the_plan() {
+fn graph_of_each_host_equals_the_plan() {
     let cluster = Cluster::new();
     cluster.host("h1").ask(&["host", "label", "h2", "env=stage"]).exits(0);
     write(
@@ -120,7 +120,7 @@ fn case_03_graph_of_each_host_equals_the_plan() {
 }
 
 #[test]
-fn case_02_site_is_not_stored_for_an_older_agent() {
+fn site_is_not_stored_for_an_older_agent() {
     let mut cluster = Cluster::new();
     cluster.kill("h3");
     store_facts(&cluster, "h3", &FactsRecord { language: 1, facts: Facts::default() });
@@ -134,7 +134,7 @@ fn case_02_site_is_not_stored_for_an_older_agent() {
 }
 
 #[test]
-fn case_23_rollback_returns_a_host_to_its_group() {
+fn rollback_returns_a_host_to_its_group() {
     let cluster = Cluster::new();
     for role in ["web", "db"] {
         let text = format!("resources: {{file: [{{name: 'HOME/{role}', source: f}}]}}");
@@ -178,7 +178,7 @@ collect:
 ";
 
 #[test]
-fn case_17_and_24_one_deploy_spreads_the_keys() {
+fn one_deploy_spreads_the_keys() {
     let cluster = Cluster::new();
     site(&cluster, KEYS);
     cluster.deploy(&["plan", "--diff"]).exits(0).says("+ <output key> <output key> <output key>");
@@ -189,7 +189,7 @@ fn case_17_and_24_one_deploy_spreads_the_keys() {
 }
 
 #[test]
-fn case_18_restart_or_lost_key_rewrites_nothing_elsewhere() {
+fn restart_or_lost_key_rewrites_nothing_elsewhere() {
     let mut cluster = Cluster::new();
     site(&cluster, KEYS);
     cluster.deploy(&[]).exits(0);
@@ -252,7 +252,7 @@ fn leaks(folder: &Path) -> Vec<String> {
 }
 
 #[test]
-fn case_20_secret_appears_only_in_its_files() {
+fn secret_appears_only_in_its_files() {
     let Some(age) = Age::key() else { return };
     let cluster = with_secret(&age);
     site(&cluster, &secret_site("two"));
@@ -282,7 +282,7 @@ fn case_20_secret_appears_only_in_its_files() {
 }
 
 #[test]
-fn case_21_facts_never_make_a_host_a_reader() {
+fn facts_never_make_a_host_a_reader() {
     let Some(age) = Age::key() else { return };
     let mut cluster = with_secret(&age);
     cluster.kill("h3");
@@ -302,7 +302,7 @@ fn case_21_facts_never_make_a_host_a_reader() {
 }
 
 #[test]
-fn case_22_new_host_gets_the_secret_with_the_next_deploy() {
+fn new_host_gets_the_secret_with_the_next_deploy() {
     let Some(age) = Age::key() else { return };
     let mut cluster = with_secret(&age);
     cluster.hosts.push(Host::new("h4"));

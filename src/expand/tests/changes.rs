@@ -124,7 +124,7 @@ fn plan_follows_what_is_behind_a_placeholder() {
 }
 
 #[test]
-fn case_15_new_address_reloads_only_its_own_balancers() {
+fn new_address_reloads_only_its_own_balancers() {
     let source = site(
         "
 groups: {web: ['web*'], lb: ['lb*']}

@@ -11,7 +11,7 @@ fn expect(cases: &[(&str, &str)]) {
 }
 
 #[test]
-fn case_05_misspelt_name_is_found_in_an_unused_place() {
+fn misspelt_name_is_found_in_an_unused_place() {
     expect(&[
         (
             "vars: {workers: 1}\noverrides: [{hosts: [none], set: {wokers: 2}}]",
@@ -68,7 +68,7 @@ fn field_that_the_exports_lack_is_found_without_a_host() {
 }
 
 #[test]
-fn case_08_text_is_no_condition() {
+fn text_is_no_condition() {
     expect(&[(
         "vars: {tls: 'false'}\nresources: {noop: [{name: a, if: vars.tls}]}",
         "site.yaml:4:34: `if` gives a text, not true or false; compare it, or convert it with `| \
@@ -77,7 +77,7 @@ fn case_08_text_is_no_condition() {
 }
 
 #[test]
-fn case_10_foreign_braces_need_raw() {
+fn foreign_braces_need_raw() {
     let file = |content| format!("resources: {{file: [{{name: /f, content: '{content}'}}]}}");
     let raw = "to keep the braces, put them between {% raw %} and {% endraw %}";
     expect(&[

@@ -30,7 +30,7 @@ resources:
 }
 
 #[test]
-fn case_12_use_without_a_parameter_gets_the_default() {
+fn use_without_a_parameter_gets_the_default() {
     let text = "
 roles:
 - {role: r, name: a, params: {port: 1}}
@@ -57,7 +57,7 @@ resources:
 ";
 
 #[test]
-fn case_14_equal_declarations_are_one_resource() {
+fn equal_declarations_are_one_resource() {
     let program = program(SHARED, "h1");
     assert_eq!(ids(&program), ["pkg[curl]", "noop[a]", "noop[b]"]);
     assert_eq!(edges(&program), ["a -> b", "curl -> b"]);

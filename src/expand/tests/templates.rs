@@ -63,7 +63,7 @@ fn other_files_do_not_get_the_additions() {
 }
 
 #[test]
-fn case_04_lower_override_wins_and_both_are_explained() {
+fn lower_override_wins_and_both_are_explained() {
     let source = site(
         "
 vars: {n: '{{ me.facts.cpus }}'}
@@ -92,7 +92,7 @@ resources: {value: [{name: v, any: '{{ vars.n }}'}]}
 }
 
 #[test]
-fn case_06_add_extends_and_set_replaces() {
+fn add_extends_and_set_replaces() {
     let text = "
 vars: {list: [a], map: {old: 1}, all: '{{ vars.list | join }} {{ vars.map | to_json }}'}
 overrides:
@@ -107,7 +107,7 @@ list: ['{{ me.host }}']
 }
 
 #[test]
-fn case_07_spelling_survives_a_loop_and_a_parameter() {
+fn spelling_survives_a_loop_and_a_parameter() {
     let text = "
 roles:
 - role: r

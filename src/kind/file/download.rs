@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn case_24_file_with_the_right_digest_is_not_downloaded() {
+    async fn file_with_the_right_digest_is_not_downloaded() {
         const OK: &str = "200 OK\r\nContent-Length: 5\r\n\r\nhello";
         const MOVED: &str = "302 Found\r\nLocation: /b\r\nConnection: close\r\n\
             Content-Length: 0\r\n\r\n";

@@ -30,7 +30,7 @@ fn database() -> Database {
 }
 
 #[test]
-fn case_07_patterns_and_providers_meet_a_goal() {
+fn patterns_and_providers_meet_a_goal() {
     for (name, state, is_met) in [
         ("nginx", "installed", true),
         ("nginx", "1.24.*", true),
@@ -66,7 +66,7 @@ fn marks_change_only_as_declared() {
 }
 
 #[test]
-fn case_05_only_declared_effects_are_accepted() {
+fn only_declared_effects_are_accepted() {
     let removal = Simulation { removals: vec!["nginx".into()], ..Simulation::default() };
     let upgrade =
         Simulation { installs: [("held".into(), "2".into())].into(), ..Default::default() };

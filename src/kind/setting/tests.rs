@@ -202,7 +202,7 @@ fn only_different_values_of_one_key_conflict() {
 }
 
 #[tokio::test]
-async fn case_23_other_lines_of_an_ini_file_stay() {
+async fn other_lines_of_an_ini_file_stay() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("app.ini");
     let content = |port: &str| {

@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn case_19_each_program_compiles_only_its_own_libraries() {
+    fn each_program_compiles_only_its_own_libraries() {
         for (package, needed, foreign) in [
             ("quorate", "etcd-client", ["mdbook", "bollard"]),
             ("xtask", "bollard", ["mdbook", "etcd-client"]),

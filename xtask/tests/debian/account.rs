@@ -20,10 +20,10 @@ fn apply(node: &Nodes, resources: &str) -> String {
 fn engine_users_and_groups() {
     let node = Nodes::one();
     accounts_come_before_their_files_and_go_after_them(&node);
-    case_18_user_keeps_other_groups(&node);
-    case_19_password_is_set_once_and_is_no_argument(&node);
-    case_20_user_with_processes_gets_a_group(&node);
-    case_25_without_root_only_accounts_fail(&node);
+    user_keeps_other_groups(&node);
+    password_is_set_once_and_is_no_argument(&node);
+    user_with_processes_gets_a_group(&node);
+    without_root_only_accounts_fail(&node);
     change_by_another_program_during_a_run_gives_a_new_plan(&node);
     removed_user_comes_back(&node);
 }
@@ -47,7 +47,7 @@ fn accounts_come_before_their_files_and_go_after_them(node: &Nodes) {
     assert_eq!(node.sh("getent passwd app || getent group apps || ls /home"), "app");
 }
 
-fn case_18_user_keeps_other_groups(node: &Nodes) {
+fn user_keeps_other_groups(node: &Nodes) {
     node.sh("useradd --groups sudo ann");
     apply(node, "user: [{name: ann, groups: [users]}]");
     assert_eq!(node.sh("id -nG ann"), "ann sudo users");
@@ -55,7 +55,7 @@ fn case_18_user_keeps_other_groups(node: &Nodes) {
     assert_eq!(node.sh("id -nG ann"), "ann users");
 }
 
-fn case_19_password_is_set_once_and_is_no_argument(node: &Nodes) {
+fn password_is_set_once_and_is_no_argument(node: &Nodes) {
     // These scripts come first in `PATH`, and record what a process list would show.
     for tool in ["useradd", "usermod", "chpasswd"] {
         let script =
@@ -72,7 +72,7 @@ fn case_19_password_is_set_once_and_is_no_argument(node: &Nodes) {
     assert!(!log.contains(HASH), "{log}");
 }
 
-fn case_20_user_with_processes_gets_a_group(node: &Nodes) {
+fn user_with_processes_gets_a_group(node: &Nodes) {
     node.sh("systemd-run --service-type exec --unit busy --uid ann sleep infinity");
     apply(node, "user: [{name: ann, groups: [staff]}]");
     assert_eq!(node.sh("id -nG ann"), "ann staff users");
@@ -83,7 +83,7 @@ fn case_20_user_with_processes_gets_a_group(node: &Nodes) {
     assert_eq!(log.matches(&error).count(), 1, "{log}");
 }
 
-fn case_25_without_root_only_accounts_fail(node: &Nodes) {
+fn without_root_only_accounts_fail(node: &Nodes) {
     let resources = "user: [{name: eve}], group: [{name: g}], file: [{name: /tmp/ran, content: x}]";
     node.write("/srv/plain.yaml", &graph(resources));
     let run = "quorate run --tmp-prefix --converged-timeout 0 yaml /srv/plain.yaml";

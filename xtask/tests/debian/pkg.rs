@@ -67,20 +67,20 @@ fn state(node: &Nodes, package: &str) -> String {
 }
 
 #[test]
-fn engine_case_02_03_05_06_07_08_25_single_runs() {
+fn engine_single_runs_change_only_declared_packages() {
     let node = node();
-    case_02_nothing_asks_a_question(&node);
-    case_03_edited_configuration_stays(&node);
-    case_05_undeclared_removal_is_rejected(&node);
-    case_06_holds_are_respected(&node);
-    case_07_pattern_and_provider_start_no_process(&node);
-    case_08_dry_run_changes_nothing(&node);
+    nothing_asks_a_question(&node);
+    edited_configuration_stays(&node);
+    undeclared_removal_is_rejected(&node);
+    holds_are_respected(&node);
+    pattern_and_provider_start_no_process(&node);
+    dry_run_changes_nothing(&node);
     stale_lists_are_updated(&node);
     bad_packages_do_not_block_the_batch(&node);
-    case_25_missing_root_or_apt_fails_only_pkg(&node);
+    missing_root_or_apt_fails_only_pkg(&node);
 }
 
-fn case_02_nothing_asks_a_question(node: &Nodes) {
+fn nothing_asks_a_question(node: &Nodes) {
     let asks = r#"[ "$NEEDRESTART_MODE" = l ]
         if [ -z "$DEBIAN_HAS_FRONTEND" ] && read -r answer || (: </dev/tty); then exit 1; fi
         . /usr/share/debconf/confmodule
@@ -93,7 +93,7 @@ fn case_02_nothing_asks_a_question(node: &Nodes) {
     assert_eq!(node.sh("cat /tmp/name"), "nobody");
 }
 
-fn case_03_edited_configuration_stays(node: &Nodes) {
+fn edited_configuration_stays(node: &Nodes) {
     node.sh("mkdir -p /tmp/deb/conf/DEBIAN /tmp/deb/conf/etc; cd /tmp/deb/conf
         echo /etc/conf >DEBIAN/conffiles; echo first >etc/conf; deb conf 1");
     expect(node, &["conf"], &["pkg[conf]: version 1 installed"]);
@@ -108,7 +108,7 @@ fn case_03_edited_configuration_stays(node: &Nodes) {
     expect(node, &["conf, state: 1*, allowdowngrade: true"], &["pkg[conf]: version 1 installed"]);
 }
 
-fn case_05_undeclared_removal_is_rejected(node: &Nodes) {
+fn undeclared_removal_is_rejected(node: &Nodes) {
     node.sh("deb core 1; deb addon 1 'Depends: core'; deb rival 1 'Conflicts: addon'");
     expect(node, &["addon"], &["pkg[addon]: version 1 installed"]);
     let advice = "would remove addon; declare addon with `state: uninstalled` to allow this";
@@ -122,7 +122,7 @@ fn case_05_undeclared_removal_is_rejected(node: &Nodes) {
     expect(node, &["rival", "addon, state: uninstalled"], &expected);
 }
 
-fn case_06_holds_are_respected(node: &Nodes) {
+fn holds_are_respected(node: &Nodes) {
     node.sh("deb held 1; deb held 2");
     expect(node, &["held, state: 1, hold: true"], &["pkg[held]: version 1 installed, hold set"]);
     expect(node, &["held, state: 1"], &[]);
@@ -134,13 +134,13 @@ fn case_06_holds_are_respected(node: &Nodes) {
     assert_eq!(state(node, "held"), "ii 2");
 }
 
-fn case_07_pattern_and_provider_start_no_process(node: &Nodes) {
+fn pattern_and_provider_start_no_process(node: &Nodes) {
     node.sh("cd /usr/bin; chmod -x apt-get apt-cache apt-mark dpkg dpkg-query");
     expect(node, &["awk", "held, state: 2*", "addon, state: uninstalled"], &[]);
     node.sh("cd /usr/bin; chmod +x apt-get apt-cache apt-mark dpkg dpkg-query");
 }
 
-fn case_08_dry_run_changes_nothing(node: &Nodes) {
+fn dry_run_changes_nothing(node: &Nodes) {
     node.sh("deb unlisted 1; touch /etc/apt/sources.list");
     let files = "find /var/lib/apt /var/lib/dpkg -printf '%p %T@\\n' | sort | sha256sum";
     let before = node.sh(files);
@@ -188,7 +188,7 @@ fn bad_packages_do_not_block_the_batch(node: &Nodes) {
     expect(node, &["unlisted"], &["pkg[unlisted]: version 1 installed"]);
 }
 
-fn case_25_missing_root_or_apt_fails_only_pkg(node: &Nodes) {
+fn missing_root_or_apt_fails_only_pkg(node: &Nodes) {
     let graph = graph(&["curl", "good"]) + "  file: [{name: /tmp/other, content: x}]\n";
     node.write("/tmp/site.yaml", &graph);
     let run = node.try_sh(
@@ -206,16 +206,16 @@ fn case_25_missing_root_or_apt_fails_only_pkg(node: &Nodes) {
 }
 
 #[test]
-fn engine_case_01_04_09_running_agent() {
+fn engine_running_agent_keeps_packages_installed() {
     let node = node();
     script(&node, "gate", "postinst", GATE);
     node.sh("deb gate 1; deb first 1; deb second 1; apt-get -qq update");
-    case_01_lock_holder_is_named_and_awaited(&node);
+    lock_holder_is_named_and_awaited(&node);
     removed_package_returns(&node);
     stop_of_the_agent_does_not_interrupt_dpkg(&node);
-    case_04_interrupted_dpkg_is_repaired(&node);
+    interrupted_dpkg_is_repaired(&node);
     failed_packages_do_not_trigger_each_other(&node);
-    case_09_agent_upgrades_itself(&node);
+    agent_upgrades_itself(&node);
 }
 
 fn await_log(node: &Nodes, text: &str) {
@@ -229,7 +229,7 @@ fn start_other_installation(node: &Nodes) {
     node.until("test -e /tmp/at-gate");
 }
 
-fn case_01_lock_holder_is_named_and_awaited(node: &Nodes) {
+fn lock_holder_is_named_and_awaited(node: &Nodes) {
     start_other_installation(node);
     let holder = node.sh("pgrep --exact apt-get");
     node.serve(&graph(&["first", "second"]));
@@ -254,7 +254,7 @@ fn stop_of_the_agent_does_not_interrupt_dpkg(node: &Nodes) {
     assert_eq!(state(node, "gate"), "ii 1");
 }
 
-fn case_04_interrupted_dpkg_is_repaired(node: &Nodes) {
+fn interrupted_dpkg_is_repaired(node: &Nodes) {
     node.sh("dpkg --remove first");
     start_other_installation(node);
     node.sh("systemctl kill --signal KILL other; rm /tmp/gate");
@@ -275,7 +275,7 @@ fn failed_packages_do_not_trigger_each_other(node: &Nodes) {
     assert_eq!(node.sh("sort /tmp/attempts"), "left\nright");
 }
 
-fn case_09_agent_upgrades_itself(node: &Nodes) {
+fn agent_upgrades_itself(node: &Nodes) {
     node.write("/tmp/deb/quorate/DEBIAN/postinst", include_str!("../../../packaging/deb/postinst"));
     node.write("/tmp/deb/quorate/DEBIAN/prerm", include_str!("../../../packaging/deb/prerm"));
     node.write("/etc/quorate/site.yaml", &graph(&[]));
@@ -293,7 +293,7 @@ fn case_09_agent_upgrades_itself(node: &Nodes) {
 }
 
 #[test]
-fn engine_case_10_package_does_not_start_a_managed_service() {
+fn engine_package_does_not_start_a_managed_service() {
     let node = Nodes::one();
     let graph = graph(&["nginx", "haproxy"]) + "  svc: [{name: nginx, state: stopped}]\n";
     let run = node.run_once("", &graph);

@@ -55,21 +55,21 @@ fn engine_svc_refreshes_and_repairs_a_service() {
     node.sh("mkdir /etc/app");
     run(&node, "--noop", &app("first", ""), &["would be enabled, would be started"]);
     run(&node, "", &app("first", ""), &["enabled, started"]);
-    case_14_five_files_give_one_refresh(&node);
-    case_15_refresh_survives_a_failure_and_a_kill(&node);
-    case_16_wrong_configuration_fails_one_reload(&node);
-    case_12_both_drop_ins_are_loaded(&node);
+    five_files_give_one_refresh(&node);
+    refresh_survives_a_failure_and_a_kill(&node);
+    wrong_configuration_fails_one_reload(&node);
+    both_drop_ins_are_loaded(&node);
     killed_service_runs_again_also_after_reexec(&node);
 }
 
-fn case_14_five_files_give_one_refresh(node: &Nodes) {
+fn five_files_give_one_refresh(node: &Nodes) {
     run(node, "--noop", &app("second", ""), &[]);
     assert_eq!(reloads(node), "0");
     run(node, "", &app("second", ""), &["svc[app]: reloaded"]);
     assert_eq!(reloads(node), "1");
 }
 
-fn case_15_refresh_survives_a_failure_and_a_kill(node: &Nodes) {
+fn refresh_survives_a_failure_and_a_kill(node: &Nodes) {
     let between = |cmd: &str| {
         format!(
             "  exec: [{{name: x, cmd: '{cmd}', shell: /bin/sh}}]\nedges:\n\
@@ -86,7 +86,7 @@ fn case_15_refresh_survives_a_failure_and_a_kill(node: &Nodes) {
     assert_eq!(reloads(node), "2");
 }
 
-fn case_16_wrong_configuration_fails_one_reload(node: &Nodes) {
+fn wrong_configuration_fails_one_reload(node: &Nodes) {
     let process = node.sh("systemctl show --property MainPID app");
     let log = run_until_quiet(node, &app("wrong", ""));
     assert!(log.contains("app.service could not reload its configuration"), "{log}");
@@ -94,7 +94,7 @@ fn case_16_wrong_configuration_fails_one_reload(node: &Nodes) {
     assert_eq!(node.sh("systemctl show --property MainPID app"), process);
 }
 
-fn case_12_both_drop_ins_are_loaded(node: &Nodes) {
+fn both_drop_ins_are_loaded(node: &Nodes) {
     node.sh(&format!("mkdir {UNITS}/app.service.d"));
     for name in ["A", "B"] {
         let content = format!(r#""[Service]\nEnvironment=DROP_{name}=1\n""#);
@@ -126,13 +126,13 @@ fn killed_service_runs_again_also_after_reexec(node: &Nodes) {
 #[test]
 fn engine_svc_reports_errors_and_cron_runs_jobs() {
     let node = Nodes::one();
-    case_11_and_case_13_unusable_services_fail_with_the_reason(&node);
+    unusable_services_fail_with_the_reason(&node);
     cron_runs_a_job_and_removes_it(&node);
     session_service_starts(&node);
-    case_25_no_root_and_no_systemd_give_one_sentence(&node);
+    no_root_and_no_systemd_give_one_sentence(&node);
 }
 
-fn case_11_and_case_13_unusable_services_fail_with_the_reason(node: &Nodes) {
+fn unusable_services_fail_with_the_reason(node: &Nodes) {
     add_service(node, "exits", "ExecStart=/bin/sh -c 'echo >>/run/starts; exit 3'");
     add_service(node, "loops", "ExecStart=/bin/false\nRestart=always");
     add_service(node, "skipped", "ExecStart=/bin/true\n[Unit]\nConditionPathExists=/missing");
@@ -188,7 +188,7 @@ fn session_service_starts(node: &Nodes) {
     node.sh("test -e /run/own");
 }
 
-fn case_25_no_root_and_no_systemd_give_one_sentence(node: &Nodes) {
+fn no_root_and_no_systemd_give_one_sentence(node: &Nodes) {
     let resources = "  svc: [{name: exits, state: running}]\n  \
         cron: [{name: job, time: daily, cmd: 'true'}]\n  print: [{name: other, msg: it runs}]";
     node.write("/srv/site.yaml", &graph(resources));

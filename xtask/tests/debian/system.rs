@@ -10,16 +10,16 @@ fn graph(resources: &str) -> String {
 }
 
 #[test]
-fn engine_system_kinds_with_case_21_case_22_case_25() {
+fn engine_system_kinds_apply_or_fail_cleanly() {
     let nodes = Nodes::one();
-    case_25_kinds_need_root(&nodes);
-    case_22_failed_mount_keeps_fstab(&nodes);
+    kinds_need_root(&nodes);
+    failed_mount_keeps_fstab(&nodes);
     agent_keeps_its_name(&nodes);
     changes_are_reverted(&nodes);
-    case_21_rejected_value_keeps_the_file(&nodes);
+    rejected_value_keeps_the_file(&nodes);
 }
 
-fn case_25_kinds_need_root(nodes: &Nodes) {
+fn kinds_need_root(nodes: &Nodes) {
     let resources = format!(
         "sysctl: [{{name: net.ipv4.ip_default_ttl, value: 70}}], hostname: [{{name: new}}], \
          mount: [{{name: /srv/m, device: tmpfs, type: tmpfs}}], \
@@ -42,7 +42,7 @@ fn case_25_kinds_need_root(nodes: &Nodes) {
     assert_eq!(nodes.sh("cat /tmp/other"), "ran");
 }
 
-fn case_22_failed_mount_keeps_fstab(nodes: &Nodes) {
+fn failed_mount_keeps_fstab(nodes: &Nodes) {
     let fstab = "# ours\n\n/dev/old   /srv/bad\text4 noauto 0 0";
     nodes.write("/etc/fstab", fstab);
     let mounts = "mount: [{name: /srv/bad, device: /dev/missing, type: ext4}, \
@@ -88,7 +88,7 @@ fn changes_are_reverted(nodes: &Nodes) {
 }
 
 /// The node's `/proc/sys` is read-only. So the agent gets its own network and its own `/proc`.
-fn case_21_rejected_value_keeps_the_file(nodes: &Nodes) {
+fn rejected_value_keeps_the_file(nodes: &Nodes) {
     let site =
         |value| graph(&format!("sysctl: [{{name: net.ipv4.ip_default_ttl, value: {value}}}]"));
     nodes.write("/srv/good.yaml", &site(70));

@@ -20,7 +20,7 @@ done >/root/answers 2>&1
 const DEPLOY: &str = "quorate deploy --steps 1,2,all /root/site";
 
 #[test]
-fn engine_case_17_steps_lose_no_request_and_stop_at_a_failure() {
+fn engine_steps_lose_no_request_and_stop_at_a_failure() {
     let farm = Nodes::up(&["--example", "web-farm"]);
     farm.sh(SET_UP);
     farm.until("[ $(for n in 1 2 3; do curl --silent h1; done | sort -u | grep -c release) = 3 ]");

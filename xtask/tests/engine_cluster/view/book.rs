@@ -30,7 +30,7 @@ fn book(words: &[&str], last: &Path) -> (bool, String) {
 
 /// The name says `engine_`, so that `quorate-book` is built before the test begins.
 #[test]
-fn engine_case_15_clips_play_from_files_and_without_scripts() {
+fn engine_clips_play_from_files_and_without_scripts() {
     let Some(mut page) = Page::blank() else { return };
     let out = tempfile::tempdir().unwrap();
     let (is_built, said) = book(&["build", "--out"], out.path());
@@ -69,7 +69,7 @@ fn engine_case_15_clips_play_from_files_and_without_scripts() {
 }
 
 #[test]
-fn engine_case_16_recording_changes_only_with_its_commands() {
+fn engine_recording_changes_only_with_its_commands() {
     const CHAPTER: &str = r#"<!-- quorate: nodes = 1 -->
 # Clip
 

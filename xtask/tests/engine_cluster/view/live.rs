@@ -141,7 +141,7 @@ fn json(demo: &Named, arguments: &[&str]) -> Value {
 }
 
 #[test]
-fn engine_cases_01_06_07_deploy_rolls_out_and_back() {
+fn engine_deploy_rolls_out_and_back() {
     need_engine();
     let Some(mut page) = Page::blank() else { return };
     let demo = Named::new("roll");
@@ -190,7 +190,7 @@ fn engine_cases_01_06_07_deploy_rolls_out_and_back() {
 }
 
 #[test]
-fn engine_cases_03_08_11_spare_fails_and_text_stays_text() {
+fn engine_spare_fails_and_text_stays_text() {
     const GRAPH: &str = r#"
 graph: site
 resources:
@@ -250,7 +250,7 @@ fn engine_node_thaws_although_it_froze_right_after_its_start() {
 }
 
 #[test]
-fn case_09_plain_processes_cannot_be_cut_off() {
+fn plain_processes_cannot_be_cut_off() {
     let Some(mut page) = Page::blank() else { return };
     let demo = Local::new("t-view");
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "120s"]);
@@ -273,7 +273,7 @@ mod timing {
     use crate::within;
 
     #[test]
-    fn engine_cases_05_12_14_election_guards_and_keyboard() {
+    fn engine_election_guards_and_keyboard() {
         need_engine();
         let Some(mut page) = Page::blank() else { return };
         let demo = Named::new("vote");
@@ -346,7 +346,7 @@ mod timing {
     }
 
     #[test]
-    fn engine_cases_04_06_07_09_page_keeps_up() {
+    fn engine_page_keeps_up() {
         need_engine();
         let Some(mut page) = Page::blank() else { return };
         let demo = Named::new("soon");

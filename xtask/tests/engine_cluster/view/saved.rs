@@ -67,7 +67,7 @@ impl Page {
 }
 
 #[test]
-fn case_10_a_step_looks_the_same_however_it_is_reached() {
+fn a_step_looks_the_same_however_it_is_reached() {
     let Some(mut page) = open() else { return };
     let middle = THREE.match_indices('\n').nth(THREE.lines().count() / 2).unwrap().0 + 1;
     page.load(&THREE[..middle]);
@@ -91,7 +91,7 @@ fn case_10_a_step_looks_the_same_however_it_is_reached() {
 }
 
 #[test]
-fn case_13_many_hosts_fit_each_screen() {
+fn many_hosts_fit_each_screen() {
     let Some(mut page) = open() else { return };
     let phone = View { size: (390, 844), phone: true, ..DESK };
     for (hosts, stream) in STREAMS {
@@ -106,7 +106,7 @@ fn case_13_many_hosts_fit_each_screen() {
 }
 
 #[test]
-fn case_14_nothing_moves_without_a_reason() {
+fn nothing_moves_without_a_reason() {
     let Some(mut page) = open() else { return };
     page.load(THREE);
     let parcels = "[...document.querySelectorAll('.parcel')].map((it) => it.textContent)";
