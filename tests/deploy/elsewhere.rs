@@ -228,14 +228,27 @@ fn only_deployers_ask_and_read_answers_with_auth() {
     assert_eq!(answers, 6);
 }
 
+/// Enables authentication. Returns whether the cluster's etcd enforces permissions.
+fn enable_auth(cluster: &Secure) -> bool {
+    cluster.on_host(&["cluster", "token", "--reader"]).exits(3).says("authentication is off");
+    !cluster.on_host(&["cluster", "auth", "enable"]).exits(0).err.contains("CVE-2026-33343")
+}
+
+/// `cargo xtask test` gives this test and the next one the etcd that they need.
+#[test]
+fn reader_token_is_refused_if_etcd_lets_readers_write() {
+    let (cluster, _agent) = Secure::start();
+    if enable_auth(&cluster) {
+        return support::skip("one test needs an etcd with CVE-2026-33343");
+    }
+    cluster.on_host(&["cluster", "token", "--reader"]).exits(3).says("CVE-2026-33343");
+}
+
 #[test]
 fn reader_plans_but_changes_nothing_with_auth() {
     let (cluster, _agent) = Secure::start();
-    cluster.on_host(&["cluster", "token", "--reader"]).exits(3).says("authentication is off");
-    if cluster.on_host(&["cluster", "auth", "enable"]).exits(0).err.contains("CVE-2026-33343") {
-        cluster.on_host(&["cluster", "token", "--reader"]).exits(3).says("CVE-2026-33343");
-        // `cargo xtask test --long` runs the rest with a newer etcd.
-        return;
+    if !enable_auth(&cluster) {
+        return support::skip("one test needs an etcd without CVE-2026-33343");
     }
     let (token, url) = (cluster.token(&["--reader"]), cluster.url());
     cluster.deploy("one", &["--token-file", text(&token)]).exits(1).says("token --deployer");

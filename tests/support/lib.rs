@@ -41,7 +41,10 @@ pub fn fits(text: &str, pattern: &str) -> bool {
 
 /// Ends a test that this machine cannot run. `cargo xtask test` reports the test as skipped.
 /// `cargo test` has no such result, so there the function returns, and the test must return too.
+/// With the variable `CI`, the test fails.
+#[track_caller]
 pub fn skip(reason: &str) {
+    assert!(std::env::var_os("CI").is_none(), "CI must run every test, but {reason}");
     eprintln!("{reason}");
     if std::env::var_os("XTASK_TEST_PROGRAM").is_some() {
         std::process::exit(77);

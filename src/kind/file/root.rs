@@ -293,21 +293,22 @@ mod tests {
             assert!(dir.join("d/other").exists(), "all or nothing");
             return;
         }
-        if !nix::unistd::geteuid().is_root() {
-            return;
+        let trial = std::process::Command::new("unshare").args(["--mount", "true"]).output();
+        if !trial.is_ok_and(|trial| trial.status.success()) {
+            return support::skip("one test needs the right to mount");
         }
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("d/bound")).unwrap();
         fs::create_dir(dir.path().join("precious")).unwrap();
         fs::write(dir.path().join("precious/f"), "untouched").unwrap();
         fs::write(dir.path().join("d/other"), "").unwrap();
-        let script = "mount --bind precious d/bound || exit 0; exec \"$0\" --exact \"$1\"";
+        let script = "mount --bind precious d/bound && exec \"$0\" --exact \"$1\"";
         let name = std::thread::current().name().unwrap().to_owned();
         let mut run = std::process::Command::new("unshare");
         run.args(["--mount", "sh", "-c", script]).arg(std::env::current_exe().unwrap()).arg(name);
         let done = run.current_dir(dir.path()).env(BOUND, dir.path()).output().unwrap();
         let said = String::from_utf8_lossy(&done.stdout);
-        assert!(done.status.success(), "{said}{}", String::from_utf8_lossy(&done.stderr));
+        assert!(said.contains("ok. 1 passed"), "{said}{}", String::from_utf8_lossy(&done.stderr));
         assert_eq!(fs::read_to_string(dir.path().join("precious/f")).unwrap(), "untouched");
     }
 }

@@ -28,6 +28,7 @@ pub mod image;
 pub mod interrupt;
 pub mod paths;
 pub mod project;
+pub mod skip;
 pub mod surroundings;
 mod temporary;
 pub mod ui;

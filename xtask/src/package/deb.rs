@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn directories_are_readable_whatever_the_umask_was() {
         if !possible() {
-            return;
+            return lab::skip::unless_ci("one test needs dpkg-deb");
         }
         let work = tempfile::tempdir().unwrap();
         let tree = work.path().join("tree");

@@ -4,10 +4,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use super::plan::Job;
-
-/// The exit code with which a test says that this machine cannot run it. The test prints the reason
-/// as its last line.
-pub(super) const EXIT_SKIPPED: i32 = 77;
+use lab::skip::EXIT_CODE as EXIT_SKIPPED;
 
 /// How many tests passed, failed, and could not run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -68,6 +68,11 @@ const SLOW: [&str; 9] = [
     "run_rejects_hostile_files_before_start",
     "running_agent_keeps_its_graph_after_hostile_edits",
 ];
+/// Tests that need the etcd of one Debian release.
+const WITH_OWN_ETCD: [(&str, &str); 2] = [
+    ("elsewhere::reader_plans_but_changes_nothing_with_auth", "sid"),
+    ("elsewhere::reader_token_is_refused_if_etcd_lets_readers_write", "bookworm"),
+];
 /// The example of the quick tier.
 const QUICK_EXAMPLE: &str = "etcd1";
 /// The chapter of the quick tier.
@@ -164,7 +169,8 @@ impl Job {
         };
         let runner =
             Runner::Tests { executable: executable.clone(), directory: program.folder.clone() };
-        Job { group, name: name.into(), runner, load, needs_engine, variable: None, suite: None }
+        let suite = WITH_OWN_ETCD.iter().find(|(test, _)| *test == name).map(|(_, suite)| *suite);
+        Job { group, name: name.into(), runner, load, needs_engine, variable: None, suite }
     }
 
     fn toolkit(group: &str, arguments: &str, load: Load) -> Job {
@@ -222,7 +228,8 @@ pub(super) struct Plan {
 pub(super) fn plan(built: &[Built], selection: &Selection) -> anyhow::Result<Plan> {
     let jobs_of = |built| Built::tests(built).map(move |name| Job::test(built, name));
     let tests: Vec<Job> = built.iter().flat_map(jobs_of).collect();
-    let mut named = CLUSTER_SUBJECTS.iter().flat_map(|(_, names)| *names).chain(&SLOW);
+    let quick = CLUSTER_SUBJECTS.iter().flat_map(|(_, names)| *names);
+    let mut named = quick.chain(&SLOW).chain(WITH_OWN_ETCD.iter().map(|(name, _)| name));
     let missing = named.find(|name| tests.iter().all(|job| job.name != **name));
     if let Some(name) = missing.filter(|_| !built.is_empty()) {
         bail!("there is no test {name}; correct the list in {}", file!());
@@ -281,7 +288,7 @@ fn slow_jobs(tests: &[Job]) -> Vec<Job> {
         Job::toolkit("chaos", "chaos --seeds 1..20", Load::Alone),
         Job::toolkit("browser", "book build --browser --plain", Load::Alone),
     ];
-    for job in tests {
+    for job in tests.iter().filter(|job| job.suite.is_none()) {
         if job.group == "exchange" && job.name.contains("killed_host") {
             let variable = Some(("QUORATE_LEASES", "whole"));
             jobs.push(Job { group: "leases".into(), load: Load::Alone, variable, ..job.clone() });
@@ -375,6 +382,7 @@ mod tests {
             built("", "lib", "quorate", &["engine::tests::engine_stops", "a::timing::is_fast"]),
             built("", "test", "cli", &["help"]),
             built("", "test", "hostile", &SLOW),
+            built("", "test", "deploy", &WITH_OWN_ETCD.map(|(name, _)| name)),
             built("xtask", "bin", "xtask", &["bench::timing::tests::sums", "lab::engine_lab"]),
             built("xtask", "test", "engine_cluster", &["figures::engine_up", "local::up"]),
             built("xtask", "test", "engine_cluster", &["timing::engine_delay"]),
@@ -434,7 +442,7 @@ mod tests {
         let plan = plan(&built(), &selection(Tier::Quick, false, None)).unwrap();
         assert!(plan.jobs.iter().all(|job| job.load != Load::Alone));
         let expected = [
-            "2 tests of clusters",
+            "4 tests of clusters",
             "1 tests in containers",
             "4 timing tests",
             "9 slow tests without a cluster",

@@ -54,9 +54,7 @@ mod timing {
     fn engine_compose_takes_the_files_and_three_nodes_get_healthy() {
         need_engine();
         let Some(form) = compose() else {
-            let needed = std::env::var_os("CI").is_some();
-            assert!(!needed, "no Compose on this machine");
-            return skip("one test needs Docker Compose");
+            return skip::unless_ci("one test needs Docker Compose");
         };
         let files = std::fs::read_dir(folder()).unwrap().flatten();
         let files = files.map(|entry| entry.file_name().to_string_lossy().into_owned());

@@ -12,6 +12,7 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use lab::skip;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -75,14 +76,6 @@ fn send(method: &str, path: &str, body: &Value) -> std::io::Result<UnixStream> {
 fn need_engine() {
     let answers = matches!(ask("GET", "/version", &Value::Null), Ok((200, _)));
     assert!(answers, "this test needs a container engine; `cargo xtask test` skips it without one");
-}
-
-/// Ends a test that this machine cannot run, in the same way as `skip` in `tests/support`.
-fn skip(reason: &str) {
-    eprintln!("{reason}");
-    if std::env::var_os("XTASK_TEST_PROGRAM").is_some() {
-        std::process::exit(77);
-    }
 }
 
 /// How long a test waits for an event. The deadline only ends a test that would otherwise hang.

@@ -59,7 +59,7 @@ fn engine_cluster_returns_after_a_power_cut() {
 #[test]
 fn engine_a_cluster_outlives_the_engine() {
     let Ok(command) = std::env::var("QUORATE_RESTART_ENGINE") else {
-        return skip("one test restarts the engine, and needs QUORATE_RESTART_ENGINE");
+        return skip::always("one test restarts the engine, and needs QUORATE_RESTART_ENGINE");
     };
     let demo = Named::new("engine");
     comes_back(&demo, || {

@@ -21,8 +21,7 @@ impl Page {
     /// Returns `None` if this machine has no Chromium.
     fn blank() -> Option<Page> {
         let Ok(program) = devtools::program() else {
-            assert!(std::env::var_os("CI").is_none(), "in CI, this test needs Chromium");
-            skip("this test needs Chromium; on Debian, run: apt install chromium");
+            skip::unless_ci("this test needs Chromium; on Debian, run: apt install chromium");
             return None;
         };
         let mut tab = Tab::open(&program).unwrap();
