@@ -18,7 +18,6 @@ mod book;
 mod chaos;
 mod examples;
 mod package;
-mod panel;
 mod processes;
 mod random;
 mod test;
@@ -65,7 +64,7 @@ enum Verb {
 
 fn main() -> ExitCode {
     let result = match Cli::parse().verb {
-        Verb::Cluster(args) => cluster::run(args, examples::described, panel::watch, view::run),
+        Verb::Cluster(args) => cluster::run(args, examples::described, view::run),
         Verb::Image(args) => image::run(args),
         Verb::Doctor(args) => doctor::run(args),
         Verb::Examples(args) => examples::run(args),

@@ -304,7 +304,7 @@ mod tests {
         for (package, needed, foreign) in [
             ("quorate", "etcd-client", ["mdbook", "bollard"]),
             ("xtask", "bollard", ["mdbook", "etcd-client"]),
-            ("quorate-book", "mdbook-driver", ["ratatui", "etcd-client"]),
+            ("quorate-book", "mdbook-driver", ["rcgen", "etcd-client"]),
         ] {
             let reached = dependencies(package);
             assert!(reached.contains(needed), "{package}: {reached:?}");

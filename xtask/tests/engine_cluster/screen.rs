@@ -47,7 +47,7 @@ fn engine_watched_status_restores_the_terminal() {
             text = more;
         }
         assert!(terminal.wait().unwrap().success());
-        for part in ["\u{1b}[?1049h", "\u{1b}[?1049l", "leader", "h2", "faults", "code 0"] {
+        for part in ["\u{1b}[?1049h", "\u{1b}[?1049l", "leader", "h2", "FAULTS", "code 0"] {
             assert!(text.contains(part), "{part} is not in\n{text:?}");
         }
         let settings: Vec<&str> =

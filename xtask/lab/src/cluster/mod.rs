@@ -30,6 +30,7 @@ pub(crate) mod nodes;
 pub(crate) mod plan;
 mod schema;
 pub mod status;
+mod terminal;
 
 pub use args::Args;
 use args::{
@@ -68,12 +69,10 @@ pub struct ViewRequest<'a> {
 }
 
 /// Runs a `cluster` subcommand. For `up --example NAME`, the callback `examples` looks up the named
-/// example. `panel` shows `status --watch` on a terminal; it gets the cluster's name, and whether
-/// colours are off. `view` serves the page of `cluster view`.
+/// example. `view` serves the page of `cluster view`.
 pub fn run(
     args: Args,
     examples: plan::example::Examples,
-    panel: impl AsyncFnOnce(&Engine, &str, bool) -> anyhow::Result<ExitCode>,
     view: impl AsyncFnOnce(ViewRequest<'_>) -> anyhow::Result<ExitCode>,
 ) -> anyhow::Result<ExitCode> {
     let Args { global, mut verb } = args;
@@ -120,26 +119,13 @@ pub fn run(
                 let screen = std::io::stdout().is_terminal() && std::io::stdin().is_terminal();
                 match verb {
                     Verb::Status(how) if how.watch && !global.json && screen => {
-                        panel(&engine, &global.name, global.no_color).await
+                        status::screen::watch(&engine, &global.name).await
                     }
                     verb => act(&engine, &global, verb, &stop).await,
                 }
             }
         }
     })
-}
-
-/// The state of a cluster, and its faults with one line for each.
-///
-/// # Errors
-/// Fails if the cluster does not exist.
-pub async fn look(engine: &Engine, cluster: &str) -> anyhow::Result<(status::View, Vec<String>)> {
-    let ours = find::cluster(engine, cluster).await?;
-    let (view, faults) = tokio::join!(
-        status::look::view(engine, cluster, &ours),
-        network::partition::lines(engine, cluster)
-    );
-    Ok((view, faults?))
 }
 
 async fn act(

@@ -1,46 +1,18 @@
 //! `cluster shell`: opens a node's shell on this terminal. All keys go to the node, including
 //! Ctrl-C.
 
-use std::io::{IsTerminal, Read, Write};
+use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use futures_util::StreamExt;
-use nix::sys::termios::{self, SetArg, Termios};
 use tokio::io::AsyncWriteExt;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::mpsc;
 
 use crate::cluster::find;
 use crate::cluster::plan::names;
+use crate::cluster::terminal::{Raw, keyboard};
 use crate::engine::{Engine, ExecRequest, Terminal};
 use crate::paths::Exit;
-
-/// Maximum number of input chunks that wait to be sent to the node. While the queue is full, the
-/// command does not read from the terminal.
-const TYPED: usize = 64;
-
-/// A guard that keeps the terminal in raw mode. Dropping the guard restores the previous mode.
-struct Raw {
-    before: Termios,
-}
-
-impl Raw {
-    fn new() -> anyhow::Result<Raw> {
-        let before = termios::tcgetattr(std::io::stdin())?;
-        let mut raw = before.clone();
-        termios::cfmakeraw(&mut raw);
-        termios::tcsetattr(std::io::stdin(), SetArg::TCSANOW, &raw)?;
-        Ok(Raw { before })
-    }
-}
-
-impl Drop for Raw {
-    fn drop(&mut self) {
-        if let Err(error) = termios::tcsetattr(std::io::stdin(), SetArg::TCSANOW, &self.before) {
-            eprintln!("cannot restore the terminal settings: {error}; run `reset` to fix them");
-        }
-    }
-}
 
 /// `cluster shell`: opens a shell in a node. Returns the exit code of the shell.
 ///
@@ -119,19 +91,4 @@ async fn resize(engine: &Engine, exec: &str) {
     if let Some((width, height)) = terminal_size::terminal_size() {
         engine.resize_terminal(exec, (width.0, height.0)).await.ok();
     }
-}
-
-/// Reads the input in a thread that is never joined, because reading from a terminal cannot be
-/// cancelled.
-fn keyboard() -> mpsc::Receiver<Vec<u8>> {
-    let (sender, typed) = mpsc::channel(TYPED);
-    std::thread::spawn(move || {
-        let mut piece = [0; 1024];
-        while let Ok(length @ 1..) = std::io::stdin().lock().read(&mut piece) {
-            if sender.blocking_send(piece[..length].to_vec()).is_err() {
-                return;
-            }
-        }
-    });
-    typed
 }

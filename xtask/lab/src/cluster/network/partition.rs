@@ -444,16 +444,6 @@ enum What {
     Wear(Wear),
 }
 
-/// Describes each fault in one line.
-///
-/// # Errors
-/// The cluster does not exist, or the engine fails.
-pub(crate) async fn lines(engine: &Engine, cluster: &str) -> anyhow::Result<Vec<String>> {
-    let scene = Scene::look(engine, cluster).await?;
-    let rows: Vec<Vec<String>> = scene.faults().await?.iter().map(|f| f.row(scene.now)).collect();
-    Ok(table(&rows))
-}
-
 /// `cluster faults`: lists all blocked connections, degraded networks and stopped nodes.
 ///
 /// # Errors

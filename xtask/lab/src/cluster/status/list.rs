@@ -15,9 +15,8 @@ use crate::paths::Exit;
 use crate::project::NODE_IMAGE;
 use crate::ui::table;
 
-/// Time between two updates of `status --watch` when its output is not a terminal. Each update
-/// queries every node once.
-const WATCH: Duration = Duration::from_secs(1);
+/// Time between two updates of `status --watch`. Each update queries every node once.
+pub(super) const WATCH: Duration = Duration::from_secs(1);
 
 /// `cluster status`: prints the state of each node.
 pub(crate) async fn status(
@@ -53,7 +52,7 @@ pub(crate) async fn status(
     }
 }
 
-fn human(view: &View) -> String {
+pub(super) fn human(view: &View) -> String {
     let mut lines = table(&view.table());
     if let Some(missing) = view.missing() {
         lines.push(format!("degraded: {missing}"));

@@ -2,6 +2,7 @@
 
 pub(crate) mod list;
 pub(crate) mod look;
+pub(crate) mod screen;
 
 use std::collections::BTreeSet;
 
