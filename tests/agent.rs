@@ -514,6 +514,10 @@ fn status_shows_time_of_next_retry() {
 }
 
 mod timing {
+    use std::time::Duration;
+
+    use support::assert_within;
+
     use super::*;
 
     #[test]
@@ -531,7 +535,8 @@ mod timing {
         let took = started.elapsed().as_secs_f64();
         // With `burst: 3`, the first three repairs happen without delay. After that, `limit` allows
         // one repair per second.
-        assert!((0.8..5.0).contains(&took), "{took} s");
+        assert!(took >= 0.8, "{took} s");
+        assert_within(5, "five repairs", started.elapsed());
     }
 
     /// Each graph has eight commands that take one second each. The longest path through a graph
@@ -546,11 +551,11 @@ mod timing {
             ("fork and join", &["1 4", "2 4", "3 4", "4 5", "4 6", "4 7"][..], 3.0),
         ];
         std::thread::scope(|scope| {
-            for (name, edges, path) in graphs {
-                scope.spawn(move || {
-                    let took = seconds_of_steps(edges);
-                    assert!((path..path + 3.0).contains(&took), "{name}: {took} s, not {path}");
-                });
+            let runs = graphs.map(|(_, edges, _)| scope.spawn(move || seconds_of_steps(edges)));
+            for ((name, _, path), run) in graphs.into_iter().zip(runs) {
+                let took = run.join().expect(name);
+                assert!(took >= path, "{name}: {took} s, not {path}");
+                assert_within(3, name, Duration::from_secs_f64(took - path));
             }
         });
     }

@@ -563,7 +563,7 @@ fn member_changes_are_rejected_on_external_etcd() {
 }
 
 mod timing {
-    use support::{assert_within, timed};
+    use support::{assert_before_lease_ends, assert_within, timed};
 
     use super::*;
 
@@ -624,6 +624,7 @@ mod timing {
             etcd.store().txn(Txn { when: vec![], then: vec![put] }).await.expect("etcd answers");
         });
         let (_, took) = timed(|| wait_for("nothing is left of it", &agents, || holds("")));
+        assert_before_lease_ends("the withdrawal", took);
         assert_within(10, "the withdrawal", took);
     }
 }

@@ -396,6 +396,6 @@ mod timing {
         let started = std::time::Instant::now();
         let graph = compiled(&program(&names.collect::<Vec<_>>(), &edges), &[]).graph;
         assert_eq!(graph.edges.len(), 2 * count);
-        assert!(started.elapsed().as_secs() < 30, "{:?}", started.elapsed());
+        support::assert_within(30, "the graph", started.elapsed());
     }
 }

@@ -283,7 +283,7 @@ fn state_reset_needs_stopped_agent_and_archives_data() {
 }
 
 mod timing {
-    use support::{assert_within, timed};
+    use support::{assert_before_lease_ends, timed};
 
     use super::*;
 
@@ -313,6 +313,6 @@ mod timing {
         publishes(&new, "from-the-new-host");
         let said = new.cluster(&["snapshot", "restore", saved["file"].as_str().unwrap()]);
         assert_eq!(said.code, 0, "{}", said.all());
-        assert_within(30, "the export", timed(|| publishes(&new, "from-the-new-host")).1);
+        assert_before_lease_ends("the export", timed(|| publishes(&new, "from-the-new-host")).1);
     }
 }

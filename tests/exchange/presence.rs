@@ -237,7 +237,7 @@ fn second_agent_with_same_host_name_publishes_nothing() {
 }
 
 mod timing {
-    use support::{assert_within, timed};
+    use support::{assert_before_lease_ends, assert_within, timed};
 
     use super::*;
 
@@ -247,6 +247,8 @@ mod timing {
         let web1 = site.web1(&["a", "b"], &[]);
         site.lists(&["a", "b"]);
         web1.signal(nix::sys::signal::Signal::SIGINT);
-        assert_within(TTL.as_secs() / 3, "the withdrawal", timed(|| site.lists(&[])).1);
+        let (_, took) = timed(|| site.lists(&[]));
+        assert_before_lease_ends("the withdrawal", took);
+        assert_within(TTL.as_secs() / 3, "the withdrawal", took);
     }
 }

@@ -22,7 +22,9 @@ pub use quorate::agent::status::{Role, State, Status};
 pub use self::agent::{Agent, StatusExt};
 pub use self::program::{PROGRAM, Said, WITH_FAULTS, quorate};
 pub use self::site::Site;
-pub use self::wait::{DEADLINE, assert_within, timed, wait_for, wait_with};
+pub use self::wait::{
+    DEADLINE, assert_before_lease_ends, assert_within, timed, wait_for, wait_with,
+};
 
 /// Whether the whole text matches the pattern, in which `*` stands for anything.
 pub fn fits(text: &str, pattern: &str) -> bool {

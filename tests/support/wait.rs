@@ -36,12 +36,21 @@ pub fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     (work(), started.elapsed())
 }
 
-/// Checks a limit on elapsed time. Only a test in a module named `timing` may do so, because only
-/// these tests run alone.
+/// Checks a limit on speed, unless `QUORATE_SPEED_LIMITS` is `off`. `cargo xtask test` sets that
+/// for a test that shares the machine. Only a test in a module named `timing` may have a limit.
 #[track_caller]
 pub fn assert_within(seconds: u64, what: &str, took: Duration) {
     let test = std::thread::current().name().unwrap_or_default().to_owned();
     assert!(test.contains("timing::") || test == "main", "{test} is not a timing test");
     println!("{what}: {took:?}");
-    assert!(took < Duration::from_secs(seconds), "{what}: {took:?}, more than {seconds} s");
+    if std::env::var_os("QUORATE_SPEED_LIMITS").is_none_or(|value| value != "off") {
+        assert!(took < Duration::from_secs(seconds), "{what}: {took:?}, more than {seconds} s");
+    }
+}
+
+/// Checks that something has not waited for the end of a host's lease, which has at least 40 s
+/// left. This proves behaviour, so it applies on a busy machine too.
+#[track_caller]
+pub fn assert_before_lease_ends(what: &str, took: Duration) {
+    assert!(took < Duration::from_secs(30), "{what} has waited for a lease: {took:?}");
 }

@@ -93,7 +93,7 @@ async fn write(urls: Vec<String>, end: &AtomicBool, count: &AtomicUsize) -> Writ
             Err(_) => failed += 1,
         }
         n += 1;
-        tokio::time::sleep(Duration::from_millis(2)).await;
+        tokio::time::sleep(Duration::from_millis(8)).await;
     }
     learning.abort();
     let there = store.range(WRITES).await.expect("the writes can be read back");

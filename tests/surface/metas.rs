@@ -129,6 +129,8 @@ fn interrupt_ends_agent_that_waits_for_a_retry() {
 }
 
 mod timing {
+    use support::assert_within;
+
     use super::*;
 
     /// Changes a managed file and returns the time until it is restored.
@@ -151,7 +153,7 @@ mod timing {
         let _agent = site.agent(&["yaml", "DIR/site.yaml"]);
         wait_for("it is made", || site.read("f").filter(|text| text == "x"));
         let first = healed_after(&site, "f");
-        assert!(first < Duration::from_secs(1), "{first:?}");
+        assert_within(1, "the first repair", first);
         // Damage the file eight more times. Each repair is one run of the resource. `burst: 5`
         // allows five runs without delay, including the repair above. After those, `limit: 1`
         // allows only one run per second.
@@ -173,14 +175,15 @@ mod timing {
             wait_for("they are made", || site.read(name).filter(|text| text == "x"));
         }
         let watched = healed_after(&site, "watched");
-        assert!(watched < Duration::from_secs(1), "{watched:?}");
+        assert_within(1, "a watched file", watched);
         // Damage the file twice, and time only the second repair. The second damage happens right
         // after a poll, so its repair has to wait a whole poll interval.
         healed_after(&site, "slow");
         let slow = healed_after(&site, "slow");
-        assert!((1..4).contains(&slow.as_secs()), "{slow:?} for a poll of 2 s");
+        assert!(slow.as_secs() >= 1, "{slow:?} for a poll of 2 s");
+        assert_within(4, "a poll of 2 s", slow);
         healed_after(&site, "fast");
         let fast = healed_after(&site, "fast");
-        assert!(fast < Duration::from_secs(2) + slow / 8, "{fast:?} for a poll of 1 s");
+        assert_within(2, "a poll of 1 s", fast.saturating_sub(slow / 8));
     }
 }

@@ -68,6 +68,25 @@ const SLOW: [&str; 9] = [
     "run_rejects_hostile_files_before_start",
     "running_agent_keeps_its_graph_after_hostile_edits",
 ];
+/// Timing tests that only add a limit to the steps of other tests. They run only with `--long`.
+const ONLY_SPEED: [&str; 9] = [
+    "moving::timing::killed_cluster_accepts_writes_within_10_seconds",
+    "stopping::timing::etcd_of_killed_agent_ends_within_a_second",
+    "timing::check_rejects_each_hostile_file_within_30_seconds",
+    "timing::client_collects_within_4_seconds_after_an_outage",
+    "timing::clusters_heal_within_their_limits",
+    "timing::damaged_member_rejoins_within_20_seconds",
+    "timing::full_store_accepts_writes_again_within_5_seconds",
+    "timing::join_completes_within_18_seconds_after_two_kills",
+    "timing::without_an_engine_every_verb_says_so_at_once",
+];
+/// Tests that replace or measure the images of the engine, which all tests share.
+const ALONE: [&str; 2] = [
+    "composed::timing::engine_compose_takes_the_files_and_three_nodes_get_healthy",
+    "figures::engine_image_is_small_and_reproducible",
+];
+/// The variable of a timing test that shares the machine.
+const NO_SPEED_LIMITS: Option<(&str, &str)> = Some(("QUORATE_SPEED_LIMITS", "off"));
 /// Tests that need the etcd of one Debian release.
 const WITH_OWN_ETCD: [(&str, &str); 2] = [
     ("elsewhere::reader_plans_but_changes_nothing_with_auth", "sid"),
@@ -116,7 +135,7 @@ pub(super) struct Job {
     pub(super) runner: Runner,
     pub(super) load: Load,
     pub(super) needs_engine: bool,
-    /// An environment variable that selects a longer version of the test, as (name, value).
+    /// An environment variable that selects another version of the test, as (name, value).
     pub(super) variable: Option<(&'static str, &'static str)>,
     /// The test uses the etcd from this Debian release instead of the default etcd.
     pub(super) suite: Option<&'static str>,
@@ -138,7 +157,7 @@ pub(super) enum Load {
     Light,
     /// The job runs this many clusters at once, as processes or in containers.
     Clusters(u32),
-    /// The job limits elapsed time, so no other job may run meanwhile.
+    /// No other job may run meanwhile.
     Alone,
 }
 
@@ -150,6 +169,7 @@ impl Job {
         let needs_engine = !program.is_of_agent() && function.starts_with("engine_");
         let subject = match (program.name.as_str(), modules.first()) {
             ("engine_cluster", Some(&"view")) => "view",
+            ("machines", Some(&"long")) => "machines",
             _ if needs_engine => "containers",
             _ => group_of(program),
         };
@@ -158,19 +178,24 @@ impl Job {
             (subject, &modules[..]),
             ("toolkit", ["local"]) | ("surface", ["cluster"]) | ("view", _)
         );
-        let (group, load) = if modules.contains(&"figures") {
-            ("figures".to_owned(), Load::Alone)
+        let (group, variable) = if modules.contains(&"figures") {
+            ("figures".to_owned(), NO_SPEED_LIMITS)
         } else if modules.last() == Some(&"timing") {
-            (format!("{subject} timing"), Load::Alone)
-        } else if needs_engine || quick_tests(subject).is_some() || has_cluster {
-            (subject.to_owned(), Load::Clusters(1))
+            (format!("{subject} timing"), NO_SPEED_LIMITS)
         } else {
-            (subject.to_owned(), Load::Light)
+            (subject.to_owned(), None)
+        };
+        let load = if ALONE.contains(&name) {
+            Load::Alone
+        } else if needs_engine || quick_tests(subject).is_some() || has_cluster {
+            Load::Clusters(1)
+        } else {
+            Load::Light
         };
         let runner =
             Runner::Tests { executable: executable.clone(), directory: program.folder.clone() };
         let suite = WITH_OWN_ETCD.iter().find(|(test, _)| *test == name).map(|(_, suite)| *suite);
-        Job { group, name: name.into(), runner, load, needs_engine, variable: None, suite }
+        Job { group, name: name.into(), runner, load, needs_engine, variable, suite }
     }
 
     fn toolkit(group: &str, arguments: &str, load: Load) -> Job {
@@ -187,7 +212,16 @@ impl Job {
 
     fn is_quick(&self) -> bool {
         let listed = || quick_tests(&self.group).is_some_and(|tests| tests.contains(&&*self.name));
-        (self.load == Load::Light && !SLOW.contains(&&*self.name)) || listed()
+        (self.load == Load::Light && !self.is_timing() && !SLOW.contains(&&*self.name)) || listed()
+    }
+
+    fn is_timing(&self) -> bool {
+        self.variable == NO_SPEED_LIMITS
+    }
+
+    /// Whether only `--long` runs this test.
+    fn is_long(&self) -> bool {
+        self.group == "machines" || ONLY_SPEED.contains(&&*self.name)
     }
 
     /// Whether the job may start etcd.
@@ -229,19 +263,24 @@ pub(super) fn plan(built: &[Built], selection: &Selection) -> anyhow::Result<Pla
     let jobs_of = |built| Built::tests(built).map(move |name| Job::test(built, name));
     let tests: Vec<Job> = built.iter().flat_map(jobs_of).collect();
     let quick = CLUSTER_SUBJECTS.iter().flat_map(|(_, names)| *names);
-    let mut named = quick.chain(&SLOW).chain(WITH_OWN_ETCD.iter().map(|(name, _)| name));
+    let mut named = quick
+        .chain(&SLOW)
+        .chain(&ONLY_SPEED)
+        .chain(&ALONE)
+        .chain(WITH_OWN_ETCD.iter().map(|(name, _)| name));
     let missing = named.find(|name| tests.iter().all(|job| job.name != **name));
     if let Some(name) = missing.filter(|_| !built.is_empty()) {
         bail!("there is no test {name}; correct the list in {}", file!());
     }
-    let (quick, rest): (Vec<Job>, Vec<Job>) = tests.iter().cloned().partition(Job::is_quick);
+    let usual = tests.iter().filter(|job| !job.is_long()).cloned();
+    let (quick, rest): (Vec<Job>, Vec<Job>) = usual.clone().partition(Job::is_quick);
     let left_out = if selection.tier == Tier::Quick { describe(&rest) } else { Vec::new() };
     // The book is the longest job, so it starts first.
     let mut jobs = book_jobs(selection);
     jobs.extend(match selection.tier {
         Tier::Quick => quick,
         Tier::Rest => rest,
-        Tier::Full => tests.clone(),
+        Tier::Full => usual.collect(),
     });
     if selection.long {
         jobs.extend(slow_jobs(&tests));
@@ -288,10 +327,23 @@ fn slow_jobs(tests: &[Job]) -> Vec<Job> {
         Job::toolkit("chaos", "chaos --seeds 1..20", Load::Alone),
         Job::toolkit("browser", "book build --browser --plain", Load::Alone),
     ];
+    jobs.extend(SUITES.map(|suite| {
+        let arguments = format!("book verify --again --no-cache --jobs {CHAPTERS_AT_ONCE}");
+        Job {
+            suite: Some(suite),
+            ..Job::toolkit(&format!("book {suite}"), &arguments, Load::Alone)
+        }
+    }));
     for job in tests.iter().filter(|job| job.suite.is_none()) {
+        let alone = Job { load: Load::Alone, variable: None, ..job.clone() };
+        if job.is_timing() {
+            jobs.push(Job { group: "speed".into(), ..alone.clone() });
+        } else if job.is_long() {
+            jobs.push(alone.clone());
+        }
         if job.group == "exchange" && job.name.contains("killed_host") {
             let variable = Some(("QUORATE_LEASES", "whole"));
-            jobs.push(Job { group: "leases".into(), load: Load::Alone, variable, ..job.clone() });
+            jobs.push(Job { group: "leases".into(), variable, ..alone.clone() });
         }
         let recovers = job.name.contains("recover") || job.name.contains("auth");
         let subject = match job.group.as_str() {
@@ -301,6 +353,7 @@ fn slow_jobs(tests: &[Job]) -> Vec<Job> {
             "view timing" if job.name.contains("election") => "store timing",
             _ => continue,
         };
+        let job = if job.is_timing() { &alone } else { job };
         jobs.extend(SUITES.map(|suite| Job {
             group: format!("{subject} {suite}"),
             suite: Some(suite),
@@ -311,13 +364,14 @@ fn slow_jobs(tests: &[Job]) -> Vec<Job> {
 }
 
 fn describe(rest: &[Job]) -> Vec<String> {
+    let (timing, rest): (Vec<&Job>, Vec<&Job>) = rest.iter().partition(|job| job.is_timing());
     let count = |is_meant: fn(&Job) -> bool| rest.iter().filter(|job| is_meant(job)).count();
     let clusters = count(|job| matches!(job.load, Load::Clusters(_)));
     let containers = count(|job| matches!(job.load, Load::Clusters(_)) && job.needs_engine);
     vec![
         format!("{} tests of clusters", clusters - containers),
         format!("{containers} tests in containers"),
-        format!("{} timing tests", count(|job| job.load == Load::Alone)),
+        format!("{} timing tests", timing.len()),
         format!("{} slow tests without a cluster", count(|job| job.load == Load::Light)),
         format!("all examples and chapters except {QUICK_EXAMPLE} and {QUICK_CHAPTER}"),
     ]
@@ -345,12 +399,13 @@ pub(super) fn needs_programs(
     groups.sort();
     groups.dedup();
     groups.extend(["containers", "figures", "timing", "view"].map(Into::into));
-    let mut commands = vec!["examples", "book"];
+    let mut commands = vec!["examples".to_owned(), "book".to_owned()];
     if selection.long {
         let subjects = ["store", "store timing", "recovery"];
         groups.extend(SUITES.iter().flat_map(|suite| subjects.map(|it| format!("{it} {suite}"))));
-        groups.push("leases".into());
-        commands.extend(["heal", "chaos", "browser"]);
+        groups.extend(["leases", "machines", "speed"].map(Into::into));
+        commands.extend(["heal", "chaos", "browser"].map(Into::into));
+        commands.extend(SUITES.map(|suite| format!("book {suite}")));
     }
     if groups.iter().any(|group| selection.has_group(&format!("{group} timing"))) {
         return Ok(true);
@@ -358,7 +413,7 @@ pub(super) fn needs_programs(
     if commands.iter().any(|group| selection.has_group(group)) {
         return Ok(false);
     }
-    groups.extend(commands.into_iter().map(Into::into));
+    groups.extend(commands);
     Err(UnknownGroup(groups))
 }
 
@@ -382,6 +437,9 @@ mod tests {
             built("", "lib", "quorate", &["engine::tests::engine_stops", "a::timing::is_fast"]),
             built("", "test", "cli", &["help"]),
             built("", "test", "hostile", &SLOW),
+            built("", "test", "life", &ONLY_SPEED),
+            built("xtask", "test", "engine_cluster", &ALONE),
+            built("xtask", "test", "machines", &["long::engine_new_system"]),
             built("", "test", "deploy", &WITH_OWN_ETCD.map(|(name, _)| name)),
             built("xtask", "bin", "xtask", &["bench::timing::tests::sums", "lab::engine_lab"]),
             built("xtask", "test", "engine_cluster", &["figures::engine_up", "local::up"]),
@@ -405,15 +463,16 @@ mod tests {
         let jobs = jobs(Tier::Full, false, None);
         for (name, group, load, needs_engine) in [
             ("engine::tests::engine_stops", "unit", Load::Light, false),
-            ("a::timing::is_fast", "unit timing", Load::Alone, false),
+            ("a::timing::is_fast", "unit timing", Load::Light, false),
             ("help", "cli", Load::Light, false),
             ("bench::timing::tests::sums", "toolkit", Load::Light, false),
             ("lab::engine_lab", "containers", Load::Clusters(1), true),
-            ("figures::engine_up", "figures", Load::Alone, true),
+            ("figures::engine_up", "figures", Load::Clusters(1), true),
+            (ALONE[1], "figures", Load::Alone, true),
             ("local::up", "toolkit", Load::Clusters(1), false),
-            ("timing::engine_delay", "containers timing", Load::Alone, true),
+            ("timing::engine_delay", "containers timing", Load::Clusters(1), true),
             ("slow", "etcd", Load::Clusters(1), false),
-            ("timing::forms", "etcd timing", Load::Alone, false),
+            ("timing::forms", "etcd timing", Load::Clusters(1), false),
         ] {
             let job = jobs.iter().find(|job| job.name == name).unwrap();
             assert_eq!((&*job.group, job.load, job.needs_engine), (group, load, needs_engine));
@@ -430,7 +489,11 @@ mod tests {
             names
         };
         assert_eq!(tests(&[Tier::Quick, Tier::Rest]), tests(&[Tier::Full]));
-        assert_eq!(tests(&[Tier::Full]).len(), built().iter().flat_map(Built::tests).count());
+        let only_long = ONLY_SPEED.len() + 1;
+        assert_eq!(
+            tests(&[Tier::Full]).len() + only_long,
+            built().iter().flat_map(Built::tests).count()
+        );
         assert_eq!(
             jobs(Tier::Rest, false, None)[0].name,
             "book verify --again --skip deploy --skip etcd1 --no-cache --jobs 2"
@@ -444,7 +507,7 @@ mod tests {
         let expected = [
             "4 tests of clusters",
             "1 tests in containers",
-            "4 timing tests",
+            "6 timing tests",
             "9 slow tests without a cluster",
             "all examples and chapters except etcd1 and deploy",
         ];
@@ -489,5 +552,12 @@ mod tests {
         for name in library.examples().unwrap() {
             assert!(pages.iter().any(|page| page.chapter.name == name), "{name}");
         }
+    }
+
+    #[test]
+    fn long_option_runs_each_timing_test_alone_with_its_limits() {
+        let speed = jobs(Tier::Full, true, Some("speed"));
+        assert_eq!(speed.len(), 6 + ONLY_SPEED.len());
+        assert!(speed.iter().all(|job| job.load == Load::Alone && job.variable.is_none()));
     }
 }

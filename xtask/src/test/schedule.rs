@@ -1,5 +1,5 @@
-//! Runs the jobs of a plan. All jobs share one budget of clusters, and timing tests run alone at
-//! the end.
+//! Runs the jobs of a plan. All jobs share one budget of clusters. Jobs that need the whole machine
+//! run at the end.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -23,7 +23,8 @@ const CLUSTERS_MAX: usize = 8;
 /// A test counts as hung after this time. The slowest test takes about two minutes on a busy
 /// machine.
 const TEST_LIMIT: Duration = Duration::from_mins(8);
-/// Like [`TEST_LIMIT`], for a command of the toolkit, such as the check of the whole book.
+/// Like [`TEST_LIMIT`], for a command of the toolkit, such as the check of the whole book, and for
+/// a test that compiles the project.
 const COMMAND_LIMIT: Duration = Duration::from_mins(60);
 /// A job that takes at least this long gets a line in the output, even if it passes.
 const NOTABLE: Duration = Duration::from_secs(1);
@@ -118,6 +119,7 @@ async fn run_job(job: &Job, environment: &TestEnvironment, stop: &Stop) -> anyho
     let own = tempfile::Builder::new().prefix("t").rand_bytes(4).tempdir_in(shared)?;
     command.env("TMPDIR", if job.needs_engine { shared } else { own.path() });
     let (time, on_stop) = match job.runner {
+        Runner::Tests { .. } if job.group == "machines" => (COMMAND_LIMIT, OnStop::Finish),
         Runner::Tests { .. } if job.needs_engine => (TEST_LIMIT, OnStop::Finish),
         Runner::Tests { .. } => (TEST_LIMIT, OnStop::Kill),
         Runner::Toolkit => (COMMAND_LIMIT, OnStop::Interrupt),

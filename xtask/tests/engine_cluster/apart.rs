@@ -47,6 +47,7 @@ fn engine_repeated_cuts_leave_nothing_behind() {
 
 mod timing {
     use super::*;
+    use crate::{assert_within, wait_for};
 
     #[test]
     fn engine_timed_cut_ends_after_its_command_was_killed() {
@@ -55,18 +56,13 @@ mod timing {
         demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "60s"]);
         let before = routes(&demo);
         let start = Instant::now();
-        let mut maker: Child = demo.spawn(&["isolate", "h2", "--for", "3s"]);
-        while routes(&demo) == before {
-            assert!(start.elapsed() < Duration::from_secs(5), "nothing was cut");
-        }
+        let mut maker: Child = demo.spawn(&["isolate", "h2", "--for", "10s"]);
+        wait_for("the cut", || routes(&demo) != before);
+        assert_within("the cut", 5.0, start.elapsed());
         drop(maker.kill());
         maker.wait().unwrap();
-        // The partition lasts 3 seconds, but the command needs some time to set it up. So the time
-        // limit for restoring the routes is 10 seconds, measured from `start`.
-        while routes(&demo) != before {
-            assert!(start.elapsed() < Duration::from_secs(10), "{}", routes(&demo));
-        }
-        eprintln!("ended after {:.1} s", start.elapsed().as_secs_f64());
+        wait_for("the end of the cut", || routes(&demo) == before);
+        assert_within("the end of the cut", 10.0 + 7.0, start.elapsed());
         assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
     }
 
@@ -82,6 +78,6 @@ mod timing {
         let real = text.lines().find_map(|line| line.strip_prefix("real")).unwrap_or(&text);
         let seconds: f64 =
             real.trim().trim_start_matches("0m").trim_end_matches('s').trim().parse().unwrap();
-        assert!(seconds < 0.05, "{text}");
+        assert_within("the rejection", 0.05, Duration::from_secs_f64(seconds));
     }
 }

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::{need_engine, skip};
 
@@ -33,7 +33,7 @@ fn all_healthy(start: Instant) -> bool {
         project%3Dquorate-test%22%5D%7D";
     let path = format!("/containers/json?filters={filter}");
     let mut events = super::send("GET", "/events", &serde_json::Value::Null).unwrap();
-    while let Some(left) = Duration::from_secs(30).checked_sub(start.elapsed()) {
+    while let Some(left) = super::DEADLINE.checked_sub(start.elapsed()) {
         let (_, seen) = super::ask("GET", &path, &serde_json::Value::Null).unwrap();
         if seen.as_array().is_some_and(|all| all.len() == 3) {
             return true;
@@ -82,8 +82,7 @@ mod timing {
         });
         let down = run(&form, "quorate-test", "3-node.yaml", &["down", "-v"]);
         assert!(healthy, "{up:?}\n{states}\n{logs}");
-        assert!(took < Duration::from_secs(15), "{took:?}\n{states}\n{logs}");
-        eprintln!("healthy after {:.1} s", took.as_secs_f64());
+        crate::assert_within("three healthy nodes", 15.0, took);
         let listed = String::from_utf8_lossy(&listed.unwrap().stdout).into_owned();
         assert!(listed.contains("foreign (compose)"), "{listed}");
         assert!(down.status.success(), "{down:?}");

@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -123,7 +123,7 @@ mod timing {
             let edited = Instant::now();
             std::fs::write(&chapter, text).unwrap();
             server.until("shown after");
-            assert!(edited.elapsed() < Duration::from_secs(most), "{:?}", edited.elapsed());
+            crate::assert_within(edit, most.into(), edited.elapsed());
             let page = server.page("served.html");
             assert!(page.contains(&shown), "{edit} is not in\n{page}");
             server.until("ready for the next edit");

@@ -102,15 +102,26 @@ fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     eventually(|| condition().then_some(()).ok_or(what));
 }
 
-/// Runs `work`, and checks that it takes less than `seconds`. Only tests in a module named `timing`
-/// or `figures` may limit elapsed time, because only they run alone.
+/// Whether limits on speed apply. `cargo xtask test` turns them off for a test that shares the
+/// machine. Only tests in a module named `timing` or `figures` may have such limits.
+fn limits_speed() -> bool {
+    std::env::var_os("QUORATE_SPEED_LIMITS").is_none_or(|value| value != "off")
+}
+
+/// Checks a limit on speed; see [`limits_speed`].
+#[track_caller]
+fn assert_within(what: &str, seconds: f64, took: Duration) {
+    let took = took.as_secs_f64();
+    eprintln!("{what}: {took:.2} s of {seconds} s");
+    assert!(took < seconds || !limits_speed(), "{what} took {took:.2} s, more than {seconds} s");
+}
+
+/// Runs `work`, and checks its duration with [`assert_within`].
 #[track_caller]
 fn within<T>(what: &str, seconds: f64, work: impl FnOnce() -> T) -> T {
     let start = Instant::now();
     let done = work();
-    let took = start.elapsed().as_secs_f64();
-    eprintln!("{what}: {took:.2} s of {seconds} s");
-    assert!(took < seconds, "{what} took {took:.2} s, more than {seconds} s");
+    assert_within(what, seconds, start.elapsed());
     done
 }
 
@@ -549,7 +560,7 @@ mod timing {
     #[test]
     fn without_an_engine_every_verb_says_so_at_once() {
         let slowest = slowest_verb_without_an_engine();
-        assert!(slowest < Duration::from_secs(1), "{slowest:?}");
+        assert_within("the slowest command", 1.0, slowest);
     }
 
     #[test]
