@@ -3,6 +3,7 @@
 //! `programs` finds the tests, `plan` chooses those of the tier, `schedule` runs them within one
 //! budget of clusters, and `outcome` prints the table of results.
 
+mod failures;
 mod outcome;
 mod plan;
 mod programs;
@@ -15,7 +16,9 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 
-use self::plan::{Job, Selection, Tier};
+use self::failures::Failures;
+use self::outcome::Outcome;
+use self::plan::{Job, Plan, Selection, Tier};
 use self::programs::Built;
 use self::schedule::TestEnvironment;
 use lab::paths::{self, Exit};
@@ -28,20 +31,27 @@ use lab::{image, interrupt};
   cargo xtask test                      the quick tier, with the debug agent
   cargo xtask test --full               all tests, with the optimised agent
   cargo xtask test --filter life        all tests in tests/life, with the debug agent
-  cargo test --test life joining        tests in tests/life with `joining` in their name
+  cargo xtask test joining              all tests with `joining` in their name
+  cargo xtask test --failed             the tests that have failed and not passed since
   cargo xtask book verify --chapter meta
                                         one chapter of the book
 
 The quick tier has the unit, YAML, simulation and single-host tests, and a few tests of each \
 cluster subject. It also runs one example and one chapter in containers.")]
 pub(crate) struct Args {
+    /// Run all tests whose names contain this text. Uses the debug agent without --full
+    name: Option<String>,
+    /// Repeat the tests that have failed and not passed since. Uses the debug agent without --full
+    #[arg(long, conflicts_with_all = ["rest", "long"])]
+    failed: bool,
     /// Run all tests and the whole book, with the optimised agent
     #[arg(long)]
     full: bool,
     /// Run only the tests that --full adds to the quick tier
     #[arg(long, conflicts_with = "full")]
     rest: bool,
-    /// Like --full, and also run slow tests, such as those with other versions of etcd
+    /// Like --full, and also check the limits on speed, and run slow tests, such as those with
+    /// other versions of etcd. A test that needs a second try fails
     #[arg(long)]
     long: bool,
     /// Run all tests of the groups whose names contain TEXT. The groups include unit, toolkit, cli,
@@ -54,7 +64,7 @@ impl Args {
     fn tier(&self) -> Tier {
         if self.rest {
             Tier::Rest
-        } else if self.full || self.long || self.filter.is_some() {
+        } else if self.full || self.long || self.is_narrowed() {
             Tier::Full
         } else {
             Tier::Quick
@@ -62,24 +72,47 @@ impl Args {
     }
 
     fn wants_optimised_agent(&self) -> bool {
-        self.full || self.rest || (self.long && self.filter.is_none())
+        self.full || self.rest || (self.long && !self.is_narrowed())
+    }
+
+    fn is_narrowed(&self) -> bool {
+        self.failed || self.filter.is_some() || self.name.is_some()
     }
 }
 
 /// Runs the tests and prints a table of the results. The exit code is 1 if any test failed.
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let selection = Selection { tier: args.tier(), long: args.long, filter: args.filter.clone() };
+    let selection = Selection {
+        tier: args.tier(),
+        long: args.long || args.failed,
+        filter: args.filter.clone(),
+        name: args.name.clone(),
+    };
+    let mut failures = Failures::load();
+    if args.failed && failures.is_empty() {
+        println!("No test has failed, so there is nothing to repeat.");
+        return Ok(ExitCode::SUCCESS);
+    }
     let programs = programs::list()?;
     let needs_programs = plan::needs_programs(&programs, &selection)
-        .map_err(|unknown| Exit::error(Exit::FAILED, unknown.to_string()))?;
-    println!("{}", introduction(&selection));
+        .map_err(|unknown| Exit::error(Exit::FAILED, unknown.to_string()))?
+        || args.failed;
+    println!("{}", introduction(&args));
     interrupt::block_on(|stop| async move {
         // Most of the optimised build uses only one thread, so build the tests meanwhile.
         let given = std::env::var_os("QUORATE_AGENT").filter(|path| !path.is_empty());
         let optimised = (given.is_none() && args.wants_optimised_agent())
             .then(|| tokio::spawn(image::optimised_agent()));
         let built = if needs_programs { programs::build(programs).await? } else { Vec::new() };
-        let plan = plan::plan(&built, &selection)?;
+        let plan = if args.failed {
+            let mut jobs = failures.select(plan::all_jobs(&built)?);
+            failures.save()?;
+            jobs.retain(|job| selection.has(job));
+            anyhow::ensure!(!jobs.is_empty(), "no such test has failed; leave out --failed");
+            Plan { jobs, left_out: Vec::new() }
+        } else {
+            plan::plan(&built, &selection)?
+        };
         let mut environment = prepare(&plan.jobs, &built).await?;
         environment.agent = match optimised {
             Some(build) => Some(build.await??),
@@ -90,17 +123,27 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
             drop(std::fs::File::open(paths::target()).map(nix::unistd::syncfs));
         }
         stop.hold();
-        let second_tries = selection.tier != Tier::Quick;
-        let outcomes = schedule::run(&plan.jobs, &environment, second_tries, &stop).await?;
+        let second_tries = selection.tier != Tier::Quick && !args.failed;
+        let mut outcomes = schedule::run(&plan.jobs, &environment, second_tries, &stop).await?;
+        if args.long {
+            outcomes.iter_mut().for_each(Outcome::reject_second_tries);
+        }
+        failures.update(&plan.jobs, &outcomes);
+        failures.save()?;
+        if stop.requested() {
+            return Err(stop.error());
+        }
+        let advice = failures::advice(&plan.jobs, &outcomes);
         let rows = outcome::rows(&plan.jobs, &outcomes);
-        print!("\n{}", outcome::report(&rows, &plan.left_out));
+        print!("\n{}", outcome::report(&rows, &plan.left_out, &advice));
         Ok(if outcome::total(&rows).failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     })
 }
 
-fn introduction(selection: &Selection) -> String {
-    match (&selection.filter, selection.tier) {
-        (Some(text), _) => format!("Building and running the groups of tests that match `{text}`."),
+fn introduction(args: &Args) -> String {
+    match (args.name.as_ref().or(args.filter.as_ref()), args.tier()) {
+        _ if args.failed => "Building and running the tests that have failed.".into(),
+        (Some(text), _) => format!("Building and running the tests that match `{text}`."),
         (None, Tier::Quick) => "Building and running the quick tier of tests. On 2 processors, \
             this takes about 9 minutes the first time, and 3 minutes later."
             .into(),

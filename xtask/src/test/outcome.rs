@@ -15,7 +15,7 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    const PASSED: Counts = Counts { passed: 1, failed: 0, skipped: 0 };
+    pub(super) const PASSED: Counts = Counts { passed: 1, failed: 0, skipped: 0 };
     pub(super) const FAILED: Counts = Counts { passed: 0, failed: 1, skipped: 0 };
     pub(super) const SKIPPED: Counts = Counts { passed: 0, failed: 0, skipped: 1 };
 }
@@ -35,6 +35,8 @@ pub(super) struct Outcome {
     pub(super) took: Duration,
     /// Remarks for the table, such as the reason why a test did not run.
     pub(super) notes: Vec<String>,
+    /// How many tests or chapters passed only at their second try.
+    pub(super) second_tries: usize,
 }
 
 impl Outcome {
@@ -43,7 +45,12 @@ impl Outcome {
     pub(super) fn of(status: ExitStatus, output: &str, took: Duration) -> Outcome {
         if status.code() == Some(EXIT_SKIPPED) {
             let reason = output.lines().next_back().map(Into::into);
-            return Outcome { counts: Counts::SKIPPED, took, notes: Vec::from_iter(reason) };
+            return Outcome {
+                counts: Counts::SKIPPED,
+                took,
+                notes: Vec::from_iter(reason),
+                second_tries: 0,
+            };
         }
         let counts = match (output.lines().rev().find_map(counts_of_line), status.success()) {
             (Some(counts), true) => counts,
@@ -52,7 +59,14 @@ impl Outcome {
             (None, false) => Counts::FAILED,
         };
         let notes = output.lines().filter(|line| line.contains(" needed a second try: "));
-        Outcome { counts, took, notes: notes.map(Into::into).collect() }
+        let numbers =
+            notes.clone().filter_map(|line| line.split(' ').next()?.parse::<usize>().ok());
+        Outcome {
+            counts,
+            took,
+            second_tries: numbers.sum(),
+            notes: notes.map(Into::into).collect(),
+        }
     }
 
     /// Adds the second try of the failed test `name`.
@@ -60,8 +74,15 @@ impl Outcome {
         self.took += second.took;
         if second.counts == Counts::PASSED {
             self.counts = second.counts;
+            self.second_tries = 1;
             self.notes.push(format!("passed at a second try: {name}"));
         }
+    }
+
+    /// Counts what has passed only at its second try as failed.
+    pub(super) fn reject_second_tries(&mut self) {
+        self.counts.passed = self.counts.passed.saturating_sub(self.second_tries);
+        self.counts.failed += self.second_tries;
     }
 }
 
@@ -109,6 +130,7 @@ pub(super) fn rows(jobs: &[Job], outcomes: &[Outcome]) -> Vec<Row> {
         let sum = groups.entry(job.group.clone()).or_default();
         sum.counts += outcome.counts;
         sum.took += outcome.took;
+        sum.second_tries += outcome.second_tries;
         let failed = outcome.counts.failed > 0 && outcome.notes.is_empty();
         let failure = failed.then(|| format!("failed: {}", job.name));
         for note in outcome.notes.iter().cloned().chain(failure) {
@@ -131,10 +153,10 @@ pub(super) fn total(rows: &[Row]) -> Counts {
 
 /// Formats the table of results, and says which tests did not run. The last line gives the total
 /// numbers of passed and failed tests.
-pub(super) fn report(rows: &[Row], left_out: &[String]) -> String {
+pub(super) fn report(rows: &[Row], left_out: &[String], advice: &str) -> String {
     let width = rows.iter().map(|(group, _)| group.len()).max().unwrap_or(0).max("group".len());
     let mut text = format!("{:width$}  passed  failed  skipped  seconds\n", "group");
-    for (group, Outcome { counts: Counts { passed, failed, skipped }, took, notes }) in rows {
+    for (group, Outcome { counts: Counts { passed, failed, skipped }, took, notes, .. }) in rows {
         let seconds = took.as_secs_f64();
         let notes = notes.join("; ");
         let line =
@@ -151,7 +173,11 @@ pub(super) fn report(rows: &[Row], left_out: &[String]) -> String {
     if skipped > 0 {
         text += &format!("{skipped} skipped on this machine\n");
     }
-    text + &format!("{passed} passed, {failed} failed\n")
+    let second_tries: usize = rows.iter().map(|(_, outcome)| outcome.second_tries).sum();
+    if second_tries > 0 {
+        text += &format!("{second_tries} needed a second try\n");
+    }
+    text + advice + &format!("{passed} passed, {failed} failed\n")
 }
 
 #[cfg(test)]
@@ -240,6 +266,14 @@ Left out; `cargo xtask test --full` runs these too:
 1 skipped on this machine
 10 passed, 0 failed
 ";
-        assert_eq!(report(&rows, &["3 timing tests".into()]), expected);
+        assert_eq!(report(&rows, &["3 timing tests".into()], ""), expected);
+    }
+
+    #[test]
+    fn second_tries_are_counted_and_can_fail_the_run() {
+        let mut book = outcome(0, "2 chapters needed a second try: a, b\n9 passed, 0 failed");
+        book.reject_second_tries();
+        let report = report(&[("book".into(), book)], &[], "");
+        assert!(report.ends_with("\n2 needed a second try\n7 passed, 2 failed\n"), "{report}");
     }
 }

@@ -117,9 +117,16 @@ pub(super) struct Selection {
     pub(super) long: bool,
     /// Selects the groups whose names contain this text.
     pub(super) filter: Option<String>,
+    /// Selects the jobs whose names contain this text.
+    pub(super) name: Option<String>,
 }
 
 impl Selection {
+    /// Whether the job fits the filter and the name.
+    pub(super) fn has(&self, job: &Job) -> bool {
+        self.has_group(&job.group) && self.name.as_ref().is_none_or(|text| job.name.contains(text))
+    }
+
     fn has_group(&self, group: &str) -> bool {
         self.filter.as_ref().is_none_or(|text| group.contains(text))
     }
@@ -198,7 +205,7 @@ impl Job {
         Job { group, name: name.into(), runner, load, needs_engine, variable, suite }
     }
 
-    fn toolkit(group: &str, arguments: &str, load: Load) -> Job {
+    pub(super) fn toolkit(group: &str, arguments: &str, load: Load) -> Job {
         Job {
             group: group.into(),
             name: arguments.into(),
@@ -285,11 +292,30 @@ pub(super) fn plan(built: &[Built], selection: &Selection) -> anyhow::Result<Pla
     if selection.long {
         jobs.extend(slow_jobs(&tests));
     }
-    jobs.retain(|job| selection.has_group(&job.group));
+    jobs.retain(|job| selection.has(job));
     if jobs.is_empty() {
         bail!("no test is selected; `cargo xtask test --help` lists the options");
     }
     Ok(Plan { jobs, left_out })
+}
+
+/// Returns each job that any selection can have, once.
+pub(super) fn all_jobs(built: &[Built]) -> anyhow::Result<Vec<Job>> {
+    let selection = |tier, filter: Option<&str>| Selection {
+        tier,
+        long: true,
+        filter: filter.map(Into::into),
+        name: None,
+    };
+    let mut jobs = plan(built, &selection(Tier::Full, None))?.jobs;
+    for tier in [Tier::Quick, Tier::Rest, Tier::Full] {
+        for job in [None, Some("examples")].iter().flat_map(|it| book_jobs(&selection(tier, *it))) {
+            if !jobs.contains(&job) {
+                jobs.push(job);
+            }
+        }
+    }
+    Ok(jobs)
 }
 
 /// Returns the jobs for the book and the examples.
@@ -451,7 +477,7 @@ mod tests {
     }
 
     fn selection(tier: Tier, long: bool, filter: Option<&str>) -> Selection {
-        Selection { tier, long, filter: filter.map(Into::into) }
+        Selection { tier, long, filter: filter.map(Into::into), name: None }
     }
 
     fn jobs(tier: Tier, long: bool, filter: Option<&str>) -> Vec<Job> {
@@ -559,5 +585,15 @@ mod tests {
         let speed = jobs(Tier::Full, true, Some("speed"));
         assert_eq!(speed.len(), 6 + ONLY_SPEED.len());
         assert!(speed.iter().all(|job| job.load == Load::Alone && job.variable.is_none()));
+    }
+
+    #[test]
+    fn job_of_any_tier_can_be_found_again_once() {
+        let all = all_jobs(&built()).unwrap();
+        for job in [Tier::Quick, Tier::Rest, Tier::Full].iter().flat_map(|it| jobs(*it, true, None))
+        {
+            let is_same = |other: &&Job| other.group == job.group && other.name == job.name;
+            assert_eq!(all.iter().filter(is_same).count(), 1, "{job:?}");
+        }
     }
 }

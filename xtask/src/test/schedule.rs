@@ -47,10 +47,10 @@ pub(super) struct TestEnvironment {
 }
 
 /// Runs the jobs, and returns their outcomes in the same order. With `second_tries`, a failed test
-/// of a cluster runs again, alone.
+/// of a cluster runs again, alone. After Ctrl-C, the unfinished jobs get empty outcomes.
 ///
 /// # Errors
-/// Fails if a job cannot start. After Ctrl-C, ends the running jobs and then fails.
+/// Fails if a job cannot start.
 pub(super) async fn run(
     jobs: &[Job],
     environment: &TestEnvironment,
@@ -78,7 +78,7 @@ pub(super) async fn run(
             }
         }
     }
-    if stop.requested() { Err(stop.error()) } else { Ok(outcomes) }
+    Ok(outcomes)
 }
 
 /// Calls `run` for each job, with at most `light` light jobs and `clusters` clusters at once.
