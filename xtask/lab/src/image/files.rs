@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::elf;
 use super::layer::{Entries, Entry, with_parents};
 use super::sources::Given;
+use super::{busybox, elf};
 use crate::paths::Exit;
 use crate::project;
 
@@ -70,7 +70,7 @@ pub(crate) fn collect(given: &Given, arch: &str) -> anyhow::Result<Contents> {
         let Some(source) = source else { continue };
         let bytes = libraries.program(source)?;
         if target == "bin/busybox" {
-            link_applets(&mut base, &bytes);
+            link_applets(&mut base, source);
         }
         base.insert(target.to_owned(), Entry::File(0o755, bytes));
         inputs.push(source.clone());
@@ -101,7 +101,7 @@ pub(crate) fn programs(chosen: &[(&PathBuf, &str)], arch: &str) -> anyhow::Resul
     for (source, target) in chosen {
         let bytes = libraries.program(source)?;
         if *target == "bin/busybox" {
-            link_applets(&mut entries, &bytes);
+            link_applets(&mut entries, source);
         }
         entries.insert((*target).to_owned(), Entry::File(0o755, bytes));
     }
@@ -115,8 +115,8 @@ pub(crate) fn nothing() -> Entries {
     with_parents(Entries::from([("run".to_owned(), Entry::Folder(0o755))]))
 }
 
-fn link_applets(entries: &mut Entries, busybox: &[u8]) {
-    for applet in applets(busybox) {
+fn link_applets(entries: &mut Entries, program: &Path) {
+    for applet in busybox::applets(program) {
         entries.insert(format!("bin/{applet}"), Entry::Link("busybox".to_owned()));
     }
 }
@@ -250,31 +250,9 @@ impl Libraries {
     }
 }
 
-/// The names of the commands that busybox provides, such as `ls`. The function reads them from a
-/// sorted table in the binary, without running busybox.
-pub(crate) fn applets(busybox: &[u8]) -> Vec<String> {
-    let start = b"\0[\0[[\0";
-    let Some(at) = busybox.windows(start.len()).position(|window| window == start) else {
-        return Vec::new();
-    };
-    let mut names: Vec<String> = Vec::new();
-    for piece in busybox[at + 1..].split(|byte| *byte == 0) {
-        let name = String::from_utf8_lossy(piece).into_owned();
-        let fine = !name.is_empty()
-            && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"[-_.".contains(&b))
-            && names.last().is_none_or(|last| *last < name);
-        if !fine {
-            break;
-        }
-        names.push(name);
-    }
-    names.retain(|name| name != "busybox");
-    names
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Entry, Libraries, applets};
+    use super::{Entry, Libraries};
 
     #[test]
     fn lookup_libraries_are_skipped_if_libc_has_them() {
@@ -310,13 +288,5 @@ mod tests {
             let to = taken.get(to.trim_start_matches('/'));
             assert!(matches!(to, Some(Entry::File(..))), "a link must point to an included file");
         }
-    }
-
-    #[test]
-    fn applets_are_read_from_the_table_until_it_ends() {
-        let binary = b"junk\0[\0[[\0ash\0busybox\0cat\0timeout\0\0other\0";
-        assert_eq!(applets(binary), ["[", "[[", "ash", "cat", "timeout"]);
-        assert_eq!(applets(b"no table"), Vec::<String>::new());
-        assert_eq!(applets(b"\0[\0[[\0sh\0ash\0"), ["[", "[[", "sh"]);
     }
 }

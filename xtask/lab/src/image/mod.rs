@@ -19,6 +19,7 @@ use crate::ui::Ui;
 
 mod agent;
 mod archive;
+mod busybox;
 pub(crate) mod debian;
 mod elf;
 mod fetch;

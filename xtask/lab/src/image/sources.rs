@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{elf, files, stamp};
+use super::{busybox, elf, stamp};
 use crate::paths::{self, Exit};
 
 /// Paths of programs that the user specified. The other programs are found automatically.
@@ -132,8 +132,8 @@ fn usable(path: &Path, program: &str, arch: &str) -> Result<(), String> {
     }
     file.read_to_end(&mut bytes).map_err(cannot)?;
     let needs = elf::needs(path, &bytes, arch)?;
-    let applets = files::applets(&bytes);
-    let able = ["sh", "timeout", "mkdir", "mv", "sleep"];
+    let applets = busybox::applets(path);
+    let able = busybox::NEEDED;
     if needs.loader.is_some() || !able.iter().all(|name| applets.iter().any(|a| a == name)) {
         return Err(format!(
             "{} is not a static busybox with {}; install Debian's busybox-static.",
