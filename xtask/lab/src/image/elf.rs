@@ -16,6 +16,13 @@ pub(crate) struct Needs {
     pub libraries: Vec<String>,
     /// Folders that the loader searches first (`RUNPATH` or `RPATH`).
     pub folders: Vec<PathBuf>,
+    /// The versions of glibc's interface that the file names, such as `2.34` or `ABI_DT_RELR`.
+    pub(crate) glibc: Vec<String>,
+}
+
+/// The parts of a version such as `2.34`. `None` for a name such as `PRIVATE`.
+pub fn version_numbers(version: &str) -> Option<Vec<u32>> {
+    version.split('.').map(|part| part.parse().ok()).collect()
 }
 
 /// Reads which loader and libraries a program needs.
@@ -55,21 +62,45 @@ pub(crate) fn machine(path: &Path, bytes: &[u8], arch: &str) -> Result<(), Strin
 
 /// The minimum version of the C library (glibc) that a program needs, such as `2.34`.
 pub fn c_library(program: &[u8]) -> Option<String> {
-    let header = elf::FileHeader64::<LittleEndian>::parse(program).ok()?;
-    let sections = header.sections(LittleEndian, program).ok()?;
-    let (mut libraries, link) = sections.gnu_verneed(LittleEndian, program).ok()??;
-    let names = sections.strings(LittleEndian, program, link).ok()?;
-    let mut newest: Option<Vec<u32>> = None;
-    while let Ok(Some((_, mut versions))) = libraries.next() {
-        while let Ok(Some(version)) = versions.next() {
-            let name = String::from_utf8_lossy(version.name(LittleEndian, names).ok()?);
-            let Some(number) = name.strip_prefix("GLIBC_") else { continue };
-            // Some version names, such as `GLIBC_PRIVATE`, contain no number and are ignored.
-            newest = newest.max(number.split('.').map(|part| part.parse().ok()).collect());
-        }
-    }
-    let parts: Vec<String> = newest?.iter().map(ToString::to_string).collect();
-    Some(parts.join("."))
+    let versions = dynamic(program)?.glibc.into_iter();
+    Some(versions.filter_map(|text| Some((version_numbers(&text)?, text))).max()?.1)
+}
+
+/// The name of the loader in the folder of [`use_libraries_of`].
+pub(crate) const LOADER: &str = "ld.so";
+
+/// Makes a program take its loader and its libraries from `folder`, whose path must have at most 8
+/// bytes. Returns `None` if the file has no room for that.
+///
+/// A wrapper script would change the program's name and its `/proc/self/exe`, and a variable would
+/// reach the commands that it starts. So both paths replace that of the old loader, and a search
+/// path replaces the entry for debuggers. Nothing in the file moves.
+pub(crate) fn use_libraries_of(folder: &str, mut program: Vec<u8>) -> Option<Vec<u8>> {
+    const ENTRY_BYTES: usize = size_of::<elf::Dyn64<LittleEndian>>();
+    let header = elf::FileHeader64::<LittleEndian>::parse(&*program).ok()?;
+    let parts = header.program_headers(LittleEndian, &*program).ok()?;
+    let part = |kind| parts.iter().find(|part| part.p_type(LittleEndian) == kind);
+    let (loader, table) = (part(elf::PT_INTERP)?, part(elf::PT_DYNAMIC)?);
+    let entries = table.dynamic(LittleEndian, &*program).ok()??;
+    let position = |tag| entries.iter().position(|entry| entry.d_tag.get(LittleEndian) == tag);
+    let replaced =
+        [elf::DT_RUNPATH, elf::DT_RPATH, elf::DT_DEBUG].into_iter().find_map(position)?;
+
+    let paths = format!("{folder}/{LOADER}\0{folder}\0");
+    let folder_address = loader.p_vaddr(LittleEndian) + paths.find('\0')? as u64 + 1;
+    // The loader adds this value to the address of the table of strings.
+    let strings = entries[position(elf::DT_STRTAB)?].d_val(LittleEndian);
+    let mut entry = entries[replaced];
+    entry.d_tag.set(LittleEndian, elf::DT_RPATH);
+    entry.d_val.set(LittleEndian, folder_address.wrapping_sub(strings));
+
+    let entry_at = usize::try_from(table.p_offset(LittleEndian)).ok()? + replaced * ENTRY_BYTES;
+    let paths_at = usize::try_from(loader.p_offset(LittleEndian)).ok()?;
+    let room = usize::try_from(loader.p_filesz(LittleEndian)).ok()?;
+    let old_path = program.get_mut(paths_at..paths_at.checked_add(room)?)?;
+    old_path.get_mut(..paths.len())?.copy_from_slice(paths.as_bytes());
+    program[entry_at..][..ENTRY_BYTES].copy_from_slice(object::pod::bytes_of(&entry));
+    Some(program)
 }
 
 /// Strips symbols and debug information, which make up much of a debug build. If the format is
@@ -135,6 +166,9 @@ fn dynamic(bytes: &[u8]) -> Option<Needs> {
         let end = rest.iter().position(|byte| *byte == 0)?;
         Some(String::from_utf8_lossy(&rest[..end]).into_owned())
     };
+    let names = strings.get(..usize::try_from(value(elf::DT_STRSZ)?).ok()?)?;
+    let versions = names.split(|byte| *byte == 0).filter_map(|name| name.strip_prefix(b"GLIBC_"));
+    needs.glibc = versions.map(|version| String::from_utf8_lossy(version).into_owned()).collect();
     for entry in entries {
         let tag = entry.d_tag.get(LittleEndian);
         if tag == elf::DT_NEEDED {

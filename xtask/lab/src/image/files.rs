@@ -1,13 +1,14 @@
 //! Collects the files of a node: programs, their libraries and a minimal system.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::layer::{Entries, Entry, with_parents};
+use super::libraries::Program;
 use super::sources::Given;
 use super::{busybox, elf};
-use crate::paths::Exit;
 use crate::project;
+
+const AGENT: &str = project::from_root(project::AGENT_PATH);
 
 /// The image's two layers, and the files that they were read from.
 pub(crate) struct Contents {
@@ -32,13 +33,6 @@ const TEXTS: [(&str, &str); 6] = [
     ("etc/os-release", "ID=quorate-node\nNAME=\"quorate node\"\nPRETTY_NAME=\"quorate node\"\n"),
 ];
 
-/// Before version 2.34, glibc loads these libraries at run time to resolve names. They are copied
-/// into the image if this machine has them.
-const LOOKUPS: [&str; 3] = ["libnss_files.so.2", "libnss_dns.so.2", "libresolv.so.2"];
-/// The symbol version that identifies glibc 2.34 or later. These versions of glibc can look up host
-/// names without other libraries.
-const LOOKS_UP: &[u8] = b"GLIBC_2.34\0";
-
 /// Gathers the files for the nodes' image: the programs, their libraries and basic system files.
 /// The parameter `given` must hold the path of every program.
 ///
@@ -59,7 +53,6 @@ pub(crate) fn collect(given: &Given, arch: &str) -> anyhow::Result<Contents> {
     ] {
         base.insert(path.to_owned(), Entry::Folder(mode));
     }
-    let mut libraries = Libraries::new(arch);
     let mut inputs = Vec::new();
     let programs = [
         (&given.etcd, "usr/bin/etcd"),
@@ -68,25 +61,13 @@ pub(crate) fn collect(given: &Given, arch: &str) -> anyhow::Result<Contents> {
     ];
     for (source, target) in programs {
         let Some(source) = source else { continue };
-        let bytes = libraries.program(source)?;
-        if target == "bin/busybox" {
-            link_applets(&mut base, source);
-        }
-        base.insert(target.to_owned(), Entry::File(0o755, bytes));
-        inputs.push(source.clone());
+        inputs.extend(add_program(&mut base, source, target, arch)?);
     }
-    if libraries.dynamic && !libraries.look_up() {
-        libraries.optional(&LOOKUPS)?;
-    }
-    base.append(&mut libraries.take());
     let mut agent = Entries::new();
     if let Some(source) = &given.agent {
-        let bytes = elf::cut(libraries.program(source)?);
-        agent.insert(project::from_root(project::AGENT_PATH).to_owned(), Entry::File(0o755, bytes));
-        inputs.push(source.clone());
+        inputs.extend(add_program(&mut agent, source, AGENT, arch)?);
     }
-    agent.append(&mut libraries.take());
-    inputs.extend(libraries.inputs);
+    agent.retain(|path, entry| base.get(path) != Some(entry));
     Ok(Contents { base: with_parents(base), agent: with_parents(agent), inputs })
 }
 
@@ -97,15 +78,9 @@ pub(crate) fn collect(given: &Given, arch: &str) -> anyhow::Result<Contents> {
 pub(crate) fn programs(chosen: &[(&PathBuf, &str)], arch: &str) -> anyhow::Result<Entries> {
     let mut entries = Entries::new();
     entries.insert("tmp".to_owned(), Entry::Folder(0o1777));
-    let mut libraries = Libraries::new(arch);
     for (source, target) in chosen {
-        let bytes = libraries.program(source)?;
-        if *target == "bin/busybox" {
-            link_applets(&mut entries, source);
-        }
-        entries.insert((*target).to_owned(), Entry::File(0o755, bytes));
+        add_program(&mut entries, source, target, arch)?;
     }
-    entries.append(&mut libraries.take());
     Ok(with_parents(entries))
 }
 
@@ -115,178 +90,24 @@ pub(crate) fn nothing() -> Entries {
     with_parents(Entries::from([("run".to_owned(), Entry::Folder(0o755))]))
 }
 
-fn link_applets(entries: &mut Entries, program: &Path) {
-    for applet in busybox::applets(program) {
-        entries.insert(format!("bin/{applet}"), Entry::Link("busybox".to_owned()));
+/// Adds a program and the files that it needs. Returns their paths on this machine.
+fn add_program(
+    entries: &mut Entries,
+    source: &Path,
+    target: &str,
+    arch: &str,
+) -> anyhow::Result<Vec<PathBuf>> {
+    let program = Program::read(source, arch)?;
+    let inputs = program.libraries()?.into_values().chain([source.to_owned()]).collect();
+    let bytes = match program.own_libraries() {
+        Some(_) => program.bundle_libraries("/.debian", entries)?,
+        None => program.share_libraries(entries)?,
+    };
+    let bytes = if target == AGENT { elf::cut(bytes) } else { bytes };
+    entries.insert(target.to_owned(), Entry::File(0o755, bytes));
+    if target == "bin/busybox" {
+        let link = |applet| (format!("bin/{applet}"), Entry::Link("busybox".to_owned()));
+        entries.extend(busybox::applets(source).into_iter().map(link));
     }
-}
-
-/// The libraries that programs need, without duplicates.
-struct Libraries {
-    arch: String,
-    dynamic: bool,
-    seen: BTreeSet<PathBuf>,
-    /// Maps each copied file's canonical path to its path in the image. Some files, such as the
-    /// dynamic loader, have two names. In the image, the second name becomes a link to the first.
-    places: BTreeMap<PathBuf, PathBuf>,
-    pending: Entries,
-    inputs: Vec<PathBuf>,
-}
-
-impl Libraries {
-    fn new(arch: &str) -> Libraries {
-        Libraries {
-            arch: arch.to_owned(),
-            dynamic: false,
-            seen: BTreeSet::new(),
-            places: BTreeMap::new(),
-            pending: Entries::new(),
-            inputs: Vec::new(),
-        }
-    }
-
-    /// The folders in which this machine's dynamic loader searches for libraries by default. The
-    /// image uses the same paths, because it contains the same loader.
-    fn folders(&self) -> Vec<PathBuf> {
-        let triplet = match self.arch.as_str() {
-            "arm64" => "aarch64-linux-gnu",
-            _ => "x86_64-linux-gnu",
-        };
-        let folders = [
-            format!("/lib/{triplet}"),
-            format!("/usr/lib/{triplet}"),
-            "/lib64".to_owned(),
-            "/usr/lib64".to_owned(),
-            "/lib".to_owned(),
-            "/usr/lib".to_owned(),
-        ];
-        folders.into_iter().map(PathBuf::from).collect()
-    }
-
-    /// Returns the bytes of a program, and adds the program's libraries to the image.
-    fn program(&mut self, path: &Path) -> anyhow::Result<Vec<u8>> {
-        let bytes = std::fs::read(path)
-            .map_err(|e| Exit::error(Exit::MISSING, format!("{}: {e}", path.display())))?;
-        let needs =
-            elf::needs(path, &bytes, &self.arch).map_err(|e| Exit::error(Exit::MISSING, e))?;
-        if let Some(loader) = &needs.loader {
-            self.dynamic = true;
-            self.take_along(loader, loader)?;
-        }
-        self.all_of(path, &needs)?;
-        Ok(bytes)
-    }
-
-    fn all_of(&mut self, user: &Path, needs: &elf::Needs) -> anyhow::Result<()> {
-        for name in &needs.libraries {
-            let origin = user.parent().unwrap_or(Path::new("/")).display().to_string();
-            let own = needs.folders.iter().map(|folder| {
-                PathBuf::from(folder.display().to_string().replace("$ORIGIN", &origin))
-            });
-            let Some(found) = own.chain(self.folders()).map(|f| f.join(name)).find(|p| p.is_file())
-            else {
-                return Err(Exit::error(
-                    Exit::MISSING,
-                    format!(
-                        "{} needs the library {name}, which is not on this machine. \
-                         Install it, or use a statically linked program.",
-                        user.display()
-                    ),
-                ));
-            };
-            let place = match self.folders().iter().any(|folder| found.parent() == Some(folder)) {
-                true => found.clone(),
-                false => self.folders()[0].join(name),
-            };
-            self.take_along(&found, &place)?;
-        }
-        Ok(())
-    }
-
-    /// Whether the `libc.so.6` that goes into the image can resolve host and user names without
-    /// extra libraries.
-    fn look_up(&self) -> bool {
-        self.pending.iter().any(|(path, entry)| match entry {
-            Entry::File(_, bytes) if path.ends_with("/libc.so.6") => {
-                bytes.windows(LOOKS_UP.len()).any(|part| part == LOOKS_UP)
-            }
-            _ => false,
-        })
-    }
-
-    fn optional(&mut self, names: &[&str]) -> anyhow::Result<()> {
-        for name in names {
-            if let Some(found) = self.folders().iter().map(|f| f.join(name)).find(|p| p.is_file()) {
-                self.take_along(&found, &found)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn take_along(&mut self, source: &Path, place: &Path) -> anyhow::Result<()> {
-        if !self.seen.insert(place.to_owned()) {
-            return Ok(());
-        }
-        let unreadable =
-            |e: std::io::Error| Exit::error(Exit::MISSING, format!("{}: {e}", source.display()));
-        let inside = place.display().to_string().trim_start_matches('/').to_owned();
-        let file = source.canonicalize().map_err(unreadable)?;
-        if let Some(first) = self.places.get(&file) {
-            self.pending.insert(inside, Entry::Link(first.display().to_string()));
-            return Ok(());
-        }
-        self.places.insert(file, place.to_owned());
-        let bytes = std::fs::read(source).map_err(unreadable)?;
-        let needs =
-            elf::needs(source, &bytes, &self.arch).map_err(|e| Exit::error(Exit::MISSING, e))?;
-        self.inputs.push(source.to_owned());
-        self.pending.insert(inside, Entry::File(0o755, bytes));
-        self.all_of(source, &needs)
-    }
-
-    /// Returns the files that were added to the image since the last call.
-    fn take(&mut self) -> Entries {
-        std::mem::take(&mut self.pending)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Entry, Libraries};
-
-    #[test]
-    fn lookup_libraries_are_skipped_if_libc_has_them() {
-        let with = |path: &str, bytes: &[u8]| {
-            let mut libraries = Libraries::new("amd64");
-            libraries.pending.insert(path.to_owned(), Entry::File(0o755, bytes.to_vec()));
-            libraries.look_up()
-        };
-        assert!(with("lib/x86_64-linux-gnu/libc.so.6", b"\0GLIBC_2.33\0GLIBC_2.34\0"));
-        assert!(!with("lib/x86_64-linux-gnu/libc.so.6", b"\0GLIBC_2.31\0"));
-        assert!(!with("lib/x86_64-linux-gnu/libm.so.6", b"\0GLIBC_2.34\0"));
-    }
-
-    #[test]
-    fn a_library_that_has_two_names_is_taken_once() {
-        let arch = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
-        let mut libraries = Libraries::new(arch);
-        libraries.program(&std::env::current_exe().unwrap()).unwrap();
-        let taken = libraries.take();
-        let mut files: Vec<&Vec<u8>> = taken
-            .values()
-            .filter_map(|entry| match entry {
-                Entry::File(_, bytes) => Some(bytes),
-                _ => None,
-            })
-            .collect();
-        let count = files.len();
-        files.sort();
-        files.dedup();
-        assert!(count > 1 && files.len() == count, "{:?}", taken.keys());
-        for entry in taken.values() {
-            let Entry::Link(to) = entry else { continue };
-            let to = taken.get(to.trim_start_matches('/'));
-            assert!(matches!(to, Some(Entry::File(..))), "a link must point to an included file");
-        }
-    }
+    Ok(inputs)
 }

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::sources::Given;
 use crate::paths;
 
+/// The record of the last image. Its number grows when the same inputs give another image.
+const IMAGE: &str = "image-2.json";
+
 /// The details of a file from `stat`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Seen {
@@ -72,7 +75,7 @@ pub(crate) fn write(name: &str, memory: &impl Serialize) {
 /// Returns the digest of the last image, if that digest is still valid. The image must have been
 /// built from the same programs for the same architecture, and all input files must be unchanged.
 pub(crate) fn recall(given: &Given, arch: &str) -> Option<String> {
-    let memory: Memory = read("image.json")?;
+    let memory: Memory = read(IMAGE)?;
     let same = memory.programs == programs(given) && memory.arch == arch;
     (same && unchanged(&memory.inputs)).then_some(memory.key)
 }
@@ -82,7 +85,7 @@ pub(crate) fn remember(given: &Given, arch: &str, inputs: &[PathBuf], key: &str)
     let inputs = inputs.iter().filter_map(|path| look(path)).collect();
     let memory =
         Memory { programs: programs(given), arch: arch.to_owned(), inputs, key: key.to_owned() };
-    write("image.json", &memory);
+    write(IMAGE, &memory);
 }
 
 fn programs(given: &Given) -> Vec<Option<PathBuf>> {

@@ -13,6 +13,7 @@ use anyhow::Context as _;
 
 use super::archive::{self, Runtime};
 use super::layer::{self, Entries, Entry, with_parents};
+use super::libraries::Program;
 use super::{Given, Prepared, elf, fetch, plain};
 use crate::engine::Engine;
 use crate::paths::Exit;
@@ -169,23 +170,50 @@ fn configuration() -> Entries {
 
 fn top_layer(given: &Given) -> anyhow::Result<Entries> {
     let mut entries = configuration();
+    let agent = from_root(project::AGENT_PATH);
     // etcd is not in `/usr/bin`, so that Debian's package of it can be installed and removed.
-    let programs: [(&Option<PathBuf>, &str); 3] = [
+    let programs: [(&Option<PathBuf>, &str); 4] = [
+        (&given.agent, agent),
         (&given.etcd, "usr/local/bin/etcd"),
         (&given.etcdctl, "usr/local/bin/etcdctl"),
         (&given.busybox, &format!("{BUSYBOX}/busybox")),
     ];
     for (source, place) in programs {
-        if let Some(source) = source {
-            entries.insert(place.to_owned(), Entry::File(0o755, read(source)?));
-        }
-    }
-    if let Some(agent) = &given.agent {
-        let bytes = read(agent)?;
-        elf::needs(agent, &bytes, fetch::arch()).map_err(|why| Exit::error(Exit::MISSING, why))?;
-        entries.insert(from_root(project::AGENT_PATH).into(), Entry::File(0o755, elf::cut(bytes)));
+        let Some(source) = source else { continue };
+        let program = Program::read(source, fetch::arch())?;
+        let bytes = if runs_on_debian(&program.needs) {
+            program.bytes
+        } else {
+            program.bundle_libraries("/.host", &mut entries)?
+        };
+        let bytes = if place == agent { elf::cut(bytes) } else { bytes };
+        entries.insert(place.to_owned(), Entry::File(0o755, bytes));
     }
     Ok(with_parents(entries))
+}
+
+/// Whether Debian 13 has the loader and the libraries that a program needs.
+fn runs_on_debian(needs: &elf::Needs) -> bool {
+    const GLIBC: &[u32] = &[2, 41];
+    const LOADERS: [&str; 2] = ["/lib64/ld-linux-x86-64.so.2", "/lib/ld-linux-aarch64.so.1"];
+    const LIBRARIES: [&str; 9] = [
+        "ld-linux-aarch64.so.1",
+        "ld-linux-x86-64.so.2",
+        "libc.so.6",
+        "libdl.so.2",
+        "libgcc_s.so.1",
+        "libm.so.6",
+        "libpthread.so.0",
+        "libresolv.so.2",
+        "librt.so.1",
+    ];
+    let has_version = |version: &String| match elf::version_numbers(version) {
+        Some(numbers) => *numbers <= *GLIBC,
+        None => version == "ABI_DT_RELR",
+    };
+    needs.loader.as_ref().is_none_or(|loader| LOADERS.map(Path::new).contains(&&**loader))
+        && needs.libraries.iter().all(|name| LIBRARIES.contains(&&**name))
+        && needs.glibc.iter().all(has_version)
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
@@ -212,6 +240,27 @@ mod tests {
         }
         for name in ["", "-o", "nginx-", "Nginx", "a b", "a\nb", "a=1", "a/sid", "ng*", "~i"] {
             assert!(package_name(name).is_err(), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn program_of_a_newer_or_other_system_needs_its_libraries() {
+        let usual = "/lib64/ld-linux-x86-64.so.2";
+        for (loader, library, glibc, runs) in [
+            (usual, "libc.so.6", "2.2.5", true),
+            (usual, "libc.so.6", "2.41", true),
+            (usual, "libc.so.6", "2.42", false),
+            (usual, "libc.so.6", "ABI_GNU2_TLS", false),
+            (usual, "libunwind.so.1", "2.34", false),
+            ("/nix/store/a-glibc/lib/ld-linux-x86-64.so.2", "libc.so.6", "2.34", false),
+        ] {
+            let needs = elf::Needs {
+                loader: Some(loader.into()),
+                libraries: vec![library.into()],
+                folders: Vec::new(),
+                glibc: vec![glibc.into()],
+            };
+            assert_eq!(runs_on_debian(&needs), runs, "{needs:?}");
         }
     }
 }
