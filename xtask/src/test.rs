@@ -164,8 +164,9 @@ async fn prepare(jobs: &[Job], built: &[Built]) -> anyhow::Result<TestEnvironmen
         }
         let etcd = match job.suite {
             Some(suite) => image::etcd_of_release(suite).await,
-            None => image::etcd(&Ui::new(false, true)).await.map_err(|why| format!("{why:#}")),
+            None => image::etcd(&Ui::new(false, true)).await,
         };
+        let etcd = etcd.map_err(|why| format!("{why:#}"));
         if let Err(why) = &etcd {
             println!("no etcd: {why}");
         }

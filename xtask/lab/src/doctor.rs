@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use crate::engine::{About, Engine, HelperSpec};
+use crate::image::Purpose;
 use crate::paths::Exit;
 use crate::ui::table;
 
@@ -35,16 +36,14 @@ struct Finding {
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     crate::interrupt::block_on(async move |_| {
         let mut findings = engine().await;
+        let has_engine = findings.1.is_some();
         let arch = findings.1.take().unwrap_or_else(|| "amd64".to_owned());
         let mut findings = findings.0;
         findings.push(local());
         findings.extend(
-            crate::image::inventory(&arch).into_iter().map(|(what, fine, text)| Finding {
-                what,
-                fine,
-                needed: what != "etcdctl",
-                text,
-            }),
+            crate::image::inventory(&arch, has_engine)
+                .into_iter()
+                .map(|(what, fine, text)| Finding { what, fine, needed: what != "etcdctl", text }),
         );
         findings.push(age(crate::image::is_installed("age")));
         Ok(conclude(&findings, args.json))
@@ -63,14 +62,11 @@ pub fn for_books(args: Args) -> anyhow::Result<ExitCode> {
         let engine = Engine::connect().await;
         let version = engine.as_ref().map(|engine| format!("version {}", engine.about().version));
         let mut findings = vec![finding("engine", true, version.map_err(ToString::to_string))];
-        let packages = match crate::image::missing_debian_tool() {
-            Some(problem) => Err(format!("{problem}; or use only chapters with `image`")),
-            None => Ok("apt and mmdebstrap can build nodes with Debian 13".to_owned()),
-        };
+        let packages = Ok(format!("nodes with Debian 13 are built {}", Purpose::System.way()));
         findings.push(finding("packages", true, packages));
         if let Ok(engine) = engine {
             let machine = engine.machine().await?;
-            let systemd = debian(None, &machine.cgroup, machine.rootless);
+            let systemd = debian(&machine.cgroup, machine.rootless);
             let text =
                 if systemd.fine { "works with --allow-systemd".into() } else { systemd.text };
             findings.push(Finding { what: "systemd", text, ..systemd });
@@ -104,14 +100,14 @@ fn age(is_installed: bool) -> Finding {
     Finding { what: "age", fine: is_installed, needed: false, text: text.to_owned() }
 }
 
-/// Checks whether nodes can run Debian with systemd. `missing` names a missing tool.
-fn debian(missing: Option<&str>, cgroup: &str, rootless: bool) -> Finding {
-    let (fine, text) = match (missing, cgroup, rootless) {
-        (Some(problem), _, _) => (false, problem.to_owned()),
-        (None, "2", _) | (None, "1", false) => {
-            (true, format!("systemd with cgroup {cgroup}: cluster up --os debian"))
+/// Checks whether nodes can run Debian with systemd.
+fn debian(cgroup: &str, rootless: bool) -> Finding {
+    let (fine, text) = match (cgroup, rootless) {
+        ("2", _) | ("1", false) => {
+            let way = Purpose::System.way();
+            (true, format!("systemd with cgroup {cgroup}, built {way}: cluster up --os debian"))
         }
-        (None, "1", true) => {
+        ("1", true) => {
             (false, "systemd in a rootless engine needs cgroup 2; run the engine as root".into())
         }
         _ => (false, "systemd needs cgroups, and the engine reports none; enable them".into()),
@@ -265,8 +261,7 @@ async fn engine() -> (Vec<Finding>, Option<String>) {
             let text =
                 format!("memory {memory}, cpu {cpu}, processes {pids}, cgroup {}", machine.cgroup);
             findings.push(finding("limits", memory && cpu && pids, false, text));
-            let missing = crate::image::missing_debian_tool();
-            findings.push(debian(missing, &machine.cgroup, machine.rootless));
+            findings.push(debian(&machine.cgroup, machine.rootless));
             findings.push(finding("storage", true, false, machine.storage));
             let megabytes = machine.memory / 1_000_000;
             let text = format!(
@@ -320,16 +315,15 @@ mod tests {
     }
 
     #[test]
-    fn debian_needs_its_tools_and_writable_cgroups() {
-        for (missing, cgroup, rootless, fine) in [
-            (None, "1", false, true),
-            (None, "2", false, true),
-            (None, "2", true, true),
-            (None, "1", true, false),
-            (None, "", false, false),
-            (Some("no mmdebstrap"), "2", false, false),
+    fn debian_needs_writable_cgroups() {
+        for (cgroup, rootless, fine) in [
+            ("1", false, true),
+            ("2", false, true),
+            ("2", true, true),
+            ("1", true, false),
+            ("", false, false),
         ] {
-            let seen = debian(missing, cgroup, rootless);
+            let seen = debian(cgroup, rootless);
             assert_eq!((seen.fine, seen.needed), (fine, false), "{seen:?}");
         }
     }

@@ -34,7 +34,7 @@ use self::serve::Server;
   quorate-book accept             record output that has changed
   quorate-book build --out site   make the pages
 
-The nodes are containers, so you need Docker. The manual is in
+The nodes are containers, so you need Docker or Podman. The manual is in
 /usr/share/doc/quorate-book/manual, and in book/authors of quorate's repository."
 )]
 struct Cli {
@@ -44,6 +44,8 @@ struct Cli {
     /// Run chapters with `systemd = true`. Their commands could control this machine
     #[arg(long, global = true)]
     allow_systemd: bool,
+    #[command(flatten)]
+    debian_image: lab::image::DebianImage,
     /// The toolkit that has started this program
     #[arg(long, hide = true)]
     toolkit: Option<PathBuf>,
@@ -122,6 +124,7 @@ fn main() -> ExitCode {
 fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let cache = if cli.toolkit.is_some() { paths::target() } else { user_cache()? };
     surroundings::set(Surroundings { cache, toolkit: cli.toolkit.clone() });
+    cli.debian_image.select();
     let library = || {
         let mut library = match (&cli.book, &cli.toolkit) {
             (Some(folder), _) => Library::at(folder),

@@ -28,6 +28,8 @@ pub(crate) struct Args {
     /// Run another book's chapters with systemd. Their commands could control this machine
     #[arg(long, global = true)]
     allow_systemd: bool,
+    #[command(flatten)]
+    debian_image: lab::image::DebianImage,
     #[command(subcommand)]
     verb: Verb,
 }
@@ -86,6 +88,7 @@ enum Verb {
 
 /// Runs a command.
 pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCode> {
+    args.debian_image.select();
     let library = || {
         let mut library = args.book.as_deref().map_or_else(Library::own, Library::at)?;
         library.allows_systemd |= args.allow_systemd;

@@ -48,7 +48,7 @@ fn engine_package_has_the_program_and_its_manual() {
     let mut package = Command::new(XTASK);
     package.args(["package", "--out"]).arg(book.path("")).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     run(package.arg("--agent").arg(agent).arg("--book-program").arg(&*PROGRAM), 0);
-    let script = "dpkg-deb -f book/*.deb Depends; dpkg-deb -x book/*.deb .; ls book/*.tar.gz
+    let script = "dpkg-deb -f book/*.deb Recommends; dpkg-deb -x book/*.deb .; ls book/*.tar.gz
         usr/bin/quorate-book --version; ls usr/share/doc/quorate-book/manual";
     assert_has(&run(&mut book.shell(script), 0), &["uidmap", "quorate-book 0.", "reference.html"]);
 }

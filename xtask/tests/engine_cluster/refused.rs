@@ -69,24 +69,29 @@ fn engine_missing_programs_are_named_with_a_solution() {
     let (_, about) = ask("GET", "/version", &Value::Null).unwrap();
     let arch = about["Arch"].as_str().unwrap().to_owned();
     let folder = tempfile::tempdir().unwrap();
+    let proxy = super::wire::Proxy::new();
     let build = |arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
         for name in ["QUORATE_ETCD", "QUORATE_ETCDCTL", "QUORATE_BUSYBOX"] {
             command.env_remove(name);
         }
+        command.env("DOCKER_HOST", proxy.host());
         command.args(["image", "build"]).args(arguments).env("PATH", folder.path());
         command.env("CARGO_TARGET_DIR", folder.path()).output().unwrap()
     };
-    let output = build(&[]);
+    let output = build(&["--debian-image", "localhost/none"]);
     assert_eq!(output.status.code(), Some(3), "{output:?}");
-    assert_eq!(
-        said(&output),
-        format!(
-            "error: no Linux etcd found for {arch} (this machine has no apt-get). Debian/Ubuntu: \
-             apt install etcd-server. Fedora: dnf install etcd. Mac: pass a Linux binary with \
-             `image build --etcd PATH`, or build from compose/Dockerfile.\n"
-        )
-    );
+    let expected = "\
+error: cannot get etcd and busybox
+  on this machine: there is no apt-get
+  in a container: cannot pull localhost/none: no registry is asked by tests
+Check the network, name another image with --debian-image or QUORATE_DEBIAN_IMAGE, or another \
+mirror with DEBIAN_MIRROR.
+To work without a registry, install etcd and a static busybox (Debian: apt install etcd-server \
+etcd-client busybox-static; Fedora: dnf install etcd busybox), or pass --etcd, --etcdctl and \
+--busybox
+";
+    assert_eq!(said(&output), expected);
     let mac = folder.path().join("etcd-mac");
     std::fs::write(&mac, [0xcf, 0xfa, 0xed, 0xfe, 7, 0, 0, 1]).unwrap();
     let output = build(&["--etcd", mac.to_str().unwrap()]);

@@ -81,7 +81,11 @@ pub fn run(
             return plan::compose::compose(*check, preset.as_deref());
         }
         Verb::Schema { verb, check } => return schema::schema(verb.as_deref(), *check),
-        Verb::Up(up) => up.describe(examples)?,
+        Verb::Up(up) => {
+            up.shape.given.debian_image.select();
+            up.describe(examples)?;
+        }
+        Verb::Snapshot(SnapshotVerb::Restore { shape, .. }) => shape.given.debian_image.select(),
         Verb::Cut(cut) => cut.check()?,
         _ => {}
     }

@@ -1,4 +1,4 @@
-//! Loads, finds, lists and removes images.
+//! Loads, pulls, finds, lists and removes images.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -36,6 +36,20 @@ impl Engine {
         let options = query::ImportImageOptionsBuilder::new().quiet(true).build();
         let mut steps =
             std::pin::pin!(docker.import_image(options, bollard::body_full(archive.into()), None));
+        while let Some(step) = steps.next().await {
+            step?;
+        }
+        Ok(())
+    }
+
+    /// Downloads an image from its registry, without a login.
+    pub(crate) async fn pull(&self, name: &str) -> Answer<()> {
+        let Backend::Docker(docker) = &self.backend else { return Err(unpacked()) };
+        // Without a tag or a digest, the engine would pull every tag.
+        let is_exact = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+        let name = if is_exact { name.to_owned() } else { format!("{name}:latest") };
+        let options = query::CreateImageOptionsBuilder::new().from_image(&name).build();
+        let mut steps = std::pin::pin!(docker.create_image(Some(options), None, None));
         while let Some(step) = steps.next().await {
             step?;
         }

@@ -27,6 +27,7 @@ mod images;
 pub mod local;
 mod logs;
 mod objects;
+mod workshop;
 
 pub(crate) use changes::Change;
 pub use endpoint::Endpoint;
@@ -35,6 +36,7 @@ pub use files::FileEntry;
 pub use helper::HelperSpec;
 pub use logs::LogLine;
 pub use objects::Power;
+pub(crate) use workshop::{Access, Workshop};
 
 /// The oldest engine API that this tool is tested with.
 const OLDEST_API: (u32, u32) = (1, 41);
@@ -139,6 +141,7 @@ impl From<Bollard> for EngineError {
                 };
                 EngineError { trouble, message }
             }
+            Bollard::DockerStreamError { error } => EngineError::other(error),
             other => EngineError::other(other.to_string()),
         }
     }

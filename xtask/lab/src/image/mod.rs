@@ -1,5 +1,5 @@
 //! `cargo xtask image`: builds the container image of the nodes. It uses files on this machine, and
-//! needs no registry or Dockerfile.
+//! needs no Dockerfile. Only a machine without apt needs a registry; see `apt`.
 //!
 //! The image has two layers. The lower layer holds etcd, busybox and libraries. The upper layer
 //! holds the agent. The digest of both layers is called the image's key. The key also serves as the
@@ -18,6 +18,7 @@ use crate::project::NODE_IMAGE;
 use crate::ui::Ui;
 
 mod agent;
+mod apt;
 mod archive;
 mod busybox;
 pub(crate) mod debian;
@@ -33,11 +34,11 @@ mod stamp;
 mod tools;
 
 pub use agent::{optimised as optimised_agent, shim};
+pub use apt::DebianImage;
+pub(crate) use apt::{Purpose, is_installed};
 pub(crate) use archive::{IMAGE_KEY, LABELS};
-pub(crate) use debian::missing_tool as missing_debian_tool;
 pub use debian::{Debian, package_name};
 pub use elf::{c_library, cut, version_numbers};
-pub(crate) use fetch::is_installed;
 pub use fetch::{SUITES, arch, etcd_of_release};
 pub use sources::Given;
 pub use tools::tools;
@@ -88,6 +89,7 @@ pub struct Loaded {
 /// Runs the command.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let Verb::Build(build) = args.verb;
+    build.given.debian_image.select();
     crate::interrupt::block_on(async move |_| {
         let ui = Ui::new(false, false);
         let engine = Engine::connect().await?;
@@ -124,10 +126,10 @@ fn plan(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<ExitCode> {
         ("etcdctl", found.etcdctl.as_ref()),
         ("busybox", found.busybox.as_ref()),
     ] {
-        let place = place
-            .map_or("to be fetched with apt-get into the target folder".to_owned(), |p| {
-                p.display().to_string()
-            });
+        let place = place.map_or(
+            format!("to be fetched {} into the target folder", Purpose::Programs.way()),
+            |p| p.display().to_string(),
+        );
         ui.line(what, &place);
     }
     let state = match agent::fresh(given) {
@@ -158,9 +160,10 @@ pub async fn planned(
     let arch = if engine.is_local() { fetch::arch() } else { &engine.about().arch };
     let found = sources::find(given, arch)?;
     let complete = if engine.is_local() { found.etcd.is_some() } else { found.complete() };
-    let fetch = "fetch etcd and busybox with apt-get into the target folder";
+    let fetch =
+        format!("fetch etcd and busybox {} into the target folder", Purpose::Programs.way());
     let mut steps = Vec::new();
-    steps.extend((!complete).then(|| fetch.to_owned()));
+    steps.extend((!complete).then_some(fetch));
     let fresh = agent::fresh(given).is_some();
     steps.extend((!fresh).then(|| format!("build the agent: {}", agent::COMMAND)));
     match steps.is_empty() {
@@ -188,8 +191,7 @@ pub async fn prepare(
     let programs = match sources::find(given, &arch)? {
         found if found.complete() => found,
         _ => {
-            ui.line("programs", "fetching etcd and busybox with apt-get into the target folder");
-            fetch::programs().await?;
+            fetch::programs(ui).await?;
             sources::find(given, &arch)?.checked(&arch)?
         }
     };
@@ -205,6 +207,7 @@ pub async fn prepare(
         etcdctl: programs.etcdctl,
         busybox: programs.busybox,
         agent: Some(agent),
+        ..Given::default()
     };
     if let Some(debian) = debian {
         return debian::prepare(debian, given);
@@ -252,8 +255,7 @@ async fn etcd_of(given: &Given, ui: &Ui) -> anyhow::Result<PathBuf> {
     if let Some(etcd) = sources::find(given, arch)?.etcd {
         return Ok(etcd);
     }
-    ui.line("programs", "fetching etcd with apt-get into the target folder");
-    fetch::programs().await?;
+    fetch::programs(ui).await?;
     let etcd = sources::find(given, arch)?.etcd;
     etcd.ok_or_else(|| sources::missing_program("etcd", arch, "missing from the package"))
 }
@@ -320,17 +322,20 @@ pub fn engine_listens() -> bool {
 
 /// Lists the programs that the nodes need, so that `doctor` can show them. Each entry holds the
 /// program's name, whether it is available, and either its path or a hint on how to get it.
-pub(crate) fn inventory(arch: &str) -> Vec<(&'static str, bool, String)> {
+pub(crate) fn inventory(arch: &str, has_engine: bool) -> Vec<(&'static str, bool, String)> {
     let given = Given::from_environment();
     let found = sources::find(&given, arch).ok();
-    let fetchable = fetch::possible();
+    let fetchable = has_engine || Purpose::Programs.is_local();
     let program = |what, place: Option<PathBuf>| match (place, fetchable) {
         (Some(path), _) => (what, true, path.display().to_string()),
-        (None, true) => {
-            (what, true, "will be fetched with apt-get into the target folder".to_owned())
-        }
+        (None, true) => (
+            what,
+            true,
+            format!("will be fetched {} into the target folder", Purpose::Programs.way()),
+        ),
         (None, false) => {
-            let text = sources::missing_program(what, arch, "this machine has no apt-get");
+            let text =
+                sources::missing_program(what, arch, "this machine has no apt-get and no engine");
             (what, false, text.to_string())
         }
     };

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{busybox, elf, stamp};
+use super::{DebianImage, busybox, elf, stamp};
 use crate::paths::{self, Exit};
 
 /// Paths of programs that the user specified. The other programs are found automatically.
@@ -21,6 +21,8 @@ pub struct Given {
     /// Use this quorate binary in the nodes instead of building one
     #[arg(long, value_name = "PATH", env = "QUORATE_AGENT", hide_env_values = true)]
     pub agent: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) debian_image: DebianImage,
 }
 
 impl Given {
@@ -32,6 +34,7 @@ impl Given {
             etcdctl: path("QUORATE_ETCDCTL"),
             busybox: path("QUORATE_BUSYBOX"),
             agent: path("QUORATE_AGENT"),
+            debian_image: DebianImage::default(),
         }
     }
 }
@@ -68,19 +71,15 @@ impl Found {
     }
 }
 
+/// How to provide the programs by hand.
+pub(super) const INSTALL: &str = "install etcd and a static busybox (Debian: apt install \
+    etcd-server etcd-client busybox-static; Fedora: dnf install etcd busybox), or pass --etcd, \
+    --etcdctl and --busybox";
+
 /// The error for a program that was neither found nor downloaded. The message says how to install
 /// the program.
 pub(crate) fn missing_program(program: &str, arch: &str, why: &str) -> anyhow::Error {
-    let package = if program == "etcd" { "etcd-server" } else { "busybox-static" };
-    Exit::error(
-        Exit::MISSING,
-        format!(
-            "no Linux {program} found for {arch} ({why}). Debian/Ubuntu: apt install {package}. \
-             Fedora: dnf install \
-             {program}. Mac: pass a Linux binary with `image build --{program} PATH`, or \
-             build from compose/Dockerfile."
-        ),
-    )
+    Exit::error(Exit::MISSING, format!("no Linux {program} found for {arch} ({why}); {INSTALL}"))
 }
 
 /// The folder for downloaded programs.

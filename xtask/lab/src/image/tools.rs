@@ -36,7 +36,7 @@ pub async fn tools(engine: &Engine, late: bool) -> anyhow::Result<String> {
     };
     let mut programs = vec![
         (program("nft", "nftables")?, "usr/sbin/nft"),
-        (program("tc", "iproute2")?, "usr/sbin/tc"),
+        (program("tc", "iproute2 (Fedora: iproute-tc)")?, "usr/sbin/tc"),
         (busybox, "bin/busybox"),
     ];
     if late && cfg!(target_os = "linux") {
@@ -70,7 +70,7 @@ fn program(name: &str, package: &str) -> anyhow::Result<PathBuf> {
     found.ok_or_else(|| {
         let text = format!(
             "no {name} on this machine; this network fault needs it. \
-             Debian/Ubuntu: apt install {package}. Or try partition, pause or kill."
+             Install the package {package}. Or try partition, pause or kill."
         );
         Exit::error(Exit::MISSING, text)
     })

@@ -1,9 +1,9 @@
 //! Builds the images for books about other software: Debian without the agent, with packages
 //! installed.
 //!
-//! This machine's apt downloads the packages. A container without a network installs them, and the
-//! engine saves it as an image. The tag of an image is a digest of all that it was made from, so
-//! the engine is the cache.
+//! apt downloads the packages. A container without a network installs them, and the engine saves it
+//! as an image. The tag of an image is a digest of all that it was made from, so the engine is the
+//! cache.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,6 +14,7 @@ use anyhow::Context as _;
 
 use super::{APPLETS, BUSYBOX, RUNTIME, downloads};
 use crate::engine::{Engine, FileEntry, Labels};
+use crate::image::apt::{self, Apt, Purpose};
 use crate::image::archive::{self, Runtime};
 use crate::image::fetch;
 use crate::image::layer::{self, Entries, Entry, with_parents};
@@ -135,11 +136,9 @@ impl Builder<'_> {
         let files = packages.files.iter().filter_map(|file| file.file_name()?.to_str());
         let names: Vec<&str> = packages.names.iter().map(String::as_str).chain(files).collect();
         self.ui.line("nodes", &format!("Debian 13 with {}: installing", names.join(", ")));
-        let phase = self.ui.phase("packages", 0);
         let container = self.engine.create_installer(parent, INSTALL, &self.labels).await?;
         let done = self.install_in(&container, verb, packages, key).await;
         let removed = self.engine.remove_container(&container).await;
-        drop(phase);
         done?;
         removed?;
         let seconds = started.elapsed().as_secs();
@@ -154,16 +153,14 @@ impl Builder<'_> {
         packages: &Packages,
         key: &str,
     ) -> anyhow::Result<()> {
-        let work = downloads::begin()?;
         let status = self.engine.download(container, "/var/lib/dpkg/status").await?;
-        tar::Archive::new(status.as_slice()).unpack(work.path())?;
-        let own = packages.files.iter().filter_map(|file| file.to_str());
-        let wanted: Vec<&str> = packages.names.iter().map(String::as_str).chain(own).collect();
-        let downloaded = downloads::download(work.path(), verb, &wanted).await?;
+        let installed = downloads::extract(status.as_slice(), "status")?;
+        let download = async |apt: &Apt| package_files(apt, &installed, verb, packages).await;
+        let files = apt::with(Purpose::Packages, &downloads::folder(), &self.ui, download).await?;
+        let _phase = self.ui.phase("packages", 0);
         let mut entries = vec![FileEntry { path: "packages/".into(), bytes: vec![], mode: 0o755 }];
-        for (number, file) in downloaded.iter().chain(&packages.files).enumerate() {
-            let path = format!("packages/{number}.deb");
-            entries.push(FileEntry { path, bytes: super::read(file)?, mode: 0o644 });
+        for (number, bytes) in files.into_iter().enumerate() {
+            entries.push(FileEntry { path: format!("packages/{number}.deb"), bytes, mode: 0o644 });
         }
         self.engine.upload(container, "/", &entries).await?;
         let (code, log) = self.engine.run_to_end(container).await?;
@@ -175,6 +172,33 @@ impl Builder<'_> {
         }
         Ok(self.engine.commit(container, (BOOK_IMAGE, key), &self.labels).await?)
     }
+}
+
+/// Returns the content of each package that the command `verb` of apt would install.
+async fn package_files(
+    apt: &Apt,
+    installed: &[u8],
+    verb: &str,
+    packages: &Packages,
+) -> anyhow::Result<Vec<Vec<u8>>> {
+    let mut wanted = Vec::from_iter(packages.names.iter().cloned());
+    let mut files = Vec::new();
+    for (number, file) in packages.files.iter().enumerate() {
+        let name = format!("{number}-{}", file.file_name().unwrap_or_default().display());
+        let bytes = super::read(file)?;
+        apt.write(&name, bytes.clone()).await?;
+        wanted.push(format!("./{name}"));
+        files.push(bytes);
+    }
+    let wanted: Vec<&str> = wanted.iter().map(String::as_str).collect();
+    downloads::download(apt, installed, verb, &wanted).await?;
+    for entry in fs::read_dir(apt.result("debs").await?)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() && entry.path().extension() == Some("deb".as_ref()) {
+            files.push(super::read(&entry.path())?);
+        }
+    }
+    Ok(files)
 }
 
 /// The files that systemd needs in a container, and the commands that come from busybox.

@@ -20,8 +20,6 @@ use crate::paths::Exit;
 use crate::project::{self, DEBIAN_IMAGE, from_root};
 use crate::ui::Ui;
 
-pub(crate) use downloads::missing_tool;
-
 /// The packages that every repository offers.
 const OFFERED: [&str; 5] = ["curl", "dbus", "etcd-server", "haproxy", "nginx"];
 /// The files of the top layer that this repository holds, as path, mode and content.
