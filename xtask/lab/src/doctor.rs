@@ -45,7 +45,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
                 .into_iter()
                 .map(|(what, fine, text)| Finding { what, fine, needed: what != "etcdctl", text }),
         );
-        findings.push(age(crate::image::is_installed("age")));
+        findings.push(age(crate::paths::is_installed("age")));
         Ok(conclude(&findings, args.json))
     })
 }

@@ -1,7 +1,9 @@
 //! Finds the address of the container engine in the same way as the docker command. The address
 //! comes from `DOCKER_HOST` or from docker's current context. Rootless Docker, colima and Docker
-//! Desktop each set up such a context.
+//! Desktop each set up such a context. Without these, the first usual socket of Docker or Podman
+//! that accepts a connection is used.
 
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
@@ -71,7 +73,19 @@ impl Endpoint {
         let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let own = || std::env::home_dir().map(|home| home.join(".docker"));
         let folder = set("DOCKER_CONFIG").map(PathBuf::from).or_else(own);
-        of(&Given { host: set("DOCKER_HOST"), context: set("DOCKER_CONTEXT"), folder })
+        let named =
+            of(&Given { host: set("DOCKER_HOST"), context: set("DOCKER_CONTEXT"), folder })?;
+        if named.host.is_some() || named.listens() {
+            return Ok(named);
+        }
+        let runtime = set("XDG_RUNTIME_DIR");
+        let runtime = runtime.unwrap_or_else(|| format!("/run/user/{}", nix::unistd::geteuid()));
+        Ok(podman(&[&runtime, "/run"]).unwrap_or(named))
+    }
+
+    /// Whether the socket accepts a connection. Other kinds of addresses are not tried.
+    pub(crate) fn listens(&self) -> bool {
+        self.socket().is_none_or(|path| UnixStream::connect(path).is_ok())
     }
 
     /// The address of the engine.
@@ -83,6 +97,12 @@ impl Endpoint {
     pub fn socket(&self) -> Option<&Path> {
         self.address().strip_prefix("unix://").map(Path::new)
     }
+}
+
+/// The first socket of Podman that listens below one of these folders.
+fn podman(folders: &[&str]) -> Option<Endpoint> {
+    let addresses = folders.iter().map(|folder| format!("unix://{folder}/podman/podman.sock"));
+    addresses.map(|host| Endpoint { host: Some(host), context: None }).find(Endpoint::listens)
 }
 
 /// Chooses the endpoint with the same precedence as docker: first `DOCKER_HOST`, then
@@ -178,5 +198,20 @@ mod tests {
         std::fs::create_dir_all(at.join("contexts/tls").join(key).join("docker")).expect("made");
         let tls = of(&given("one")).expect_err("refused");
         assert!(tls.contains("needs TLS certificates"), "{tls}");
+    }
+
+    #[test]
+    fn first_socket_of_podman_that_listens_is_chosen() {
+        let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let paths = folders.each_ref().map(|folder| folder.path().to_str().unwrap());
+        let listeners = paths.map(|path| {
+            std::fs::create_dir(format!("{path}/podman")).unwrap();
+            std::os::unix::net::UnixListener::bind(format!("{path}/podman/podman.sock")).unwrap()
+        });
+        // Each turn closes a listener, and leaves its file.
+        for (_listener, path) in listeners.into_iter().zip(paths) {
+            assert!(podman(&paths).unwrap().socket().unwrap().starts_with(path));
+        }
+        assert_eq!(podman(&paths), None);
     }
 }

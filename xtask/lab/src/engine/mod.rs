@@ -10,12 +10,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::os::unix::net::UnixStream;
 
 use bollard::Docker;
 use bollard::errors::Error as Bollard;
 use local::Local;
 
-use crate::paths::Exit;
+use crate::paths::{Exit, is_installed};
 use crate::surroundings::Hint;
 
 mod changes;
@@ -27,6 +28,7 @@ mod images;
 pub mod local;
 mod logs;
 mod objects;
+mod podman;
 mod workshop;
 
 pub(crate) use changes::Change;
@@ -275,7 +277,7 @@ pub(crate) struct MachineSpec {
 }
 
 impl Engine {
-    /// Connects to the engine that the docker command uses, and asks for the engine's version. A
+    /// Connects to the engine that [`Endpoint::current`] finds, and asks for its version. A
     /// missing or outdated engine is therefore detected before any work begins.
     pub async fn connect() -> anyhow::Result<Engine> {
         let endpoint = Endpoint::current().map_err(|why| Exit::error(Exit::MISSING, why))?;
@@ -356,17 +358,27 @@ impl Engine {
 fn silent(endpoint: &Endpoint, why: &str) -> String {
     let context = endpoint.context.as_ref();
     let context = context.map_or_else(String::new, |name| format!(" of docker context {name}"));
-    let next = match endpoint.socket().map(std::os::unix::net::UnixStream::connect) {
-        Some(Err(error)) if error.kind() == std::io::ErrorKind::PermissionDenied => {
-            "Join the group `docker` and log in again, or set DOCKER_HOST"
-        }
-        _ => "Start Docker, or set DOCKER_HOST",
+    let refusal = endpoint.socket().and_then(|path| UnixStream::connect(path).err());
+    let is_denied = refusal.is_some_and(|why| why.kind() == std::io::ErrorKind::PermissionDenied);
+    let wants_podman = match &endpoint.host {
+        Some(address) => address.ends_with("/podman.sock"),
+        None => is_installed("podman"),
     };
+    let next = advice(is_denied, wants_podman, nix::unistd::geteuid().is_root());
     format!(
         "no container engine answered at {}{context} ({why}). {next}. Details: {}",
         endpoint.host.as_deref().unwrap_or("the default socket"),
         Hint::Doctor
     )
+}
+
+fn advice(is_denied: bool, wants_podman: bool, is_root: bool) -> &'static str {
+    match (wants_podman, is_root, is_denied) {
+        (true, true, _) => "Start Podman's socket: systemctl enable --now podman.socket",
+        (true, false, _) => "Start Podman's socket: systemctl --user enable --now podman.socket",
+        (false, _, true) => "Join the group `docker` and log in again, or set DOCKER_HOST",
+        (false, _, false) => "Start Docker, or set DOCKER_HOST",
+    }
 }
 
 /// Returns the innermost cause of an error, because the outer errors only say that a request
@@ -399,15 +411,23 @@ fn new_enough(api: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Endpoint, new_enough, silent};
+    use super::{advice, new_enough};
 
     #[test]
-    fn default_socket_is_used_without_settings() {
-        assert_eq!(
-            silent(&Endpoint { host: None, context: None }, "connection refused"),
-            "no container engine answered at the default socket (connection refused). Start \
-             Docker, or set DOCKER_HOST. Details: cargo xtask doctor"
-        );
+    fn missing_engine_gets_the_advice_for_what_is_installed() {
+        for (denied, podman, root, expected) in [
+            (false, false, false, "Start Docker, or set DOCKER_HOST"),
+            (true, false, false, "Join the group `docker` and log in again, or set DOCKER_HOST"),
+            (false, true, true, "Start Podman's socket: systemctl enable --now podman.socket"),
+            (
+                true,
+                true,
+                false,
+                "Start Podman's socket: systemctl --user enable --now podman.socket",
+            ),
+        ] {
+            assert_eq!(advice(denied, podman, root), expected);
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use bollard::{Docker, models, query_parameters as query};
 use futures_util::StreamExt;
 
+use super::podman::with_docker_states;
 use super::{
     Answer, Backend, Container, ContainerSpec, Engine, EngineError, Labels, Network, NetworkSpec,
     State, Trouble, Volume,
@@ -53,7 +54,7 @@ impl Engine {
             Backend::Local(local) => return local.containers(),
         };
         let options = query::ListContainersOptionsBuilder::new().all(true).build();
-        let listed = docker.list_containers(Some(options)).await?;
+        let listed = with_docker_states(docker.list_containers(Some(options)).await)?;
         Ok(listed.into_iter().map(container).collect())
     }
 
@@ -166,7 +167,7 @@ impl Engine {
             Backend::Docker(docker) => docker,
             Backend::Local(local) => return local.ended(id),
         };
-        let seen = docker.inspect_container(id, None::<query::InspectContainerOptions>).await?;
+        let seen = inspect(docker, id).await?;
         let state = seen.state.unwrap_or_default();
         if state.running == Some(true) {
             return Ok(None);
@@ -189,7 +190,7 @@ impl Engine {
                 ));
             }
         };
-        let seen = docker.inspect_container(id, None::<query::InspectContainerOptions>).await?;
+        let seen = inspect(docker, id).await?;
         let pid = seen.state.and_then(|state| state.pid).unwrap_or_default();
         Ok(u32::try_from(pid).unwrap_or_default())
     }
@@ -235,7 +236,7 @@ impl Engine {
     /// Whether a container is connected to any network.
     pub(crate) async fn plugged(&self, id: &str) -> Answer<bool> {
         let Backend::Docker(docker) = &self.backend else { return Ok(true) };
-        let seen = docker.inspect_container(id, None::<query::InspectContainerOptions>).await?;
+        let seen = inspect(docker, id).await?;
         let networks = seen.network_settings.and_then(|settings| settings.networks);
         Ok(networks.is_some_and(|networks| !networks.is_empty()))
     }
@@ -279,6 +280,11 @@ impl Engine {
     }
 }
 
+async fn inspect(docker: &Docker, id: &str) -> Answer<models::ContainerInspectResponse> {
+    let answer = docker.inspect_container(id, None::<query::InspectContainerOptions>).await;
+    Ok(with_docker_states(answer)?)
+}
+
 /// Waits until a container has been removed.
 async fn removed(docker: &Docker, id: &str) {
     let options = query::WaitContainerOptionsBuilder::new().condition("removed").build();
@@ -298,8 +304,7 @@ async fn disconnect_dead(docker: &Docker, network: &str) -> Answer<Vec<String>> 
     let mut inside = Vec::new();
     for (id, end) in ends {
         let name = end.name.unwrap_or_else(|| id.clone());
-        let there = docker.inspect_container(&id, None::<query::InspectContainerOptions>).await;
-        match there.map_err(EngineError::from) {
+        match inspect(docker, &id).await {
             Err(failure) if failure.trouble == Trouble::Missing => {
                 // Pass the container's name, because the engine cannot disconnect a removed
                 // container by its id.

@@ -13,7 +13,7 @@ use anyhow::{Context as _, anyhow};
 use tokio::process::Command;
 
 use crate::engine::{Access, Engine, Workshop};
-use crate::paths::Exit;
+use crate::paths::{Exit, is_installed};
 use crate::ui::Ui;
 
 /// The release of Debian that nodes run.
@@ -135,12 +135,6 @@ impl Purpose {
         );
         Exit::error(Exit::MISSING, text)
     }
-}
-
-/// Whether `program` is in `PATH`.
-pub(crate) fn is_installed(program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
 }
 
 /// Whether this user may map other users in a namespace.

@@ -6,7 +6,6 @@
 //! image's tag. The inputs of the last build are recorded in the target folder, so checking an
 //! unchanged image costs only a few dozen `stat` calls.
 
-use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
@@ -35,7 +34,7 @@ mod tools;
 
 pub use agent::{optimised as optimised_agent, shim};
 pub use apt::DebianImage;
-pub(crate) use apt::{Purpose, is_installed};
+pub(crate) use apt::Purpose;
 pub(crate) use archive::{IMAGE_KEY, LABELS};
 pub use debian::{Debian, package_name};
 pub use elf::{c_library, cut, version_numbers};
@@ -315,9 +314,7 @@ pub fn engine_address() -> Option<String> {
 /// Whether something listens at the container engine's address. Does not check whether the engine
 /// is suitable.
 pub fn engine_listens() -> bool {
-    Endpoint::current().is_ok_and(|endpoint| {
-        endpoint.socket().is_none_or(|path| UnixStream::connect(path).is_ok())
-    })
+    Endpoint::current().is_ok_and(|endpoint| endpoint.listens())
 }
 
 /// Lists the programs that the nodes need, so that `doctor` can show them. Each entry holds the

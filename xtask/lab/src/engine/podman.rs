@@ -1,0 +1,49 @@
+//! Translates the answers in which Podman differs from Docker's API.
+
+use bollard::errors::Error;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+/// Reads a list of containers, or the details of one, although it has a state that only Podman
+/// knows. For example, a killed container is `stopped` until Podman has cleaned up after it.
+pub(super) fn with_docker_states<T: DeserializeOwned>(
+    answer: Result<T, Error>,
+) -> Result<T, Error> {
+    let Err(Error::JsonDataError { contents, .. }) = &answer else { return answer };
+    let mut value: Value = serde_json::from_str(contents)?;
+    let states: Vec<&mut Value> = match &mut value {
+        Value::Array(list) => list.iter_mut().filter_map(|item| item.get_mut("State")).collect(),
+        details => Vec::from_iter(details.pointer_mut("/State/Status")),
+    };
+    for state in states {
+        *state = match state.as_str() {
+            Some("stopped") => "exited".into(),
+            Some("configured" | "initialized") => "created".into(),
+            Some("unknown") => Value::Null,
+            _ => continue,
+        };
+    }
+    Ok(serde_json::from_value(value)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use bollard::models::{ContainerInspectResponse, ContainerSummary};
+
+    use super::*;
+
+    fn read<T: DeserializeOwned + std::fmt::Debug>(contents: &str) -> T {
+        let message = serde_json::from_str::<T>(contents).unwrap_err().to_string();
+        let failure = Error::JsonDataError { message, contents: contents.into(), column: 0 };
+        with_docker_states(Err(failure)).unwrap()
+    }
+
+    #[test]
+    fn killed_container_counts_as_exited() {
+        let list: Vec<ContainerSummary> = read(r#"[{"State": "stopped"}, {"State": "running"}]"#);
+        let states = Vec::from_iter(list.iter().map(|item| item.state.unwrap().to_string()));
+        assert_eq!(states, ["exited", "running"]);
+        let details: ContainerInspectResponse = read(r#"{"State": {"Status": "stopped"}}"#);
+        assert_eq!(details.state.unwrap().status.unwrap().to_string(), "exited");
+    }
+}
