@@ -6,7 +6,6 @@
 //! cargo would compile their common dependencies twice.
 
 use std::ffi::OsString;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
@@ -18,7 +17,14 @@ const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 /// builds the agent.
 const START_AGENTS: [&str; 5] = ["cluster", "examples", "book", "chaos", "test"];
 
+/// The toolkit's exit code for a machine that lacks something.
+const MISSING: u8 = 3;
+
 fn main() -> ExitCode {
+    if let Some(advice) = how_to_get_linux(std::env::consts::OS) {
+        eprintln!("error: quorate needs Linux; {advice}, and run this command there");
+        return ExitCode::from(MISSING);
+    }
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     match run(&arguments) {
         Ok(code) => code,
@@ -49,8 +55,28 @@ fn run(arguments: &[OsString]) -> Result<ExitCode, String> {
     if !status.success() {
         return Ok(ExitCode::from(u8::try_from(status.code().unwrap_or(101)).unwrap_or(101)));
     }
-    let failure = without_package(Command::new(&toolkit)).args(arguments).exec();
+    let failure = become_program(without_package(Command::new(&toolkit)).args(arguments));
     Err(format!("cannot start {}: {failure}", toolkit.display()))
+}
+
+/// `None` on Linux. This program compiles on every system, but the toolkit does not.
+fn how_to_get_linux(system: &str) -> Option<&'static str> {
+    match system {
+        "linux" => None,
+        "windows" => Some("install it with `wsl --install`"),
+        "macos" => Some("start a virtual machine with `brew install lima && limactl start`"),
+        _ => Some("start a virtual machine with it"),
+    }
+}
+
+#[cfg(unix)]
+fn become_program(command: &mut Command) -> std::io::Error {
+    std::os::unix::process::CommandExt::exec(command)
+}
+
+#[cfg(not(unix))]
+fn become_program(_: &mut Command) -> std::io::Error {
+    std::io::ErrorKind::Unsupported.into()
 }
 
 /// The programs to build before the toolkit starts, and the message to print before that build.
@@ -139,5 +165,11 @@ mod tests {
         ] {
             assert_eq!(programs(command, toolkit, agent, given), ["xtask"], "{command}");
         }
+    }
+
+    #[test]
+    fn every_system_but_linux_gets_advice() {
+        let advised = ["linux", "macos", "windows", "freebsd"].map(how_to_get_linux);
+        assert_eq!(advised.map(|advice| advice.is_some()), [false, true, true, true]);
     }
 }
