@@ -2,13 +2,8 @@
 # Build from the repository's root: docker build -f compose/Dockerfile -t localhost/quorate-node:latest .
 FROM docker.io/library/rust:1-bookworm AS build
 WORKDIR /work
-COPY .cargo .cargo
-COPY Cargo.toml Cargo.lock ./
-COPY benches benches
-COPY etcd-protocol etcd-protocol
-COPY src src
-COPY xtask xtask
-RUN cargo build --release --bin quorate
+COPY . .
+RUN cargo build --release --locked --bin quorate
 
 FROM docker.io/library/busybox:1-glibc AS shell
 
