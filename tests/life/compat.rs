@@ -28,6 +28,8 @@ const FILES: &str = "/tmp/quorate-compat";
 const FIRST: &str = "1ad41e5.tar.gz";
 /// The first version that stores deploys.
 const WITH_DEPLOYS: &str = "050f5e2.tar.xz";
+/// The first version that stores sites, secrets, events and copies.
+const WITH_SITES: &str = "4c59ce8.tar.xz";
 
 fn unpack(archive: &str) -> Site {
     let site = Site::new();
@@ -37,9 +39,9 @@ fn unpack(archive: &str) -> Site {
     site
 }
 
-/// Whether the program `xz`, which `tar` needs for [`WITH_DEPLOYS`], is installed. CI requires it.
+/// Whether the program `xz`, which `tar` needs for the newer archives, is installed.
 fn has_xz() -> bool {
-    std::env::var_os("CI").is_some() || Command::new("xz").arg("--version").output().is_ok()
+    Command::new("xz").arg("--version").output().is_ok()
 }
 
 /// An agent that runs on an archived state directory.
@@ -61,7 +63,9 @@ impl Sample {
         command.args(["run", "--hostname", "compat", "--prefix"]).arg(site.state()).args(ADDRESSES);
         command.args(graph.iter().map(|word| site.fill(word))).env("QUORATE_ETCD", etcd());
         let agent = site.spawn(command);
-        agent.until(|status| status.converged && status.collected == 1 && status.has_quorum());
+        let stored = site.read("out/status.json").expect("a stored status");
+        let collected = serde_json::from_str::<Value>(&stored).expect("JSON")["collected"].take();
+        agent.until(|now| now.converged && collected == now.collected && now.has_quorum());
         Sample { agent, site, _lock: lock }
     }
 
@@ -80,8 +84,6 @@ impl Sample {
     /// Checks the answers that all samples have, and the managed files.
     fn is_whole(&self) {
         self.answers("status", &["status", "--json"]);
-        self.answers("cluster-explain", &["cluster", "explain", "--json"]);
-        self.answers("explain", &["collect", "explain", "--json"]);
         let (old, new) = self.answers("exports", &["exports", "list", "--json"]);
         assert_eq!(new["exports"], old["exports"], "the exports are those that were stored");
         let (old, new) = self.answers("cluster-status", &["cluster", "status", "--json"]);
@@ -98,6 +100,11 @@ impl Sample {
         }
     }
 
+    fn explains(&self) {
+        self.answers("cluster-explain", &["cluster", "explain", "--json"]);
+        self.answers("explain", &["collect", "explain", "--json"]);
+    }
+
     fn stop(mut self) {
         assert_eq!(self.agent.stop(Signal::SIGTERM), 0, "{}", self.agent.log());
         fs::remove_dir_all(FILES).expect("the files of this test");
@@ -108,6 +115,7 @@ impl Sample {
 fn state_of_released_version_opens() {
     let sample = Sample::start(FIRST, &["yaml", "DIR/site.yaml"]);
     sample.is_whole();
+    sample.explains();
     sample.answers("graph", &["graph", "--format", "json"]);
     sample.site.ask(&["cluster", "snapshot", "list"]).says("20261221T232301Z-1797895381-asked");
     sample.stop();
@@ -117,12 +125,13 @@ fn state_of_released_version_opens() {
 #[test]
 fn deploys_of_released_version_open() {
     if !has_xz() {
-        return support::skip("one test needs xz");
+        return support::skip("some tests need xz");
     }
     let sample = Sample::start(WITH_DEPLOYS, &["empty"]);
     let Sample { agent, site, .. } = &sample;
     agent.until(|status| status.deploy_id() == Some(2) && status.cluster_converged == Some(true));
     sample.is_whole();
+    sample.explains();
     sample.answers("hosts", &["host", "list", "--json"]);
     let (old, new) = sample.answers("deploy-status", &["deploy", "status", "--json"]);
     assert_eq!(new["newest"], old["newest"]);
@@ -139,6 +148,34 @@ fn deploys_of_released_version_open() {
     site.ask(&["deploy", "rollback"]).exits(0);
     assert_eq!(agent.status().deploy_id(), Some(1));
     assert_eq!(fs::read_to_string(Path::new(FILES).join("motd")).expect("a file"), "one\n");
+    sample.stop();
+}
+
+/// The store has two deploys of a site with a role, templates and a secret. The agent has repaired
+/// a hand edit, and kept a copy of it.
+#[test]
+fn site_events_and_copies_of_released_version_open() {
+    if !has_xz() {
+        return support::skip("some tests need xz");
+    }
+    let sample = Sample::start(WITH_SITES, &["empty"]);
+    let Sample { agent, site, .. } = &sample;
+    agent.until(|status| status.deploy_id() == Some(2) && status.cluster_converged == Some(true));
+    sample.is_whole();
+    sample.answers("hosts", &["host", "list", "--json"]);
+    sample.answers("status-on", &["status", "--on", "all", "--json"]);
+    sample.answers("deploy-status", &["deploy", "status", "--json"]);
+    let (old, new) = sample.answers("deploy-list", &["deploy", "list", "--json"]);
+    assert_eq!(new["deploys"], old["deploys"]);
+    let (old, new) = sample.answers("copy", &["copy", "1", "--json"]);
+    assert_eq!(new, old);
+
+    let parse = |text: String| -> Vec<Value> {
+        text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+    };
+    let old = parse(site.read("out/events.jsonl").expect("stored events"));
+    assert!(old.iter().any(|event| event["cause"] == "drift" && event["copy"] == 1));
+    assert_eq!(parse(site.ask(&["events", "--json"]).exits(0).out)[..old.len()], old);
     sample.stop();
 }
 
@@ -165,9 +202,11 @@ fn missing(at: &str, old: &Value, new: &Value, wrong: &mut Vec<String>) {
 
 #[test]
 fn released_commands_flags_and_variables_exist() {
+    if !has_xz() {
+        return support::skip("some tests need xz");
+    }
     let stored = |archive| unpack(archive).read("out/help.txt").expect("the stored help");
-    let archives = [FIRST].into_iter().chain(has_xz().then_some(WITH_DEPLOYS));
-    let old: Vec<String> = archives.map(stored).collect();
+    let old = [FIRST, WITH_DEPLOYS, WITH_SITES].map(stored);
     let mut commands: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for section in old.iter().flat_map(|help| help.split("## quorate").skip(1)) {
         let (command, text) = section.split_once('\n').expect("a heading");

@@ -48,6 +48,7 @@ const CLUSTER_SUBJECTS: [(&str, &[&str]); 6] = [
         &[
             "compat::deploys_of_released_version_open",
             "compat::released_commands_flags_and_variables_exist",
+            "compat::site_events_and_copies_of_released_version_open",
             "compat::state_of_released_version_opens",
             "damage::member_rejoins_after_its_data_was_deleted",
             "joining::hosts_with_the_same_seed_form_a_cluster",
