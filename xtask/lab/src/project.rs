@@ -37,6 +37,8 @@ pub(crate) const NODE_IMAGE: &str = "localhost/quorate-node";
 pub(crate) const DEBIAN_IMAGE: &str = "localhost/quorate-debian";
 /// The name of the container images for nodes that run other software than the agent.
 pub(crate) const BOOK_IMAGE: &str = "localhost/quorate-book";
+/// The name of the image in which packages for older servers are compiled.
+pub(crate) const BUILD_IMAGE: &str = "localhost/quorate-build";
 /// The name of the image with the network tools. Helper containers use these tools to inject faults
 /// such as packet loss.
 pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";

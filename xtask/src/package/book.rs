@@ -16,8 +16,9 @@ use super::{finish, tarball};
 /// The engine is only suggested, because Docker has packages of several names.
 const PACKAGE: Package = Package {
     name: "quorate-book",
-    depends: "mmdebstrap, uidmap, debian-archive-keyring",
-    fields: "Suggests: docker.io | docker-ce, chromium, git
+    depends: &[],
+    fields: "Recommends: mmdebstrap, uidmap, debian-archive-keyring
+Suggests: docker.io | docker-ce | podman, chromium, git
 Section: devel
 Priority: optional
 Description: tests the commands of a tutorial on several machines
@@ -27,14 +28,17 @@ Description: tests the commands of a tutorial on several machines
 ",
 };
 
-/// Builds the program with all optimisations, and returns its path.
+/// The program mostly waits for containers, so the best optimisation would only cost build time.
+pub(super) const PROFILE: &str = "ci";
+
+/// Builds the program, and returns its path.
 pub(super) fn optimised(ui: Ui) -> anyhow::Result<PathBuf> {
     ui.line("book", "building quorate-book with all optimisations; this takes 5 to 10 minutes");
     let mut cargo = paths::cargo();
-    cargo.args(["build", "--quiet", "--locked", "--release", "--package", PACKAGE.name]);
+    cargo.args(["build", "--quiet", "--locked", "--profile", PROFILE, "--package", PACKAGE.name]);
     cargo.env("CARGO_TARGET_DIR", paths::target()).current_dir(paths::root());
     finish(cargo)?;
-    Ok(paths::root().join(paths::target()).join("release").join(PACKAGE.name))
+    Ok(paths::root().join(paths::target()).join(PROFILE).join(PACKAGE.name))
 }
 
 /// Writes both files into `folder`, and returns their paths as JSON.
@@ -60,11 +64,9 @@ pub(super) fn pack(
     make_readable(&documents)?;
     let tarball = tarball(&tree, folder)?;
     ui.line("tarball", &tarball.display().to_string());
-    let deb = deb::possible().then(|| deb::build(&PACKAGE, program, &tree, version, folder));
-    let deb = deb.transpose()?;
-    if let Some(deb) = &deb {
-        ui.line("deb", &deb.display().to_string());
-    }
+    let deb = deb::build(&PACKAGE, program, &tree, version, folder)?;
+    ui.line("deb", &deb.display().to_string());
+    ui.line("runs on", &super::systems::describe(lab::image::c_library(&fs::read(program)?)));
     Ok(serde_json::json!({"deb": deb, "tarball": tarball}))
 }
 

@@ -1,13 +1,13 @@
-//! Writes the Debian package with `dpkg-deb`.
+//! Writes the Debian package in the format of deb(5). This needs no tool of Debian, and every
+//! version of dpkg can read the result.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::Context as _;
 
 use super::files::{open_directories, put};
-use super::finish;
+use super::{finish, tar};
 use lab::{image, paths};
 
 /// Files that an administrator edits; an upgrade keeps the edits.
@@ -15,16 +15,11 @@ const CONFIGURATION: &str = "/etc/default/quorate\n/etc/quorate/site.yaml\n";
 /// The scripts that Debian runs when it installs, upgrades or removes the package.
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
-/// Whether this machine can make the package.
-pub(super) fn possible() -> bool {
-    Command::new("dpkg-deb").arg("--version").output().is_ok_and(|output| output.status.success())
-}
-
 /// What the control file says about a package.
 pub(super) struct Package {
     pub(super) name: &'static str,
     /// The packages that it needs, besides the C libraries.
-    pub(super) depends: &'static str,
+    pub(super) depends: &'static [&'static str],
     /// The remaining fields.
     pub(super) fields: &'static str,
 }
@@ -34,7 +29,7 @@ pub(super) struct Package {
 /// needs `age`.
 pub(super) const AGENT: Package = Package {
     name: "quorate",
-    depends: "init-system-helpers",
+    depends: &["init-system-helpers"],
     fields: "Suggests: etcd-server, age
 Section: admin
 Priority: optional
@@ -66,10 +61,9 @@ pub(super) fn build(
     folder: &Path,
 ) -> anyhow::Result<PathBuf> {
     let name = package.name;
-    let c_library = image::c_library(&fs::read(program)?)
-        .with_context(|| format!("cannot find out which glibc version {name} needs"))?;
+    let c_library = image::c_library(&fs::read(program)?);
     let arch = image::arch();
-    let fields = fields(package, version, arch, &c_library, size(tree)?);
+    let fields = fields(package, version, arch, c_library, size(tree)?);
     put(&tree.join("DEBIAN/control"), fields.as_bytes(), 0o644)?;
     let copyright = format!(
         "Format: https://www.debian.org/doc/packaging-manuals/copyright-format/1.0/
@@ -84,22 +78,53 @@ License: MIT or Apache-2.0
     put(&tree.join(format!("usr/share/doc/{name}/copyright")), copyright.as_bytes(), 0o644)?;
     open_directories(tree)?;
     let path = folder.join(format!("{name}_{version}_{arch}.deb"));
-    let mut command = Command::new("dpkg-deb");
-    command.args(["--build", "--root-owner-group"]).arg(tree).arg(&path);
-    finish(command)?;
+    fs::write(&path, archive(tree)?).with_context(|| format!("cannot write {}", path.display()))?;
     Ok(path)
 }
 
+/// Returns the package: an archive in the format of `ar`, with three members.
+fn archive(tree: &Path) -> anyhow::Result<Vec<u8>> {
+    let pack = |folder: &Path| {
+        let file = tempfile::NamedTempFile::new()?;
+        let mut command = tar();
+        command.arg("--file").arg(file.path()).arg("--directory").arg(folder);
+        command.args(["--exclude=./DEBIAN", "."]);
+        finish(command)?;
+        anyhow::Ok(fs::read(file.path())?)
+    };
+    let mut bytes = b"!<arch>\n".to_vec();
+    for (name, content) in [
+        ("debian-binary", b"2.0\n".to_vec()),
+        ("control.tar.gz", pack(&tree.join("DEBIAN"))?),
+        ("data.tar.gz", pack(tree)?),
+    ] {
+        // The fields after the name are time, owner, group, mode and size.
+        let size = content.len();
+        bytes.extend(format!("{name:16}{0:<12}{0:<6}{0:<6}100644  {size:<10}`\n", 0).bytes());
+        bytes.extend(content);
+        bytes.resize(bytes.len().next_multiple_of(2), b'\n');
+    }
+    Ok(bytes)
+}
+
 /// Returns the text of the package's `DEBIAN/control` file.
-fn fields(package: &Package, version: &str, arch: &str, c_library: &str, kibibytes: u64) -> String {
+fn fields(
+    package: &Package,
+    version: &str,
+    arch: &str,
+    c_library: Option<u32>,
+    kibibytes: u64,
+) -> String {
     let Package { name, depends, fields } = package;
+    let libraries = c_library.map(|minor| format!("libc6 (>= 2.{minor}), libgcc-s1"));
+    let depends = [libraries.as_deref().as_slice(), depends].concat().join(", ");
     format!(
         "Package: {name}
 Version: {version}
 Architecture: {arch}
 Maintainer: the authors of quorate <quorate@localhost>
 Installed-Size: {kibibytes}
-Depends: libc6 (>= {c_library}), libgcc-s1, {depends}
+Depends: {depends}
 {fields}"
     )
 }
@@ -120,12 +145,13 @@ fn size(folder: &Path) -> anyhow::Result<u64> {
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::DirBuilderExt as _;
+    use std::process::Command;
 
     use super::*;
 
     #[test]
     fn directories_are_readable_whatever_the_umask_was() {
-        if !possible() {
+        if !paths::is_installed("dpkg-deb") {
             return lab::skip::unless_ci("one test needs dpkg-deb");
         }
         let work = tempfile::tempdir().unwrap();
@@ -146,7 +172,7 @@ mod tests {
 
     #[test]
     fn control_file_has_only_fields_and_their_continued_lines() {
-        let text = fields(&AGENT, "0.1.0+7", "amd64", "2.34", 100);
+        let text = fields(&AGENT, "0.1.0+7", "amd64", Some(34), 100);
         assert!(text.contains("\nDepends: libc6 (>= 2.34), "), "{text}");
         for line in text.lines() {
             let field = line.split_once(": ").is_some_and(|(name, _)| !name.contains(' '));

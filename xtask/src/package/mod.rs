@@ -4,13 +4,14 @@
 mod book;
 mod deb;
 mod files;
+mod systems;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 
-use lab::image;
+use lab::image::{self, portable::Compiler};
 use lab::paths::{self, Exit};
 use lab::ui::Ui;
 
@@ -18,6 +19,7 @@ use lab::ui::Ui;
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   cargo xtask package
+  cargo xtask package --portable
   cargo xtask package --out /tmp/packages
   sudo apt install ./target/package/quorate_*.deb
   sudo apt install ./target/package/book/quorate-book_*.deb
@@ -36,14 +38,35 @@ pub(crate) struct Args {
     /// Package this quorate-book binary instead of building one
     #[arg(long, value_name = "PATH")]
     book_program: Option<PathBuf>,
+    /// Compile in a container of Debian 12, for servers that are older than this machine
+    #[arg(long, conflicts_with = "agent")]
+    portable: bool,
+    #[command(flatten)]
+    debian_image: image::DebianImage,
     /// Print the paths of the packages as JSON
     #[arg(long)]
     json: bool,
 }
 
 /// Runs the command.
-pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let ui = Ui::new(args.json, false);
+    if !args.portable {
+        return pack(args, ui);
+    }
+    args.debian_image.select();
+    lab::interrupt::block_on(async move |_| {
+        let compiler = Compiler::start(&ui).await?;
+        args.agent = Some(compiler.build("quorate", "release").await?);
+        if args.book_program.is_none() {
+            args.book_program = Some(compiler.build("quorate-book", book::PROFILE).await?);
+        }
+        pack(args, ui)
+    })
+}
+
+/// Builds the programs that `args` does not name on this machine, and writes the packages.
+fn pack(args: Args, ui: Ui) -> anyhow::Result<ExitCode> {
     let builds_all = args.agent.is_none();
     let agent = match args.agent {
         Some(agent) => agent,
@@ -68,21 +91,14 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     files::collect(&agent, &tree)?;
     let tarball = tarball(&tree, &folder)?;
     ui.line("tarball", &tarball.display().to_string());
-    let deb = match deb::possible() {
-        true => {
-            deb::add_service(&tree)?;
-            Some(deb::build(&deb::AGENT, &agent, &tree, &version, &folder)?)
-        }
-        false => None,
-    };
-    match &deb {
-        Some(deb) => {
-            ui.line("deb", &deb.display().to_string());
-            ui.line("next", &format!("sudo apt install {}", deb.display()));
-        }
-        None => ui.line("deb", "not built: this machine has no dpkg-deb"),
-    }
+    deb::add_service(&tree)?;
+    let deb = deb::build(&deb::AGENT, &agent, &tree, &version, &folder)?;
+    ui.line("deb", &deb.display().to_string());
+    let glibc = image::c_library(&std::fs::read(&agent)?);
+    ui.line("runs on", &systems::describe(glibc));
+    ui.line("next", &format!("sudo apt install {}", deb.display()));
     let mut paths = serde_json::json!({"version": version, "deb": deb, "tarball": tarball});
+    paths["glibc"] = glibc.map(|minor| format!("2.{minor}")).into();
     let program = match args.book_program {
         None if builds_all => Some(book::optimised(ui)?),
         given => given,
@@ -124,12 +140,19 @@ fn version() -> String {
 fn tarball(tree: &Path, folder: &Path) -> anyhow::Result<PathBuf> {
     let name = tree.file_name().context("the folder to pack has no name")?.to_string_lossy();
     let path = folder.join(format!("{name}-{}-linux.tar.gz", std::env::consts::ARCH));
-    let mut tar = Command::new("tar");
-    tar.args(["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
+    let mut tar = tar();
     tar.args(["--mode=u=rwX,go=rX", "--exclude=*/etc"]);
     tar.arg("--file").arg(&path).arg("--directory").arg(tree.with_file_name("")).arg(&*name);
     finish(tar)?;
     Ok(path)
+}
+
+/// The start of a command that writes a compressed archive, in which root owns all files.
+fn tar() -> Command {
+    let mut tar = Command::new("tar");
+    tar.args(["--create", "--gzip", "--format=gnu", "--sort=name"]);
+    tar.args(["--owner=root:0", "--group=root:0"]);
+    tar
 }
 
 /// Runs a program, waits for it to exit, and returns its standard output.

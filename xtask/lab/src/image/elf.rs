@@ -20,9 +20,17 @@ pub(crate) struct Needs {
     pub(crate) glibc: Vec<String>,
 }
 
-/// The parts of a version such as `2.34`. `None` for a name such as `PRIVATE`.
-pub fn version_numbers(version: &str) -> Option<Vec<u32>> {
-    version.split('.').map(|part| part.parse().ok()).collect()
+impl Needs {
+    /// The oldest glibc that has all of [`Needs::glibc`], as the number after `2.`.
+    pub(crate) fn oldest_glibc(&self) -> Option<u32> {
+        let release = |version: &String| match version.strip_prefix("ABI_") {
+            Some("DT_RELR") => Some(36),
+            // All other markers of the linker are at least this new.
+            Some(_) => Some(42),
+            None => version.split('.').nth(1)?.parse().ok(),
+        };
+        self.glibc.iter().filter_map(release).max()
+    }
 }
 
 /// Reads which loader and libraries a program needs.
@@ -60,10 +68,9 @@ pub(crate) fn machine(path: &Path, bytes: &[u8], arch: &str) -> Result<(), Strin
     Ok(())
 }
 
-/// The minimum version of the C library (glibc) that a program needs, such as `2.34`.
-pub fn c_library(program: &[u8]) -> Option<String> {
-    let versions = dynamic(program)?.glibc.into_iter();
-    Some(versions.filter_map(|text| Some((version_numbers(&text)?, text))).max()?.1)
+/// The minimum version of the C library (glibc) that a program needs: 34 stands for 2.34.
+pub fn c_library(program: &[u8]) -> Option<u32> {
+    dynamic(program)?.oldest_glibc()
 }
 
 /// The name of the loader in the folder of [`use_libraries_of`].
@@ -202,8 +209,7 @@ mod tests {
     #[test]
     fn this_test_names_its_c_library() {
         let version = c_library(&std::fs::read(std::env::current_exe().unwrap()).unwrap()).unwrap();
-        let (major, minor) = version.split_once('.').unwrap();
-        assert!(major == "2" && minor.parse::<u32>().unwrap() >= 17, "{version}");
+        assert!(version >= 17, "{version}");
     }
 
     #[cfg(target_os = "linux")]

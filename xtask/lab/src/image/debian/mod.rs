@@ -192,7 +192,7 @@ fn top_layer(given: &Given) -> anyhow::Result<Entries> {
 
 /// Whether Debian 13 has the loader and the libraries that a program needs.
 fn runs_on_debian(needs: &elf::Needs) -> bool {
-    const GLIBC: &[u32] = &[2, 41];
+    const GLIBC: u32 = 41;
     const LOADERS: [&str; 2] = ["/lib64/ld-linux-x86-64.so.2", "/lib/ld-linux-aarch64.so.1"];
     const LIBRARIES: [&str; 9] = [
         "ld-linux-aarch64.so.1",
@@ -205,13 +205,9 @@ fn runs_on_debian(needs: &elf::Needs) -> bool {
         "libresolv.so.2",
         "librt.so.1",
     ];
-    let has_version = |version: &String| match elf::version_numbers(version) {
-        Some(numbers) => *numbers <= *GLIBC,
-        None => version == "ABI_DT_RELR",
-    };
     needs.loader.as_ref().is_none_or(|loader| LOADERS.map(Path::new).contains(&&**loader))
         && needs.libraries.iter().all(|name| LIBRARIES.contains(&&**name))
-        && needs.glibc.iter().all(has_version)
+        && needs.oldest_glibc() <= Some(GLIBC)
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
