@@ -18,6 +18,10 @@ use chapters::{build, list, problem, shell};
 use clap::Subcommand;
 use lab::paths::{self, Exit};
 
+/// The documents outside the book that name commands.
+const DOCUMENTS: [&str; 5] =
+    ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs/design.md", "docs/performance.md"];
+
 /// The arguments of `cargo xtask book`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -77,6 +81,8 @@ enum Verb {
         #[arg(long)]
         json: bool,
     },
+    /// Check the commands and flags that the text of quorate's own documents names
+    Prose,
     /// Run as an mdBook preprocessor: read standard input, write standard output
     Preprocess {
         /// mdBook runs `preprocess supports html` to ask whether this preprocessor supports HTML
@@ -100,11 +106,17 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             let chosen = verify::chosen(&library.pages()?, &options)?;
             // Other books may describe programs whose commands and flags the toolkit does not know.
             if library.is_own() {
-                check_prose(&chosen, program)?;
+                check_prose(&chosen, &[], program)?;
             }
             verify::verify(&library, &chosen, &options, options.chapter.is_empty())
         }
         Verb::Bless { options, manner } => verify::bless(&library()?, &options, manner),
+        Verb::Prose => {
+            let pages = Library::own()?.pages()?;
+            check_prose(&pages, &DOCUMENTS, program)?;
+            println!("the commands in {} pages exist", pages.len() + DOCUMENTS.len());
+            Ok(ExitCode::SUCCESS)
+        }
         Verb::List { json } => list::run(&library()?, json),
         Verb::Shell(args) => shell::run(&library()?, &args),
         Verb::Build(_) | Verb::Serve { .. } | Verb::Write { .. } | Verb::Preprocess { .. } => {
@@ -139,10 +151,15 @@ fn agent_verbs() -> anyhow::Result<verbs::Verbs> {
     Ok(agent)
 }
 
-/// Reports unknown commands and flags in the prose of the pages.
-fn check_prose(pages: &[Page], program: &clap::Command) -> anyhow::Result<()> {
+/// Reports unknown commands and flags in the prose of the pages and of other documents.
+fn check_prose(pages: &[Page], documents: &[&str], program: &clap::Command) -> anyhow::Result<()> {
     let programs = prose::Programs::new(verbs::Verbs::of_command(program), agent_verbs()?);
-    let wrong: Vec<problem::Problem> =
+    let mut wrong: Vec<problem::Problem> =
         pages.iter().flat_map(|page| prose::check(&page.chapter, &programs)).collect();
+    for path in documents {
+        let text = std::fs::read_to_string(paths::root().join(path));
+        let text = text.with_context(|| format!("cannot read {path}"))?;
+        wrong.extend(prose::check_document(path, &text, &programs));
+    }
     problem::refuse(&wrong)
 }

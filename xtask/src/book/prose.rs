@@ -141,14 +141,25 @@ pub(crate) fn check(chapter: &Chapter, programs: &Programs) -> Vec<Problem> {
 /// All inline code spans in the chapter's prose, each with its file and line.
 fn codes(chapter: &Chapter) -> Vec<(At, String)> {
     let text: String = chapter.source.lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect();
-    let mut codes = Vec::new();
-    for (event, range) in Parser::new(&text).into_offset_iter() {
-        if let Event::Code(code) = event {
-            let line = text[..range.start].matches('\n').count();
-            codes.push((chapter.source.at(line), code.to_string()));
-        }
-    }
-    codes
+    spans(&text).map(|(line, code)| (chapter.source.at(line), code)).collect()
+}
+
+/// All inline code spans of a text, each with the index of its line.
+fn spans(text: &str) -> impl Iterator<Item = (usize, String)> {
+    Parser::new(text).into_offset_iter().filter_map(|(event, range)| {
+        let Event::Code(code) = event else { return None };
+        Some((text[..range.start].matches('\n').count(), code.to_string()))
+    })
+}
+
+/// Reports unknown commands in a document outside the book. Only whole commands count there,
+/// because a flag alone may be that of another program.
+pub(crate) fn check_document(path: &str, text: &str, programs: &Programs) -> Vec<Problem> {
+    let wrong = |(line, code): (usize, String)| {
+        [TOOLKIT, AGENT].iter().find(|name| code.strip_prefix(**name).is_some_and(starts))?;
+        Some(Problem::new(At { file: path.into(), line: line + 1 }, programs.judge(&code, &[])?))
+    };
+    spans(text).filter_map(wrong).collect()
 }
 
 #[cfg(test)]
@@ -326,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn engine_renamed_agent_command_is_found_in_prose() {
+    fn renamed_agent_command_is_found_in_prose() {
         let agent = crate::book::agent_verbs().expect("an agent");
         let programs = Programs::new(Verbs::of_command(&crate::Cli::command()), agent.clone());
         let pages = Library::own().unwrap().pages().expect("the book is read");
@@ -336,5 +347,13 @@ mod tests {
         let with = |agent| Programs::new(Verbs::default(), agent);
         let count = each_renamed(AGENT, &agent, &with);
         assert!(count >= 30, "{count} words");
+    }
+
+    #[test]
+    fn only_whole_commands_count_outside_the_book() {
+        let found = check_document("a.md", "`--locked`\n`quorate runn`", &programs());
+        let expected =
+            "a.md:2: the text names runn, but there is no such subcommand; did you mean run?";
+        assert_eq!(Vec::from_iter(found.iter().map(ToString::to_string)), [expected]);
     }
 }
