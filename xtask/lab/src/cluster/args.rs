@@ -256,9 +256,9 @@ pub(crate) struct Up {
     /// If the cluster exists with other settings, delete it and its data, and create it again
     #[arg(long)]
     pub(crate) recreate: bool,
-    /// How long to wait for the cluster to become ready
-    #[arg(long, default_value = "30sec", value_parser = humantime::parse_duration)]
-    pub wait: Duration,
+    /// How long to wait for the cluster to become ready [default: until 30s pass without progress]
+    #[arg(long, value_parser = humantime::parse_duration)]
+    pub wait: Option<Duration>,
     /// Do not wait until the cluster is ready
     #[arg(long, conflicts_with = "wait")]
     pub(crate) no_wait: bool,
@@ -553,9 +553,9 @@ pub(crate) struct ResizeArgs {
     /// Print the steps without running them
     #[arg(long)]
     pub plan: bool,
-    /// How long to wait for the cluster to become ready
-    #[arg(long, default_value = "30sec", value_parser = humantime::parse_duration)]
-    pub wait: Duration,
+    /// How long to wait for the cluster to become ready [default: until 30s pass without progress]
+    #[arg(long, value_parser = humantime::parse_duration)]
+    pub wait: Option<Duration>,
     /// Do not wait until the cluster is ready
     #[arg(long, conflicts_with = "wait")]
     pub(crate) no_wait: bool,

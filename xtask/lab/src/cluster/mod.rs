@@ -369,7 +369,7 @@ async fn bring_up(
     }
     let loaded = stop.race(image::ensure(engine, &mut image, ui)).await?;
     image::report(ui, &image, &loaded, start);
-    let wait = (!up.no_wait).then_some(up.wait);
+    let wait = nodes::wait::Wait::of_flags(up.wait, up.no_wait);
     let manner = UpOptions {
         wait,
         keep_on_failure: up.keep_on_failure,

@@ -30,6 +30,7 @@ pub use crate::cluster::inside::command::Output;
 pub use crate::cluster::inside::copy::quoted;
 use crate::cluster::inside::{command, copy, logs};
 use crate::cluster::nodes::up::UpOptions;
+use crate::cluster::nodes::wait::Wait;
 use crate::cluster::nodes::{down, up};
 use crate::cluster::plan::addresses::Site;
 pub use crate::cluster::plan::labels::Lease;
@@ -327,7 +328,7 @@ async fn make(spec: &LabSpec, machines: Option<&Machines>) -> anyhow::Result<Eng
         files.entry(file.node.clone()).or_default().extend(entries);
     }
     let manner = UpOptions {
-        wait: Some(READY),
+        wait: Some(Wait::AtMost(READY)),
         keep_on_failure: false,
         goal: Goal::All,
         parallel: limits::PARALLEL,

@@ -7,3 +7,4 @@ pub(crate) mod resize;
 pub(crate) mod snapshot;
 mod token;
 pub(crate) mod up;
+pub(crate) mod wait;

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use super::up::{self, UpOptions};
+use super::wait::Wait;
 use crate::cluster::args::ResizeArgs;
 use crate::cluster::inside::command;
 use crate::cluster::network::partition;
@@ -39,12 +40,12 @@ pub(crate) struct ResizeOptions {
     pub voter: bool,
     /// How long to wait for the cluster to reach its new size. With `None`, the command does not
     /// wait.
-    pub wait: Option<Duration>,
+    pub wait: Option<Wait>,
 }
 
 impl ResizeOptions {
     pub(crate) fn new(args: &ResizeArgs) -> ResizeOptions {
-        let wait = (!args.no_wait).then_some(args.wait);
+        let wait = Wait::of_flags(args.wait, args.no_wait);
         ResizeOptions { plan: args.plan, force: false, voter: false, wait }
     }
 }
@@ -148,7 +149,7 @@ pub(crate) async fn add(
     let nodes = ours.nodes();
     let asked = nodes.iter().find(|(_, container)| container.state == State::Running);
     if let (Some(size), Some((host, _))) = (size, asked) {
-        resize(engine, cluster, host, size, how.wait).await?;
+        resize(engine, cluster, host, size, how.wait.map(Wait::limit)).await?;
         ui.line("voters", &format!("desired number set to {size}"));
     }
     Ok(ExitCode::SUCCESS)

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::up::{self, UpOptions};
+use super::wait::Wait;
 use crate::cluster::find;
 use crate::cluster::inside::{command, copy};
 use crate::cluster::plan::names::no_cluster;
@@ -112,7 +113,7 @@ pub(crate) async fn restore(
     let given = FileEntry { path: GIVEN.trim_start_matches('/').to_owned(), bytes, mode: 0o600 };
     let files = BTreeMap::from([(names::node(1), vec![given])]);
     let manner = UpOptions {
-        wait: Some(READY),
+        wait: Some(Wait::AtMost(READY)),
         keep_on_failure: false,
         goal: Goal::All,
         parallel: limits::PARALLEL,

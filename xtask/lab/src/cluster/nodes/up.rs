@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::OnceCell;
 
+use super::wait::{Deadline, Wait};
 use super::{down, token};
 use crate::cluster::inside::{command, copy};
 use crate::cluster::network::{partition, unplug};
@@ -44,7 +45,7 @@ fn pause_after(round: Duration) -> Duration {
 #[derive(Debug, Clone)]
 pub(crate) struct UpOptions {
     /// How long to wait for the cluster to become ready. With `None`, the command does not wait.
-    pub wait: Option<Duration>,
+    pub wait: Option<Wait>,
     /// Keep all created containers, networks and volumes after a failure.
     pub(crate) keep_on_failure: bool,
     /// The state to wait for.
@@ -381,7 +382,9 @@ impl<'a> Run<'a> {
             Exit::error(Exit::FAILED, what)
         })?;
         match self.manner.wait {
-            Some(wait) if spec.systemd => self.stop.race(self.booted(&id, &spec.host, wait)).await,
+            Some(wait) if spec.systemd => {
+                self.stop.race(self.booted(&id, &spec.host, wait.limit())).await
+            }
             _ => Ok(()),
         }
     }
@@ -408,9 +411,10 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    async fn ready(&self, wait: Duration, goal: &Goal, ui: &Ui) -> anyhow::Result<View> {
+    async fn ready(&self, wait: Wait, goal: &Goal, ui: &Ui) -> anyhow::Result<View> {
         let start = Instant::now();
         let phase = ui.phase("quorum", 0);
+        let mut deadline = Deadline::new(wait);
         loop {
             let round = Instant::now();
             let view = self.stop.race(async { self.view().await }).await?;
@@ -426,11 +430,12 @@ impl<'a> Run<'a> {
             phase.say(&missing);
             let died = |node: &Node| node.ended.is_some() && goal.needs(&node.node);
             let died = view.nodes.iter().any(died);
-            if died || start.elapsed() >= wait {
+            let left = deadline.left(start.elapsed(), view.progress());
+            if died || left.is_zero() {
                 drop(phase);
                 return Err(self.not_ready(&view, &missing, start.elapsed()).await);
             }
-            let pause = pause_after(round.elapsed()).min(wait.saturating_sub(start.elapsed()));
+            let pause = pause_after(round.elapsed()).min(left);
             self.stop.race(tokio::time::sleep(pause).map(anyhow::Ok)).await?;
         }
     }

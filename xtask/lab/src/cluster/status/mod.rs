@@ -124,6 +124,12 @@ impl View {
         !self.nodes.is_empty() && voters && all
     }
 
+    /// A number that grows with each agent that answers, becomes healthy or gets a vote.
+    pub(crate) fn progress(&self) -> usize {
+        let steps = |node: &Node| usize::from(!node.agent.is_null()) + usize::from(node.healthy());
+        self.nodes.iter().map(steps).sum::<usize>() + self.voting()
+    }
+
     /// Nodes that the cluster lists as voters, but whose own agents still report another role.
     fn behind(&self) -> Vec<&str> {
         let voters = self.voters_seen();
