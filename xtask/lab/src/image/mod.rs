@@ -37,7 +37,7 @@ pub use agent::{optimised as optimised_agent, shim};
 pub use apt::DebianImage;
 pub(crate) use apt::Purpose;
 pub(crate) use archive::{IMAGE_KEY, LABELS};
-pub use debian::{Debian, package_name};
+pub use debian::{Debian, package_name, system as debian_system};
 pub use elf::{c_library, cut};
 pub use fetch::{SUITES, arch, etcd_of_release};
 pub use sources::Given;

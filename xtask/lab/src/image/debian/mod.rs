@@ -110,6 +110,15 @@ pub(super) fn check(engine: &Engine) -> anyhow::Result<()> {
     Err(Exit::error(Exit::MISSING, problem))
 }
 
+/// Returns the tar archive of the nodes' Debian. Builds it if the target folder lacks it.
+///
+/// # Errors
+/// Fails if mmdebstrap works neither here nor in a container.
+pub async fn system() -> anyhow::Result<PathBuf> {
+    let _lock = downloads::lock().await?;
+    downloads::system(&Ui::new(true, true)).await
+}
+
 /// Computes the key of the image. Downloads nothing.
 pub(super) fn prepare(debian: &Debian, given: Given) -> anyhow::Result<Prepared> {
     let programs = plain::key(&given)?;

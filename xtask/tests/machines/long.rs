@@ -1,0 +1,68 @@
+//! Tests that take minutes, or need the whole machine.
+
+use crate::support::{Machine, Registry};
+
+#[test]
+fn engine_thirty_nodes_start_and_stay_healthy_while_asked() {
+    let machine = Machine::new("thirty");
+    // The README's command runs the debug agent, which is the harder case.
+    machine.sh("$XTASK cluster up --nodes 30 --voters 7 --agent ${XTASK%/*}/quorate");
+    for _ in 0..20 {
+        machine.sh("$XTASK cluster status");
+    }
+}
+
+#[test]
+fn engine_machine_without_apt_runs_debian_nodes_and_books() {
+    let machine = Machine::new("no-apt");
+    let Some(registry) = Registry::with_debian(&machine) else { return };
+    // Builds `quorate-book`.
+    machine.sh("$XTASK book preprocess supports html");
+    let output = machine.without_tools(&format!(
+        "export QUORATE_DEBIAN_IMAGE={}
+        ${{XTASK%/*}}/quorate-book clean --all
+        ${{XTASK%/*}}/quorate-book new tutorial
+        ${{XTASK%/*}}/quorate-book --book tutorial check
+        $XTASK book --book \"$CLONE/book/sample\" check
+        $XTASK cluster up --os debian --nodes 1 --packages hello
+        $XTASK cluster exec h1 -- 'apt-get install --yes hello && hello'",
+        registry.image
+    ));
+    assert!(output.contains("building the system in a container of 127."), "{output}");
+    assert!(output.ends_with("Hello, world!\n"), "{output}");
+}
+
+/// The new system is a container with this machine's Rust, engine, network and trusted authorities.
+#[test]
+fn engine_readme_works_for_an_ordinary_user_of_debian_13() {
+    if !["docker", "mmdebstrap"].into_iter().all(lab::paths::is_installed) {
+        return lab::skip::unless_ci("one test needs docker and mmdebstrap");
+    }
+    let output = Machine::new("readme").sh(r#"
+        socket=${DOCKER_HOST:-/var/run/docker.sock}; socket=${socket#unix://}
+        authorities=/etc/ssl/certs/ca-certificates.crt
+        mmdebstrap --quiet --variant=minbase --include=gcc,libc6-dev,git,ca-certificates \
+            --customize-hook='chroot "$1" useradd --create-home ann' \
+            trixie root.tar "${DEBIAN_MIRROR:-http://deb.debian.org/debian}"
+        image=$(docker import root.tar); trap 'docker rmi "$image"' EXIT
+        (cd "$CLONE" && git ls-files -z | tar --create --null --files-from -) |
+        docker run --rm --interactive --init --network host --env QUORATE_CLUSTER \
+            --user ann --group-add "$(stat -c %g "$socket")" --volume /home/ann \
+            --volume "$socket:/var/run/docker.sock" --volume $authorities:$authorities:ro \
+            --volume "$(rustc --print sysroot):/rust:ro" --env PATH=/rust/bin:/usr/bin "$image" \
+            bash -ec 'mkdir ~/quorate; cd ~/quorate; tar --extract
+                time cargo xtask cluster up
+                cargo xtask cluster exec h1 -- quorate status
+                cargo xtask cluster down
+                cargo xtask examples run etcd1'"#);
+    println!("{output}");
+    assert!(output.contains("localhost/quorate-node:") && output.contains("3 of 3 voters"));
+}
+
+#[test]
+fn engine_portable_package_runs_on_debian_12() {
+    let machine = Machine::new("portable");
+    let output = machine.sh("unset QUORATE_AGENT; $XTASK package --portable --out .");
+    assert_eq!(output.matches(" or later: Debian 12, ").count(), 2, "{output}");
+    machine.sh(r#""$CLONE/packaging/try" quorate_*.deb bookworm"#);
+}
