@@ -124,9 +124,9 @@ fn engine_foreign_container_with_our_name_is_kept() {
     assert_eq!(ask("DELETE", &format!("/containers/{id}"), &Value::Null).unwrap().0, 204);
 }
 
-/// Removes the image tags that are not in `before`.
+/// Removes the images of network tools that are not in `before`. Other tests need all other images.
 fn forget_new(before: &[String]) {
-    for tag in tags().iter().filter(|tag| !before.contains(tag)) {
+    for tag in tags().iter().filter(|tag| tag.contains("quorate-tools:") && !before.contains(tag)) {
         ask("DELETE", &format!("/images/{tag}"), &Value::Null).unwrap();
     }
 }
@@ -142,10 +142,10 @@ fn tags() -> Vec<String> {
 fn engine_failed_up_shows_the_last_lines_of_a_node() {
     need_engine();
     let demo = Named::new("ends");
-    let before = tags();
     let up = ["up", "--nodes", "1", "--agent", "/bin/false"];
     let text = demo.expect(6, &up);
-    forget_new(&before);
+    let image = text.split_whitespace().find(|word| word.contains("quorate-node:")).unwrap();
+    ask("DELETE", &format!("/images/{image}"), &Value::Null).unwrap();
     let last = text.lines().find(|line| line.starts_with("error: ")).unwrap_or(&text);
     let (head, tail) = last.split_once(" s: ").unwrap();
     let seconds = head.strip_prefix("error: not ready after ").unwrap();
@@ -172,6 +172,9 @@ fn engine_impossible_faults_change_nothing() {
     need_engine();
     let demo = Named::new("vain");
     demo.expect(0, &["up", "--insecure", "--wait", "60s"]);
+    // These two faults build both images with the real tools, so that they do not count as new.
+    demo.run(&["delay", "h1", "50ms"]);
+    demo.expect(0, &["heal"]);
     demo.expect(0, &["loss", "h1", "50%"]);
     demo.expect(0, &["heal"]);
     let before = (routes(&demo), rules(&demo), tags());
