@@ -13,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
+use super::connections::Connections;
 use super::error::{Cause, requires_root};
 use super::{Access, ChannelOptions};
 use crate::store::PREFIX;
@@ -105,6 +106,8 @@ pub struct Endpoints {
     /// A caller holds this lock while it searches for a working member. Other callers wait for the
     /// result of that search.
     choosing: tokio::sync::Mutex<()>,
+    /// The connections of the current search.
+    candidates: Connections,
     /// True if quorate agents run the etcd servers, false for an external etcd cluster.
     run_by_agents: bool,
     access: Arc<Access>,
@@ -130,6 +133,7 @@ impl Endpoints {
             changed: Notify::new(),
             failed: tokio::sync::watch::Sender::new(None),
             choosing: tokio::sync::Mutex::new(()),
+            candidates: Connections::default(),
             run_by_agents: ours,
             access,
         })
@@ -228,6 +232,7 @@ impl Endpoints {
 
     /// Forces the next call to open a new channel, which uses the current credentials.
     pub fn reconnect(&self) {
+        self.candidates.clear();
         self.guard().active = None;
         self.changed.notify_waiters();
     }
@@ -251,6 +256,7 @@ impl Endpoints {
                 // Fetch the URLs of all voters now, without waiting for the regular update. This
                 // host may know only one member so far, and would have no fallback if that member
                 // failed.
+                self.candidates.clear();
                 self.update_voters(&chosen).await;
                 continue;
             }
@@ -312,7 +318,11 @@ impl Endpoints {
 
     /// Checks the member at this URL.
     async fn probe(&self, url: &str, expected: Option<u64>) -> ProbeResult {
-        let Ok(mut client) = self.connect(url).await else { return ProbeResult::Unfit };
+        // A connection from an earlier round has not led to a working member.
+        self.candidates.doubt(url);
+        let Some(mut client) = self.candidates.get(url, self.connect(url)).await else {
+            return ProbeResult::Unfit;
+        };
         let ids = |header: &ResponseHeader| (header.cluster_id(), header.member_id());
         let (ids, fit) = match timeout(PROBE_TIMEOUT, client.status()).await {
             Ok(Ok(status)) => {
@@ -446,5 +456,17 @@ mod tests {
         let known = texts(&["http://own", "http://c"]);
         let new = texts(&["http://a", "http://c", "http://own", "http://a"]);
         assert_eq!(in_stable_order(&known, new), ["http://own", "http://c", "http://a"]);
+    }
+
+    #[tokio::test]
+    async fn search_keeps_its_connection_to_a_slow_member() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let endpoints = Endpoints::new(vec![url], None, true);
+        for _ in 0..3 {
+            assert!(endpoints.choose().await.is_none());
+        }
+        listener.set_nonblocking(true).unwrap();
+        assert_eq!(listener.incoming().map_while(Result::ok).count(), 1);
     }
 }

@@ -21,12 +21,14 @@ use super::{
 };
 
 mod access;
+mod connections;
 mod endpoints;
 mod error;
 mod watching;
 
 pub(crate) use access::Exported;
 pub use access::{Access, ChannelOptions};
+pub(crate) use connections::Connections;
 pub(crate) use endpoints::read_cluster_key;
 pub use endpoints::{Bound, Endpoints};
 pub(crate) use error::{Cause, RequestError, reports_full_database, requires_root};

@@ -1,8 +1,7 @@
 //! Requests to individual etcd members, each with a time limit. Membership changes are never
 //! retried here, since applying a change twice could do harm.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::{
@@ -16,8 +15,8 @@ use crate::cluster::etcd::flags::Version;
 use crate::cluster::topology::SOMEBODY;
 pub(crate) use crate::cluster::topology::{Member, MemberStatus};
 use crate::store::etcd::{
-    Access, Cause, ChannelOptions, RequestError, read_cluster_key, reports_full_database,
-    requires_root,
+    Access, Cause, ChannelOptions, Connections, RequestError, read_cluster_key,
+    reports_full_database, requires_root,
 };
 
 /// How long a member may take to report its status.
@@ -32,7 +31,7 @@ const DEFRAGMENT: Duration = Duration::from_secs(60);
 /// Connections to members, by URL.
 pub(crate) struct Rpc {
     access: Arc<Access>,
-    clients: Mutex<HashMap<String, Client>>,
+    clients: Connections,
 }
 
 /// A member answered with an error.
@@ -41,7 +40,7 @@ struct Refused;
 impl Rpc {
     /// Creates a client. Connections are opened on first use.
     pub(crate) fn new(access: Arc<Access>) -> Self {
-        Rpc { access, clients: Mutex::default() }
+        Rpc { access, clients: Connections::default() }
     }
 
     /// Returns the status of the member at `url`, or `None` if it does not answer in time.
@@ -61,10 +60,7 @@ impl Rpc {
             Ok(Err(error)) if requires_root(&error) => {
                 return self.probe_as_host(url, client).await;
             }
-            other => {
-                self.forget(url);
-                return if other.is_ok() { Err(Refused) } else { Ok(None) };
-            }
+            other => return self.failed(url, other.is_ok()),
         };
         let Some(header) = status.header() else { return Ok(None) };
         Ok(Some(MemberStatus {
@@ -97,10 +93,7 @@ impl Rpc {
         let any = || GetOptions::new().with_serializable();
         let header = match read_cluster_key(&mut client, any(), PROBE).await {
             Some(Ok(header)) => header,
-            other => {
-                self.forget(url);
-                return if other.is_some() { Err(Refused) } else { Ok(None) };
-            }
+            other => return self.failed(url, other.is_some()),
         };
         let options = ChannelOptions { ping_interval: None, require_leader: true };
         let Ok(mut demanding) = self.access.connect(url, options, PROBE).await else {
@@ -147,11 +140,13 @@ impl Rpc {
 
     /// Returns the cluster ID and the members, as the member at `url` knows them.
     pub(crate) async fn members(&self, url: &str) -> Option<(u64, Vec<Member>)> {
-        let listed = listed(self.client(url).await?).await;
-        if listed.is_none() {
-            self.forget(url);
+        let mut client = self.client(url).await?;
+        match timeout(PROBE * 2, client.member_list()).await {
+            Ok(Ok(list)) => return members_of(&list),
+            Ok(Err(_)) => self.clients.forget(url),
+            Err(_) => self.clients.doubt(url),
         }
-        listed
+        None
     }
 
     /// Returns the members' names, from the first of `urls` that answers.
@@ -273,11 +268,11 @@ impl Rpc {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error @ etcd_client::Error::GRpcStatus(_))) => Err(error.into()),
             Ok(Err(error)) => {
-                self.forget(url);
+                self.clients.forget(url);
                 Err(error.into())
             }
             Err(_) => {
-                self.forget(url);
+                self.clients.forget(url);
                 Err("the request timed out".into())
             }
         }
@@ -286,32 +281,32 @@ impl Rpc {
     /// Returns a connection to the member at `url`. Other modules use it to send their own
     /// requests.
     pub(crate) async fn client(&self, url: &str) -> Option<Client> {
-        if let Some(client) = self.guard().get(url) {
-            return Some(client.clone());
-        }
         let options = ChannelOptions { ping_interval: Some(PING), require_leader: false };
-        let client = self.access.connect(url, options, PROBE).await.ok()?;
-        self.guard().insert(url.to_owned(), client.clone());
-        Some(client)
+        self.clients.get(url, self.access.connect(url, options, PROBE)).await
     }
 
     /// Drops all connections, so that the next requests use the current certificate.
     pub(crate) fn renew(&self) {
-        self.guard().clear();
+        self.clients.clear();
     }
 
-    fn forget(&self, url: &str) {
-        self.guard().remove(url);
-    }
-
-    fn guard(&self) -> std::sync::MutexGuard<'_, HashMap<String, Client>> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The result of a probe that has failed, with an error or without any answer.
+    fn failed(&self, url: &str, is_refused: bool) -> Result<Option<MemberStatus>, Refused> {
+        if is_refused {
+            self.clients.forget(url);
+            return Err(Refused);
+        }
+        self.clients.doubt(url);
+        Ok(None)
     }
 }
 
 /// Asks one etcd member, through `client`, for the cluster ID and the member list.
 pub(crate) async fn listed(mut client: Client) -> Option<(u64, Vec<Member>)> {
-    let list = timeout(PROBE * 2, client.member_list()).await.ok()?.ok()?;
+    members_of(&timeout(PROBE * 2, client.member_list()).await.ok()?.ok()?)
+}
+
+fn members_of(list: &etcd_client::MemberListResponse) -> Option<(u64, Vec<Member>)> {
     let cluster = list.header().map(ResponseHeader::cluster_id)?;
     Some((cluster, list.members().iter().map(member).collect()))
 }
