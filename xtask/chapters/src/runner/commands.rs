@@ -68,6 +68,7 @@ impl Player<'_> {
             let before = std::mem::take(seen).steps;
             self.left.memory = memory.clone();
             self.raw.clear();
+            let began = Instant::now();
             let result = self.attempt(block, console, &save, seen);
             if seen.steps != before {
                 same_since = Instant::now();
@@ -84,7 +85,9 @@ impl Player<'_> {
             if is_done || Instant::now() + console.every > until {
                 break result;
             }
-            thread::sleep(console.every);
+            // Slow answers mean a busy machine, and more attempts would only delay the nodes.
+            let rest = began.elapsed().min(Duration::from_secs(1));
+            thread::sleep(console.every.max(rest.min(until - Instant::now())));
         };
         let nodes = self.nodes(block).into_iter();
         self.left.states.extend(nodes.map(|node| (node, save.clone())));

@@ -14,8 +14,8 @@ use crate::project::{AGENT_PATH, STATE};
 
 /// How long to wait until the first member can create tokens. The member usually needs one second.
 const FOUNDING: Duration = Duration::from_secs(30);
-/// The time between two attempts to get a join token. Polling is necessary, because the toolkit is
-/// not notified when a node is ready.
+/// The shortest pause between two attempts to get a join token. Polling is necessary, because the
+/// toolkit is not notified when a node is ready.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 /// How long the token is valid. `cluster up` never takes this long.
 const GOOD: &str = "1h";
@@ -40,6 +40,7 @@ pub(crate) async fn from(
     let begun = Instant::now();
     let mut last = String::from("no node is running");
     while begun.elapsed() < FOUNDING {
+        let round = Instant::now();
         for node in &nodes {
             let request = ExecRequest { argv: argv.clone(), env: Vec::new() };
             match engine.exec(node, request).await {
@@ -49,7 +50,7 @@ pub(crate) async fn from(
                 Err(failure) => last = failure.to_string(),
             }
         }
-        sleep(ASK_EVERY).await;
+        sleep(ASK_EVERY.max(round.elapsed())).await;
     }
     let text = format!("no node can create a join token for the new nodes: {last}");
     Err(Exit::error(Exit::TIMED_OUT, text))

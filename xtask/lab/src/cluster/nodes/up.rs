@@ -27,10 +27,12 @@ use crate::project::TOKEN;
 use crate::surroundings::Hint;
 use crate::ui::{Phase, Ui};
 
-/// How often each node's agent is queried while the cluster forms. The toolkit cannot wait on the
+/// How often the newest node is queried while the cluster forms. The toolkit cannot wait on the
 /// agent's socket, which is inside the node, so it polls. Each query runs one command in the node
 /// and takes about 65 ms on an idle machine. See [`pause_after`] for a busy machine.
 const ASK_EVERY: Duration = Duration::from_millis(200);
+/// While the cluster forms, the other nodes are asked this often, to show the progress.
+const ASK_ALL_EVERY: Duration = Duration::from_secs(5);
 /// An error message shows this many lines from the end of a node's log.
 const LAST_LINES: usize = 12;
 
@@ -415,7 +417,11 @@ impl<'a> Run<'a> {
         let start = Instant::now();
         let phase = ui.phase("quorum", 0);
         let mut deadline = Deadline::new(wait);
+        let mut left = wait.limit();
         loop {
+            if *goal == Goal::All {
+                self.stop.race(self.follow_newest(left.min(ASK_ALL_EVERY))).await?;
+            }
             let round = Instant::now();
             let view = self.stop.race(async { self.view().await }).await?;
             let Some(missing) = view.lacks(goal) else {
@@ -430,7 +436,7 @@ impl<'a> Run<'a> {
             phase.say(&missing);
             let died = |node: &Node| node.ended.is_some() && goal.needs(&node.node);
             let died = view.nodes.iter().any(died);
-            let left = deadline.left(start.elapsed(), view.progress());
+            left = deadline.left(start.elapsed(), view.progress());
             if died || left.is_zero() {
                 drop(phase);
                 return Err(self.not_ready(&view, &missing, start.elapsed()).await);
@@ -438,6 +444,22 @@ impl<'a> Run<'a> {
             let pause = pause_after(round.elapsed()).min(left);
             self.stop.race(tokio::time::sleep(pause).map(anyhow::Ok)).await?;
         }
+    }
+
+    /// Asks only the newest node, until it reports a whole cluster or `limit` has passed.
+    async fn follow_newest(&self, limit: Duration) -> anyhow::Result<()> {
+        let cluster = &self.wanted.cluster;
+        let start = Instant::now();
+        while start.elapsed() < limit {
+            let round = Instant::now();
+            if !look::is_forming(self.engine, cluster, &find::cluster(self.engine, cluster).await?)
+                .await
+            {
+                break;
+            }
+            tokio::time::sleep(pause_after(round.elapsed())).await;
+        }
+        Ok(())
     }
 
     async fn view(&self) -> anyhow::Result<View> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::Value;
+use tokio::sync::Semaphore;
 
 use super::{Node, View};
 use crate::cluster::inside::command;
@@ -14,17 +15,36 @@ use crate::project::{STATE, STATUS};
 
 /// Time limit for the answer of an agent.
 const ANSWER: Duration = Duration::from_secs(3);
+/// How many nodes are asked at the same time. A question starts several processes, and makes a
+/// spare probe all voters. Many at once would delay the heartbeats of the cluster.
+const AT_ONCE: usize = 3;
 
 /// The shell command that prints the number of out-of-memory kills in a node. It supports both
 /// versions of cgroups.
 const KILLED: &str = "cd /sys/fs/cgroup; \
     grep -h '^oom_kill ' memory.events memory/memory.oom_control 2>/dev/null; true";
 
-/// Asks all agents for their status at the same time, and returns the state of the whole cluster.
+/// Asks all agents for their status, and returns the state of the whole cluster.
 pub(crate) async fn view(engine: &Engine, cluster: &str, ours: &Listed) -> View {
     let mut view = View::new(cluster, ours, lock::now());
-    join_all(view.nodes.iter_mut().map(|node| fill(engine, node))).await;
+    let turns = &Semaphore::new(AT_ONCE);
+    join_all(view.nodes.iter_mut().map(|node| async move {
+        let _turn = turns.acquire().await;
+        fill(engine, node).await;
+    }))
+    .await;
     view
+}
+
+/// Whether the newest node says that the cluster still forms. That saves asking all the others.
+pub(crate) async fn is_forming(engine: &Engine, cluster: &str, ours: &Listed) -> bool {
+    let mut view = View::new(cluster, ours, lock::now());
+    if view.nodes.iter().any(|node| !node.managed || node.state != State::Running) {
+        return false;
+    }
+    let [_, .., newest] = &mut view.nodes[..] else { return false };
+    fill(engine, newest).await;
+    !newest.healthy() || view.voting() != view.target()
 }
 
 /// Returns the state of the cluster according to the container engine. Does not query any agent.
