@@ -362,7 +362,7 @@ fn silent(endpoint: &Endpoint, why: &str) -> String {
     let is_denied = refusal.is_some_and(|why| why.kind() == std::io::ErrorKind::PermissionDenied);
     let wants_podman = match &endpoint.host {
         Some(address) => address.ends_with("/podman.sock"),
-        None => is_installed("podman"),
+        None => !is_denied && is_installed("podman"),
     };
     let next = advice(is_denied, wants_podman, nix::unistd::geteuid().is_root());
     format!(

@@ -121,12 +121,14 @@ async fn take(engine: &Engine, listed: &Listed, left: &mut Vec<String>) -> Remov
     for volume in markers {
         removed.volumes += note(&volume.name, engine.remove_volume(&volume.name).await);
     }
-    let containers = listed
-        .containers
-        .iter()
-        .map(|c| async { (c.name.as_str(), engine.remove_container(&c.id).await) });
-    for (name, done) in join_all(containers).await {
-        removed.containers += note(name, done);
+    // Podman keeps a node while a helper uses its network.
+    let (helpers, nodes): (Vec<_>, Vec<_>) =
+        listed.containers.iter().partition(|c| labels::get(&c.labels, labels::ROLE) == "helper");
+    for containers in [helpers, nodes] {
+        let results = join_all(containers.iter().map(|c| engine.remove_container(&c.id))).await;
+        for (container, done) in containers.iter().zip(results) {
+            removed.containers += note(&container.name, done);
+        }
     }
     for network in &listed.networks {
         removed.networks += note(&network.name, engine.remove_network(&network.id).await);

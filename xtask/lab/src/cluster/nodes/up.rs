@@ -33,6 +33,8 @@ use crate::ui::{Phase, Ui};
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// While the cluster forms, the other nodes are asked this often, to show the progress.
 const ASK_ALL_EVERY: Duration = Duration::from_secs(5);
+/// Podman reports a subnet that is in use like any other failure, so this many others are tried.
+const SUBNET_TRIES: usize = 4;
 /// An error message shows this many lines from the end of a node's log.
 const LAST_LINES: usize = 12;
 
@@ -290,6 +292,7 @@ impl<'a> Run<'a> {
             || addresses::subnets(cluster, &cidrs, self.engine.is_local()),
             |subnet| vec![subnet],
         );
+        let mut unexplained = Vec::new();
         for subnet in subnets {
             self.check()?;
             let place = Place { subnet, ports };
@@ -300,10 +303,11 @@ impl<'a> Run<'a> {
                     return Ok(place);
                 }
                 Err(failure) if failure.trouble == Trouble::Refused => {}
-                Err(failure) => return Err(failure.into()),
+                Err(failure) if unexplained.len() < SUBNET_TRIES => unexplained.push(failure),
+                Err(_) => break,
             }
         }
-        Err(no_subnet(site))
+        Err(unexplained.into_iter().next().map_or_else(|| no_subnet(site), Into::into))
     }
 
     async fn node(
