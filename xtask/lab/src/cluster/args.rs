@@ -256,7 +256,7 @@ pub(crate) struct Up {
     /// If the cluster exists with other settings, delete it and its data, and create it again
     #[arg(long)]
     pub(crate) recreate: bool,
-    /// How long to wait for the cluster to become ready [default: until 30s pass without progress]
+    /// How long to wait for the cluster to become ready [default: until it stalls for 30sec]
     #[arg(long, value_parser = humantime::parse_duration)]
     pub wait: Option<Duration>,
     /// Do not wait until the cluster is ready
@@ -553,7 +553,7 @@ pub(crate) struct ResizeArgs {
     /// Print the steps without running them
     #[arg(long)]
     pub plan: bool,
-    /// How long to wait for the cluster to become ready [default: until 30s pass without progress]
+    /// How long to wait for the cluster to become ready [default: until it stalls for 30sec]
     #[arg(long, value_parser = humantime::parse_duration)]
     pub wait: Option<Duration>,
     /// Do not wait until the cluster is ready

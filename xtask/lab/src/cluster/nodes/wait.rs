@@ -20,11 +20,11 @@ impl Wait {
         (!no_wait).then(|| wait.map_or(Wait::WhileProgress, Wait::AtMost))
     }
 
-    /// The limit for a step that shows no progress.
+    /// The limit for a step whose progress cannot be seen, such as a boot.
     pub(crate) fn limit(self) -> Duration {
         match self {
             Wait::AtMost(limit) => limit,
-            Wait::WhileProgress => STALLED,
+            Wait::WhileProgress => 4 * STALLED,
         }
     }
 }
@@ -38,7 +38,8 @@ pub(super) struct Deadline {
 
 impl Deadline {
     pub(super) fn new(wait: Wait) -> Deadline {
-        Deadline { wait, best: 0, end: wait.limit() }
+        let end = if let Wait::AtMost(limit) = wait { limit } else { STALLED };
+        Deadline { wait, best: 0, end }
     }
 
     /// Returns the time that is left. Only a new best `progress` counts, so a cluster that goes up

@@ -18,6 +18,8 @@ const ANSWER: Duration = Duration::from_secs(3);
 /// How many nodes are asked at the same time. A question starts several processes, and makes a
 /// spare probe all voters. Many at once would delay the heartbeats of the cluster.
 const AT_ONCE: usize = 3;
+/// A node that has not answered after this time no longer holds up the others.
+const TURN: Duration = Duration::from_secs(1);
 
 /// The shell command that prints the number of out-of-memory kills in a node. It supports both
 /// versions of cgroups.
@@ -29,8 +31,12 @@ pub(crate) async fn view(engine: &Engine, cluster: &str, ours: &Listed) -> View 
     let mut view = View::new(cluster, ours, lock::now());
     let turns = &Semaphore::new(AT_ONCE);
     join_all(view.nodes.iter_mut().map(|node| async move {
-        let _turn = turns.acquire().await;
-        fill(engine, node).await;
+        let turn = turns.acquire().await;
+        let mut answer = std::pin::pin!(fill(engine, node));
+        if tokio::time::timeout(TURN, &mut answer).await.is_err() {
+            drop(turn);
+            answer.await;
+        }
     }))
     .await;
     view
