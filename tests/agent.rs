@@ -554,7 +554,8 @@ mod timing {
             let runs = graphs.map(|(_, edges, _)| scope.spawn(move || seconds_of_steps(edges)));
             for ((name, _, path), run) in graphs.into_iter().zip(runs) {
                 let took = run.join().expect(name);
-                assert!(took >= path, "{name}: {took} s, not {path}");
+                // One command after the other would take 8 s.
+                assert!((path..8.0).contains(&took), "{name}: {took} s, not {path}");
                 assert_within(3, name, Duration::from_secs_f64(took - path));
             }
         });

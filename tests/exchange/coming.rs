@@ -202,7 +202,7 @@ mod timing {
     fn waiting_rule_makes_one_graph_of_many_changes() {
         let site = Site::of(
             "graph: lb\nresources: {}\ncollect:\n- rule: list\n  kind: file\n  within: DIR/\n  \
-             wait: {quiet: 2s, max: 30s}\n  gather:\n    kind: file\n    name: list\n    path: \
+             wait: {quiet: 6s, max: 30s}\n  gather:\n    kind: file\n    name: list\n    path: \
              DIR/list\n    content: \"{% for e in exports %}{{ e.name }} {% endfor %}\"\n",
         );
         rests(&site);

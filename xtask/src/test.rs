@@ -133,7 +133,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
         if stop.requested() {
             return Err(stop.error());
         }
-        let advice = failures::advice(&plan.jobs, &outcomes);
+        let advice = failures::advice(&plan.jobs, &outcomes, args.long);
         let rows = outcome::rows(&plan.jobs, &outcomes);
         print!("\n{}", outcome::report(&rows, &plan.left_out, &advice));
         Ok(if outcome::total(&rows).failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -186,6 +186,7 @@ async fn prepare(jobs: &[Job], built: &[Built]) -> anyhow::Result<TestEnvironmen
         engine,
         requires_engine: std::env::var_os("CI").is_some()
             || std::env::var_os("QUORATE_REQUIRE_ENGINE").is_some_and(|value| value == "1"),
+        is_ci: std::env::var_os("CI").is_some(),
         temporary: temporary.context("cannot make a temporary directory")?,
     })
 }

@@ -57,18 +57,20 @@ fn key(job: &Job) -> (String, String) {
     (job.group.clone(), job.name.replace(" --no-cache", ""))
 }
 
-/// The commands that repeat the failed jobs, as lines. Empty if no job has failed.
-pub(super) fn advice(jobs: &[Job], outcomes: &[Outcome]) -> String {
+/// The commands that repeat the failed jobs, as lines. Empty if no job has failed. The limits of a
+/// `long` run need the optimised agent.
+pub(super) fn advice(jobs: &[Job], outcomes: &[Outcome], long: bool) -> String {
+    let repeat = format!("cargo xtask test --failed{}", if long { " --full" } else { "" });
     let failed = jobs.iter().zip(outcomes).filter(|(_, outcome)| outcome.counts.failed > 0);
     let command = |(job, _): (&Job, _)| match job.runner {
-        Runner::Tests { .. } => format!("  cargo xtask test --failed {}\n", job.name),
-        Runner::Toolkit => format!("  cargo xtask test --failed --filter '{}'\n", job.group),
+        Runner::Tests { .. } => format!("  {repeat} {}\n", job.name),
+        Runner::Toolkit => format!("  {repeat} --filter '{}'\n", job.group),
     };
     let commands: String = failed.map(command).collect();
     if commands.is_empty() {
         return commands;
     }
-    format!("`cargo xtask test --failed` repeats all failures. To repeat one:\n{commands}")
+    format!("`{repeat}` repeats all failures. To repeat one:\n{commands}")
 }
 
 #[cfg(test)]
@@ -98,11 +100,11 @@ mod tests {
         let book = Job::toolkit("book sid", "book verify", Load::Light);
         let runner = Runner::Tests { executable: PathBuf::new(), directory: PathBuf::new() };
         let jobs = [Job { name: "a::b".into(), runner, ..book.clone() }, book];
-        assert_eq!(advice(&jobs, &[Counts::PASSED; 2].map(outcome)), "");
+        assert_eq!(advice(&jobs, &[Counts::PASSED; 2].map(outcome), false), "");
         let expected = "`cargo xtask test --failed` repeats all failures. To repeat one:
   cargo xtask test --failed a::b
   cargo xtask test --failed --filter 'book sid'
 ";
-        assert_eq!(advice(&jobs, &[Counts::FAILED; 2].map(outcome)), expected);
+        assert_eq!(advice(&jobs, &[Counts::FAILED; 2].map(outcome), false), expected);
     }
 }

@@ -81,10 +81,12 @@ const ONLY_SPEED: [&str; 9] = [
     "timing::join_completes_within_18_seconds_after_two_kills",
     "timing::without_an_engine_every_verb_says_so_at_once",
 ];
-/// Tests that replace or measure the images of the engine, which all tests share.
-const ALONE: [&str; 2] = [
+/// Tests that replace or measure the images of the engine, which all tests share, and one that must
+/// send a signal at the right moment.
+const ALONE: [&str; 3] = [
     "composed::timing::engine_compose_takes_the_files_and_three_nodes_get_healthy",
     "figures::engine_image_is_small_and_reproducible",
+    "stopping::timing::second_signal_skips_waits_and_third_ends_everything",
 ];
 /// The variable of a timing test that shares the machine.
 const NO_SPEED_LIMITS: Option<(&str, &str)> = Some(("QUORATE_SPEED_LIMITS", "off"));
@@ -223,7 +225,8 @@ impl Job {
         (self.load == Load::Light && !self.is_timing() && !SLOW.contains(&&*self.name)) || listed()
     }
 
-    fn is_timing(&self) -> bool {
+    /// Whether the job is a timing test that runs without its limits.
+    pub(super) fn is_timing(&self) -> bool {
         self.variable == NO_SPEED_LIMITS
     }
 
@@ -534,7 +537,7 @@ mod tests {
         let expected = [
             "4 tests of clusters",
             "1 tests in containers",
-            "6 timing tests",
+            "7 timing tests",
             "9 slow tests without a cluster",
             "all examples and chapters except etcd1 and deploy",
         ];
@@ -584,7 +587,7 @@ mod tests {
     #[test]
     fn long_option_runs_each_timing_test_alone_with_its_limits() {
         let speed = jobs(Tier::Full, true, Some("speed"));
-        assert_eq!(speed.len(), 6 + ONLY_SPEED.len());
+        assert_eq!(speed.len(), 7 + ONLY_SPEED.len());
         assert!(speed.iter().all(|job| job.load == Load::Alone && job.variable.is_none()));
     }
 

@@ -42,6 +42,8 @@ pub(super) struct TestEnvironment {
     pub(super) engine: Option<String>,
     /// Whether a missing engine fails a job, instead of skipping it.
     pub(super) requires_engine: bool,
+    /// Whether a missing etcd fails a job, instead of skipping it.
+    pub(super) is_ci: bool,
     /// The directory for the temporary files of all jobs.
     pub(super) temporary: tempfile::TempDir,
 }
@@ -71,7 +73,8 @@ pub(super) async fn run(
     if second_tries && failures <= SECOND_TRIES_MAX {
         for (job, outcome) in jobs.iter().zip(&mut outcomes) {
             // The toolkit repeats failed chapters by itself.
-            let is_repeated = job.starts_cluster() && job.runner != Runner::Toolkit;
+            let is_repeated =
+                (job.starts_cluster() || job.is_timing()) && job.runner != Runner::Toolkit;
             if is_repeated && outcome.counts.failed > 0 && !stop.requested() {
                 println!("second try of {}", job.name);
                 outcome.add_second_try(&job.name, &run_job(job, environment, stop).await?);
@@ -119,7 +122,9 @@ async fn run_job(job: &Job, environment: &TestEnvironment, stop: &Stop) -> anyho
     let own = tempfile::Builder::new().prefix("t").rand_bytes(4).tempdir_in(shared)?;
     command.env("TMPDIR", if job.needs_engine { shared } else { own.path() });
     let (time, on_stop) = match job.runner {
-        Runner::Tests { .. } if job.group == "machines" => (COMMAND_LIMIT, OnStop::Finish),
+        Runner::Tests { .. } if job.group == "machines" => {
+            (COMMAND_LIMIT, OnStop::InterruptCommands)
+        }
         Runner::Tests { .. } if job.needs_engine => (TEST_LIMIT, OnStop::Finish),
         Runner::Tests { .. } => (TEST_LIMIT, OnStop::Kill),
         Runner::Toolkit => (COMMAND_LIMIT, OnStop::Interrupt),
@@ -150,7 +155,10 @@ fn cannot_run(job: &Job, environment: &TestEnvironment) -> Option<Outcome> {
         return outcome(counts, "no container engine answers; see `cargo xtask doctor`".into());
     }
     match (job.suite, environment.etcds.get(&job.suite)) {
-        (Some(_), Some(Err(why))) => outcome(Counts::SKIPPED, format!("no etcd: {why}")),
+        (Some(_), Some(Err(why))) => {
+            let counts = if environment.is_ci { Counts::FAILED } else { Counts::SKIPPED };
+            outcome(counts, format!("no etcd: {why}"))
+        }
         _ => None,
     }
 }
@@ -224,6 +232,7 @@ mod tests {
                 etcds: BTreeMap::new(),
                 engine: None,
                 requires_engine,
+                is_ci: false,
                 temporary: tempfile::tempdir().unwrap(),
             };
             let outcome = cannot_run(&job(Load::Clusters(1), true), &environment);

@@ -36,6 +36,8 @@ pub(super) enum OnStop {
     Kill,
     /// The program gets SIGINT, and cleans up by itself.
     Interrupt,
+    /// The commands that a test has started get SIGINT. The test then fails, and cleans up.
+    InterruptCommands,
     /// The program runs to its end, because only then does it remove its containers.
     Finish,
 }
@@ -64,6 +66,7 @@ pub(super) async fn run(mut command: Command, limit: Limit<'_>) -> anyhow::Resul
             match limit.on_stop {
                 OnStop::Kill => drop(kill_marked(&mark)),
                 OnStop::Interrupt => kill(pid, Signal::SIGINT).unwrap_or(()),
+                OnStop::InterruptCommands => drop(signal_marked(&mark, Signal::SIGINT, Some(pid))),
                 OnStop::Finish => {}
             }
         }
@@ -87,13 +90,17 @@ pub(super) async fn run(mut command: Command, limit: Limit<'_>) -> anyhow::Resul
 /// Kills the processes whose environment variable [`MARK`] has the value `mark`, and returns their
 /// command lines.
 fn kill_marked(mark: &str) -> Vec<String> {
+    signal_marked(mark, Signal::SIGKILL, None)
+}
+
+fn signal_marked(mark: &str, signal: Signal, spared: Option<Pid>) -> Vec<String> {
     let variable = format!("{MARK}={mark}");
     let kill_if_marked = |entry: fs::DirEntry| {
         let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?);
         let environment = fs::read(entry.path().join("environ")).ok()?;
         environment.split(|byte| *byte == 0).find(|entry| *entry == variable.as_bytes())?;
         let words = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-        kill(pid, Signal::SIGKILL).ok()?;
+        (Some(pid) != spared).then(|| kill(pid, signal))?.ok()?;
         Some(String::from_utf8_lossy(&words).replace(char::is_control, " ").trim_end().to_owned())
     };
     fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(kill_if_marked).collect()

@@ -2,30 +2,45 @@
 
 use crate::support::{Machine, Registry};
 
+/// Keeps a plain `cargo test` from running these tests beside each other.
+fn is_unwanted() -> bool {
+    let is_unwanted = std::env::var_os("XTASK_TEST_PROGRAM").is_none();
+    if is_unwanted {
+        lab::skip::always("run this test with: cargo xtask test --long --filter machines");
+    }
+    is_unwanted
+}
+
 #[test]
 fn engine_thirty_nodes_start_and_stay_healthy_while_asked() {
+    if is_unwanted() {
+        return;
+    }
     let machine = Machine::new("thirty");
     // The README's command runs the debug agent, which is the harder case.
-    machine.sh("$XTASK cluster up --nodes 30 --voters 7 --agent ${XTASK%/*}/quorate");
+    machine.sh("xtask cluster up --nodes 30 --voters 7 --agent \"${XTASK%/*}/quorate\"");
     for _ in 0..20 {
-        machine.sh("$XTASK cluster status");
+        machine.sh("xtask cluster status");
     }
 }
 
 #[test]
 fn engine_machine_without_apt_runs_debian_nodes_and_books() {
+    if is_unwanted() {
+        return;
+    }
     let machine = Machine::new("no-apt");
     let Some(registry) = Registry::with_debian(&machine) else { return };
     // Builds `quorate-book`.
-    machine.sh("$XTASK book preprocess supports html");
+    machine.sh("xtask book preprocess supports html");
     let output = machine.without_tools(&format!(
         "export QUORATE_DEBIAN_IMAGE={}
-        ${{XTASK%/*}}/quorate-book clean --all
-        ${{XTASK%/*}}/quorate-book new tutorial
-        ${{XTASK%/*}}/quorate-book --book tutorial check
-        $XTASK book --book \"$CLONE/book/sample\" check
-        $XTASK cluster up --os debian --nodes 1 --packages hello
-        $XTASK cluster exec h1 -- 'apt-get install --yes hello && hello'",
+        book clean --all
+        book new tutorial
+        book --book tutorial check
+        xtask book --book \"$CLONE/book/sample\" check
+        xtask cluster up --os debian --nodes 1 --packages hello
+        xtask cluster exec h1 -- 'apt-get install --yes hello && hello'",
         registry.image
     ));
     assert!(output.contains("building the system in a container of 127."), "{output}");
@@ -35,6 +50,9 @@ fn engine_machine_without_apt_runs_debian_nodes_and_books() {
 /// The new system is a container with this machine's Rust, engine, network and trusted authorities.
 #[test]
 fn engine_readme_works_for_an_ordinary_user_of_debian_13() {
+    if is_unwanted() {
+        return;
+    }
     if !["docker", "mmdebstrap"].into_iter().all(lab::paths::is_installed) {
         return lab::skip::unless_ci("one test needs docker and mmdebstrap");
     }
@@ -61,8 +79,11 @@ fn engine_readme_works_for_an_ordinary_user_of_debian_13() {
 
 #[test]
 fn engine_portable_package_runs_on_debian_12() {
+    if is_unwanted() {
+        return;
+    }
     let machine = Machine::new("portable");
-    let output = machine.sh("unset QUORATE_AGENT; $XTASK package --portable --out .");
+    let output = machine.sh("unset QUORATE_AGENT; xtask package --portable --out .");
     assert_eq!(output.matches(" or later: Debian 12, ").count(), 2, "{output}");
     machine.sh(r#""$CLONE/packaging/try" quorate_*.deb bookworm"#);
 }

@@ -18,10 +18,10 @@ async fn engine_node_runs_with_busybox_and_etcd_of_debian_13() {
     let etcd = lab::image::etcd_of_release("trixie").await.unwrap();
     let machine = Machine::new("trixie");
     std::os::unix::fs::symlink(etcd.parent().unwrap(), machine.path("bin")).unwrap();
-    machine.sh("$XTASK cluster up --nodes 1 --wait 2m --busybox bin/busybox --etcd bin/etcd");
-    let commands = machine.sh("$XTASK cluster exec h1 -- ls /bin | sort");
+    machine.sh("xtask cluster up --nodes 1 --wait 2m --busybox bin/busybox --etcd bin/etcd");
+    let commands = machine.sh("xtask cluster exec h1 -- ls /bin | sort");
     assert_eq!(commands, machine.sh("{ echo busybox; bin/busybox --list; } | sort -u"));
-    let status = machine.sh("$XTASK cluster exec h1 -- quorate cluster status");
+    let status = machine.sh("xtask cluster exec h1 -- quorate cluster status");
     assert!(status.contains("(voter, etcd 3.5."), "{status}");
 }
 
@@ -40,8 +40,8 @@ fn engine_program_of_another_linux_starts_in_all_nodes() {
     for system in ["", "--os debian"] {
         let output = machine.sh(&format!(
             "export LD_LIBRARY_PATH=$PWD/libraries
-            $XTASK cluster -q up --recreate --wait 2m --nodes 1 --no-agents --agent agent {system}
-            $XTASK cluster exec h1 -- quorate"
+            xtask cluster -q up --recreate --wait 2m --nodes 1 --no-agents --agent agent {system}
+            xtask cluster exec h1 -- quorate"
         ));
         assert_eq!(output, "42\n", "{system}");
     }
@@ -53,8 +53,8 @@ fn engine_machine_without_apt_gets_programs_from_a_registry() {
     let Some(registry) = Registry::with_debian(&machine) else { return };
     let image = &registry.image;
     let output = machine.without_tools(&format!(
-        "$XTASK cluster up --nodes 1 --wait 2m --debian-image {image}
-        $XTASK cluster exec h1 -- quorate cluster status"
+        "xtask cluster up --nodes 1 --wait 2m --debian-image {image}
+        xtask cluster exec h1 -- quorate cluster status"
     ));
     assert!(output.contains(&format!("\npull      {image}\n")), "{output}");
     assert!(output.contains("(voter, etcd 3.5."), "{output}");

@@ -24,14 +24,16 @@ impl Machine {
 
     fn command(&self, script: &str) -> Command {
         let mut command = Command::new("/bin/sh");
-        command.args(["-ec", script]).current_dir(&self.folder);
+        let programs = r#"xtask() { "$XTASK" "$@"; }; book() { "${XTASK%/*}/quorate-book" "$@"; }"#;
+        command.args(["-ec", &format!("{programs}\n{script}")]).current_dir(&self.folder);
         command.env("XTASK", env!("CARGO_BIN_EXE_xtask")).env("CLONE", paths::root());
         command.env("CARGO_TARGET_DIR", paths::root().join(paths::target()));
         command.env("QUORATE_CLUSTER", &self.cluster).env("QUORATE_ENGINE", "docker");
         command
     }
 
-    /// Runs a script that must succeed, and returns its output. `$XTASK` is the toolkit.
+    /// Runs a script that must succeed, and returns its output. It has the commands `xtask` and
+    /// `book`.
     #[track_caller]
     pub(crate) fn sh(&self, script: &str) -> String {
         output(&mut self.command(script))
@@ -53,7 +55,7 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        drop(self.command("$XTASK cluster down").output());
+        drop(self.command("xtask cluster down").output());
     }
 }
 
