@@ -1,4 +1,4 @@
-# Written by `cargo xtask cluster compose` 0.2.0, spec 07c3dfcdde15. Do not edit.
+# Written by `cargo xtask cluster compose`, spec 07c3dfcdde15. Do not edit.
 # Needs the image: cargo xtask image build. Then, in this folder:
 # docker-compose -f 3-node-faults.yaml up -d
 # Nodes are allowed to change their network settings. To drop packets from h3 to h1 until h3 stops:

@@ -1,4 +1,4 @@
-# Written by `cargo xtask cluster compose` 0.2.0, spec a45ee0ed8ee0. Do not edit.
+# Written by `cargo xtask cluster compose`, spec a45ee0ed8ee0. Do not edit.
 # Needs the image: cargo xtask image build. Then, in this folder:
 # docker-compose -f 3-node.yaml up -d
 version: '2.4'

@@ -1,4 +1,4 @@
-# Written by `cargo xtask cluster compose` 0.2.0, spec bed9942cac93. Do not edit.
+# Written by `cargo xtask cluster compose`, spec bed9942cac93. Do not edit.
 # Needs the image: cargo xtask image build. Then, in this folder:
 # docker-compose -f 5-node.yaml up -d
 version: '2.4'

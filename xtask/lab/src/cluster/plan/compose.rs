@@ -249,10 +249,9 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
         false => String::new(),
     };
     Ok(format!(
-        "# Written by `cargo xtask cluster compose` {}, spec {digest}. Do not edit.\n\
+        "# Written by `cargo xtask cluster compose`, spec {digest}. Do not edit.\n\
          # Needs the image: cargo xtask image build. Then, in this folder:\n\
          # docker-compose -f {} up -d\n{more}{text}",
-        env!("CARGO_PKG_VERSION"),
         preset.file()
     ))
 }
