@@ -33,7 +33,7 @@ pub(super) const PROFILE: &str = "ci";
 
 /// Builds the program, and returns its path.
 pub(super) fn optimised(ui: Ui) -> anyhow::Result<PathBuf> {
-    ui.line("book", "building quorate-book with all optimisations; this takes 5 to 10 minutes");
+    ui.line("book", "building quorate-book; this takes about 4 minutes on 2 processors");
     let mut cargo = paths::cargo();
     cargo.args(["build", "--quiet", "--locked", "--profile", PROFILE, "--package", PACKAGE.name]);
     cargo.env("CARGO_TARGET_DIR", paths::target()).current_dir(paths::root());

@@ -24,7 +24,7 @@ use lab::ui::Ui;
   sudo apt install ./target/package/quorate_*.deb
   sudo apt install ./target/package/book/quorate-book_*.deb
 
-The agent and quorate-book are built with all optimisations, which takes 5 to 10 minutes for each. \
+On 2 processors, the agent takes about 14 minutes to build, and quorate-book 4 more. \
 With --agent, only the given programs are packaged. The package's version \
 number includes the time of the last commit. So apt treats a package from newer code as an \
 upgrade.")]
@@ -71,7 +71,7 @@ fn pack(args: Args, ui: Ui) -> anyhow::Result<ExitCode> {
     let agent = match args.agent {
         Some(agent) => agent,
         None => {
-            ui.line("agent", "building with all optimisations; this takes 5 to 10 minutes");
+            ui.line("agent", "building with all optimisations; this takes about 14 minutes");
             image::wait_for_optimised_agent()?
         }
     };

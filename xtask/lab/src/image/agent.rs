@@ -84,7 +84,7 @@ pub(crate) fn fresh(given: &Given) -> Option<PathBuf> {
     OPTIMISED.fresh().or_else(|| AGENT.fresh())
 }
 
-/// Builds the optimised agent, unless it is up to date. The build takes 5 to 10 minutes.
+/// Builds the optimised agent, unless it is up to date. The build takes about 14 minutes.
 ///
 /// # Errors
 /// The same as for [`build`].
