@@ -33,6 +33,11 @@ use crate::ui::{Phase, Ui};
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// While the cluster forms, the other nodes are asked this often, to show the progress.
 const ASK_ALL_EVERY: Duration = Duration::from_secs(5);
+/// How many spares join at once. With more, their requests time out, and the repetitions keep the
+/// machine too busy for any of them.
+const JOINS_PER_PROCESSOR: usize = 2;
+/// The next spares start after this time, even if the last ones have not joined.
+const WAVE_MAX: Duration = Duration::from_secs(20);
 /// Podman reports a subnet that is in use like any other failure, so this many others are tried.
 const SUBNET_TRIES: usize = 4;
 /// An error message shows this many lines from the end of a node's log.
@@ -219,7 +224,15 @@ impl<'a> Run<'a> {
             // intended voters have joined. This way, the same nodes become voters in each run.
             self.ready(wait, &Goal::All, &Ui::new(true, true)).await?;
         }
-        self.nodes(&spares, &place, listed, steps, &phase).await?;
+        let paced = self.manner.wait.filter(|_| founded);
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        let size = paced.map_or(usize::MAX, |_| JOINS_PER_PROCESSOR * processors);
+        for (number, wave) in spares.chunks(size).enumerate() {
+            if let Some(wait) = paced.filter(|_| number > 0) {
+                self.stop.race(self.follow_newest(wait.limit().min(WAVE_MAX))).await?;
+            }
+            self.nodes(wave, &place, listed, steps, &phase).await?;
+        }
         drop(phase);
         let seconds = start.elapsed().as_secs_f64();
         ui.line("nodes", &format!("{count} of {count} started  {seconds:.1} s"));
