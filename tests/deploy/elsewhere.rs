@@ -272,3 +272,16 @@ fn reader_plans_but_changes_nothing_with_auth() {
     cluster.on_host(&["cluster", "auth", "disable"]).exits(0);
     cluster.deploy("one", &[]).exits(1).says("revoked");
 }
+
+#[test]
+fn laptop_reaches_a_voter_when_its_seed_is_down() {
+    let (cluster, _agent) = Secure::start();
+    let token = cluster.token(&["--deployer"]);
+    cluster.deploy("one", &["--token-file", text(&token)]).exits(0);
+    cluster.run(&["deploy", "list", "--cluster", "shop", "--seeds", &cluster.url()]).exits(0);
+    let down = Host::secured("h2").client_url();
+    fs::write(cluster.saved().join("urls"), &down).unwrap();
+    for flags in [["--cluster", "shop"], ["--seeds", &down]] {
+        cluster.run(&[&["deploy", "status"][..], &flags].concat()).exits(0).says("h1");
+    }
+}

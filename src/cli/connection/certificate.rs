@@ -22,6 +22,8 @@ const CERTIFICATE: &str = "deployer.crt";
 const KEY: &str = "deployer.key";
 /// The file that lists the seeds that the certificate was used with, one per line.
 const URLS: &str = "urls";
+/// The file with the client URLs that the voters had at the last command, one per line.
+const VOTERS: &str = "voters";
 /// The file with the name from `--cluster`.
 const NAME: &str = "name";
 /// The file with the port from `--join-port`.
@@ -43,6 +45,26 @@ pub(super) struct Saved {
     pub(super) deployer: Deployer,
     /// Whether the certificate was already used with one of the seeds.
     pub(super) knows_seed: bool,
+}
+
+impl Saved {
+    /// The seeds, and then the other voters.
+    pub(super) fn with_voters(&self, seeds: &[String]) -> Vec<String> {
+        let voters = fs::read_to_string(self.folder.join(VOTERS)).unwrap_or_default();
+        let others = voters.lines().filter(|url| !seeds.iter().any(|seed| plain(seed) == *url));
+        seeds.iter().cloned().chain(others.map(str::to_owned)).collect()
+    }
+
+    /// A read-only home is no obstacle, because the seeds still work.
+    pub(super) fn note_voters(&self, urls: &[String]) {
+        let is_safe =
+            |url: &&String| url.starts_with("https://") && !url.contains(char::is_control);
+        let text: String = urls.iter().filter(is_safe).flat_map(|url| [plain(url), "\n"]).collect();
+        let file = self.folder.join(VOTERS);
+        if !text.is_empty() && !fs::read_to_string(&file).is_ok_and(|old| old == text) {
+            drop(write(&file, text.as_bytes(), Survives::Restart));
+        }
+    }
 }
 
 /// Returns all saved certificates. Those that were used with one of the `seeds` come first, and

@@ -165,14 +165,14 @@ impl Connection {
         seeds: Vec<String>,
         port: Option<u16>,
     ) -> Result<StoreAccess, CommandError> {
-        let access = StoreAccess { urls: seeds, host: machine(), ..StoreAccess::default() };
+        let mut access = StoreAccess { urls: seeds, host: machine(), ..StoreAccess::default() };
         if self.trusted_ca_file.is_some() || self.cert_file.is_some() {
             return self.with_files(access);
         }
         if access.urls.iter().all(|url| url.starts_with("http://")) {
             return Ok(access);
         }
-        let deployer = self.certificate(&access, port).await?;
+        let deployer = self.certificate(&mut access, port).await?;
         if !self.seeds.is_empty() {
             certificate::label(&self.seeds, self.cluster.as_deref(), port)?;
         }
@@ -187,18 +187,22 @@ impl Connection {
     }
 
     /// Returns this machine's client certificate. With `--token-file`, requests a new certificate
-    /// from the cluster. Otherwise uses the saved certificate, and renews it when due.
+    /// from the cluster. Otherwise uses the saved certificate, and renews it when due. Adds the
+    /// voters to `access`.
     async fn certificate(
         &self,
-        access: &StoreAccess,
+        access: &mut StoreAccess,
         port: Option<u16>,
     ) -> Result<Deployer, CommandError> {
-        let seeds = &access.urls;
+        let seeds = &access.urls.clone();
         let name = name(&access.host);
         if let Some(file) = &self.token_file {
             let made = Deployer::admit(seeds, port, &name, file).await;
             let made = made.map_err(CommandError::failed)?;
             certificate::save(seeds, &made)?;
+            if let Some(saved) = certificate::all(seeds).first() {
+                learn_voters(access, saved).await;
+            }
             return Ok(made);
         }
         let Saved { folder, deployer: known, .. } = self.saved(access, port, &name).await?;
@@ -206,7 +210,7 @@ impl Connection {
             return Ok(known);
         }
         // If the renewal fails, use the old certificate, which may still be valid.
-        match known.renew(seeds, port, &name).await {
+        match known.renew(&access.urls, port, &name).await {
             Ok(renewed) => certificate::save_in(&folder, seeds, &renewed).map(|()| renewed),
             Err(why) => {
                 tell(format_args!(
@@ -221,7 +225,7 @@ impl Connection {
     /// accept it, the error says why.
     async fn saved(
         &self,
-        access: &StoreAccess,
+        access: &mut StoreAccess,
         port: Option<u16>,
         name: &str,
     ) -> Result<Saved, CommandError> {
@@ -233,17 +237,24 @@ impl Connection {
             ))
         };
         let mut missing = format!("this machine has no certificate for {seeds}");
-        for saved in certificate::all(&access.urls) {
-            if saved.knows_seed && is_accepted(access, &saved.deployer).await {
+        let given = access.urls.clone();
+        for saved in certificate::all(&given) {
+            // A typed seed comes first, because it may belong to another cluster by now.
+            let is_remembered = saved.knows_seed && self.seeds.is_empty();
+            access.urls = if is_remembered { saved.with_voters(&given) } else { given.clone() };
+            if saved.knows_seed && learn_voters(access, &saved).await {
                 return Ok(saved);
             }
             match saved.deployer.standing(&access.urls, port, name).await {
                 Standing::Fits => {
                     // The list of seeds only saves time, so a read-only home is no obstacle.
-                    drop(certificate::save_in(&saved.folder, &access.urls, &saved.deployer));
+                    drop(certificate::save_in(&saved.folder, &given, &saved.deployer));
                     return Ok(saved);
                 }
-                Standing::Unknown if saved.knows_seed => return Ok(saved),
+                Standing::Unknown if saved.knows_seed => {
+                    access.urls = saved.with_voters(&given);
+                    return Ok(saved);
+                }
                 Standing::Unknown => {
                     return Err(CommandError::failed(format!(
                         "cannot connect to {seeds}; check --seeds, or name another voter"
@@ -276,10 +287,16 @@ fn with_certificate(access: StoreAccess, deployer: Deployer) -> StoreAccess {
     StoreAccess { authority, certificate, ours: true, ..access }
 }
 
-/// Whether the store answers a read with this certificate at once.
-async fn is_accepted(access: &StoreAccess, deployer: &Deployer) -> bool {
-    let store = connect(with_certificate(access.clone(), deployer.clone()));
-    matches!(tokio::time::timeout(AT_ONCE, store.range(&keys::cluster())).await, Ok(Ok(_)))
+/// Saves the URLs of the voters. Returns false unless the store answers at once.
+async fn learn_voters(access: &StoreAccess, saved: &Saved) -> bool {
+    let store = connect(with_certificate(access.clone(), saved.deployer.clone()));
+    let Ok(Ok(found)) = tokio::time::timeout(AT_ONCE, store.range(&keys::endpoints())).await else {
+        return false;
+    };
+    let records =
+        found.entries.iter().filter_map(|it| keys::read::<keys::EndpointsRecord>(&it.value));
+    saved.note_voters(&Vec::from_iter(records.flat_map(|it| it.list).flat_map(|it| it.urls)));
+    true
 }
 
 fn read(file: &Path) -> Result<String, CommandError> {
