@@ -181,7 +181,8 @@ fn only_member_keeps_its_damaged_data() {
     let agent = host.start(&[]);
     let reason = format!(
         "etcd ended (*) with the message \"*\". etcd has failed 5 times. The etcd data is \
-         unchanged. Fix the error shown in {}, then restart the agent or wait for the next retry.",
+         unchanged, but probably damaged; see {}. Start the other voters, or run `quorate cluster \
+         snapshot restore FILE`.",
         host.state().canonicalize().expect("a test's own file").join("etcd.log").display()
     );
     agent.blocked(&reason);

@@ -113,8 +113,8 @@ pub enum Wording {
     /// The same message as [`Wording::Heard`], plus a note that asks an operator to solve the
     /// problem.
     Mend {
-        /// The version of etcd is not compatible with the cluster.
-        version: bool,
+        /// The reason that etcd has logged.
+        class: Option<crate::cluster::etcd::log::Class>,
         /// How many times in a row etcd exited for this reason.
         times: u32,
     },

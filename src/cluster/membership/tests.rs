@@ -282,7 +282,7 @@ fn member_without_a_leader_waits_for_quorum() {
 #[test]
 fn each_etcd_exit_has_its_commands() {
     let taken_out = "this member was removed from the cluster; data moved to archive/";
-    let mend = |version, times| Say(Role::Blocked, Wording::Mend { version, times });
+    let mend = |class, times| Say(Role::Blocked, Wording::Mend { class: Some(class), times });
     let asks = Tell(Heard, Follows::AskAgain);
     let (member, joining) = (Phase::Member, Phase::Joining);
     for (class, phase, others, times, said) in [
@@ -305,12 +305,12 @@ fn each_etcd_exit_has_its_commands() {
         (Class::Disk, joining, true, 1, vec![asks, GiveUp("failed")]),
         (Class::Disk, member, true, 1, vec![Tell(Heard, Follows::GiveUp), GiveUp("disk-lost")]),
         (Class::Disk, member, false, 1, vec![Say(Role::Starting, Heard)]),
-        (Class::Disk, member, false, TRIES, vec![mend(false, TRIES)]),
+        (Class::Disk, member, false, TRIES, vec![mend(Class::Disk, TRIES)]),
         (Class::Panic, joining, true, TRIES, vec![asks, GiveUp("failed")]),
         (Class::Port, member, true, TRIES - 1, vec![Say(Role::Starting, Heard)]),
-        (Class::Port, member, true, TRIES, vec![mend(false, TRIES)]),
+        (Class::Port, member, true, TRIES, vec![mend(Class::Port, TRIES)]),
         (Class::Port, joining, true, TRIES, vec![asks, GiveUp("failed")]),
-        (Class::Version, member, true, 1, vec![mend(true, 1)]),
+        (Class::Version, member, true, 1, vec![mend(Class::Version, 1)]),
         (Class::Version, joining, true, TRIES - 1, vec![Say(Role::Starting, Heard)]),
     ] {
         let mut one = starting(phase);

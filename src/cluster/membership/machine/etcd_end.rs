@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::{BACKOFF, DISK_LOST, FAILED, MENDED, Membership, REFUSED, REMOVED, Stage, Then};
-use crate::cluster::etcd::log::Class;
 use crate::cluster::membership::after_exit;
 use crate::cluster::membership::after_exit::{AfterExit, Cause, TRIES};
 use crate::cluster::membership::{Command, Follows, Health, Wording};
@@ -170,10 +169,10 @@ impl Membership {
                 (Command::Tell(Wording::Heard, Follows::GiveUp), self.give_up(DISK_LOST))
             }
             AfterExit::Rest => {
-                let version = cause == Cause::Logged(Class::Version);
+                let class = if let Cause::Logged(class) = cause { Some(class) } else { None };
                 let doubled = 1 << times.saturating_sub(TRIES).min(MENDED.1);
                 self.stage = Stage::Pausing { until: now + MENDED.0 * doubled };
-                (Command::Say(Role::Blocked, Wording::Mend { version, times }), Vec::new())
+                (Command::Say(Role::Blocked, Wording::Mend { class, times }), Vec::new())
             }
         };
         [vec![said], next].concat()

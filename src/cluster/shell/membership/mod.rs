@@ -332,14 +332,21 @@ fn words(agent: &Context, why: Wording, heard: Option<&str>) -> Option<String> {
         Wording::Text(text) => Some(text.into()),
         Wording::Heard => heard.map(Into::into),
         Wording::NoEtcd => agent.etcd.missing.clone(),
-        Wording::Mend { version, times } => {
+        Wording::Mend { class, times } => {
             let mut sentence = heard.unwrap_or_default().to_owned();
-            if let (true, Some(etcd)) = (version, &agent.etcd.program) {
+            if let (Some(Class::Version), Some(etcd)) = (class, &agent.etcd.program) {
                 sentence = format!("etcd {} cannot join this cluster. {sentence}", etcd.version);
             }
             let tried =
                 if times > 1 { format!(" etcd has failed {times} times.") } else { String::new() };
             let log = agent.folder.path().join("etcd.log");
+            if matches!(class, Some(Class::Disk | Class::Amnesia | Class::Panic)) {
+                return Some(format!(
+                    "{sentence}.{tried} The etcd data is unchanged, but probably damaged; see {}. \
+                     Start the other voters, or run `quorate cluster snapshot restore FILE`.",
+                    log.display()
+                ));
+            }
             Some(format!(
                 "{sentence}.{tried} The etcd data is unchanged. Fix the error shown in {}, then \
                  restart the agent or wait for the next retry.",
