@@ -5,7 +5,6 @@
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +14,11 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use ureq::http::Uri;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
-use ureq::{Agent, Error, Proxy};
+use ureq::{Agent, Body, Error};
 
 use super::job::os_reason;
 use super::root::go_on;
+use super::route;
 use crate::kind::FieldError;
 use crate::kind::fields::{mistake, text};
 use crate::spec::Fields;
@@ -28,6 +28,9 @@ const CHUNK: usize = 64 << 10;
 
 /// The number of chunks that may wait for the disk.
 const QUEUE: usize = 4;
+
+/// The limit of curl.
+const REDIRECTS_MAX: usize = 50;
 
 /// How long a server may stay silent.
 const PATIENCE: Option<Duration> = Some(Duration::from_secs(60));
@@ -100,7 +103,7 @@ impl Download {
             Handle::current().block_on(cancel.run_until_cancelled(chunks.recv()))
         {
             let chunk = chunk.map_err(|error| {
-                io::Error::other(format!("the download from {server} failed: {}", explain(&error)))
+                io::Error::other(format!("the download from {server} failed: {error}"))
             })?;
             hasher.update(&chunk);
             file.write_all(&chunk)?;
@@ -137,11 +140,11 @@ fn hex(hasher: Sha256) -> String {
 }
 
 /// Passes the body to `take` in chunks, until `take` returns false.
-fn fetch(url: &Uri, take: impl Fn(Vec<u8>) -> bool) -> Result<(), Error> {
-    let mut body = client(url).get(url).call()?.into_body().into_reader();
+fn fetch(url: &Uri, take: impl Fn(Vec<u8>) -> bool) -> Result<(), String> {
+    let mut body = request(url)?.into_reader();
     loop {
         let mut chunk = vec![0; CHUNK];
-        let length = body.read(&mut chunk)?;
+        let length = body.read(&mut chunk).map_err(|error| explain(&error.into()))?;
         chunk.truncate(length);
         if length == 0 || !take(chunk) {
             return Ok(());
@@ -149,8 +152,33 @@ fn fetch(url: &Uri, take: impl Fn(Vec<u8>) -> bool) -> Result<(), Error> {
     }
 }
 
+/// Follows the redirects. Each URL has its own choice of a proxy.
+fn request(first: &Uri) -> Result<Body, String> {
+    let client = client();
+    let mut url = first.clone();
+    for _ in 0..=REDIRECTS_MAX {
+        let (variable, proxy) = route::proxy(&url, |name| std::env::var(name).ok()).unzip();
+        let response = client.get(&url).config().proxy(proxy).build().call();
+        let response = response.map_err(|error| match variable {
+            Some(name) => {
+                format!("through the proxy in `{name}`, {}, or `no_proxy`", explain(&error))
+            }
+            None => explain(&error),
+        })?;
+        if !response.status().is_redirection() {
+            return Ok(response.into_body());
+        }
+        let location = response.headers().get("location");
+        match location.and_then(|it| route::redirected(first, &url, it.as_bytes())) {
+            Some(next) => url = next,
+            None => break,
+        }
+    }
+    Err(explain(&Error::RedirectFailed))
+}
+
 /// A client that trusts the machine's certificate authorities.
-fn client(url: &Uri) -> Agent {
+fn client() -> Agent {
     let roots = rustls_native_certs::load_native_certs().certs;
     let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
     #[expect(deprecated, reason = "the other provider, AWS-LC, is much larger and slower to build")]
@@ -158,11 +186,9 @@ fn client(url: &Uri) -> Agent {
     let tls = TlsConfig::builder()
         .root_certs(RootCerts::new_with_certs(&roots))
         .unversioned_rustls_crypto_provider(provider);
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_local = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     Agent::config_builder()
         .tls_config(tls.build())
-        .proxy(Proxy::try_from_env().filter(|_| !is_local))
+        .max_redirects(0)
         .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
         .timeout_connect(PATIENCE)
         .timeout_per_read(PATIENCE)
@@ -192,7 +218,7 @@ fn explain(error: &Error) -> String {
             "the server's redirects lead nowhere; check `url`".to_owned()
         }
         Error::InvalidProxyUrl | Error::ConnectProxyFailed(_) => {
-            "the proxy does not connect; check `https_proxy` and `no_proxy`".to_owned()
+            "the connection is refused; check the proxy".to_owned()
         }
         _ => "the answer is not valid HTTP; check `url`".to_owned(),
     }

@@ -25,6 +25,7 @@ mod mirror;
 mod path;
 mod plan;
 pub(super) mod root;
+mod route;
 mod spared;
 pub(crate) mod template;
 mod tree;
