@@ -294,7 +294,7 @@ impl Deploys {
         &self,
         sha256: &str,
         on: Option<&[String]>,
-        (again, after): (bool, Option<u64>),
+        after: Option<u64>,
     ) -> Result<Submission, Refused> {
         if let Some(unknown) = self.unknown.last() {
             return Err(Refused::NewFormat(*unknown));
@@ -315,15 +315,7 @@ impl Deploys {
                 false => Submission::Extend(id, Box::new(DeployRecord { on, ..newest.clone() })),
             });
         }
-        let rolled_back = self.iter().rev().find_map(|(id, one)| {
-            let by = one.rolled_back.as_ref().filter(|_| one.sha256 == sha256)?;
-            Some(Refused::RolledBack { id, by: by.by.clone() })
-        });
-        match rolled_back.filter(|_| !again) {
-            Some(refused) => Err(refused),
-            None if self.is_known(u64::MAX) => Err(Refused::NoNumber),
-            None => Ok(Submission::Store),
-        }
+        if self.is_known(u64::MAX) { Err(Refused::NoNumber) } else { Ok(Submission::Store) }
     }
 
     /// Returns the deploys to roll back. If `to` is `Some(5)`, returns all deploys after deploy 5.
@@ -497,7 +489,7 @@ mod tests {
 
     #[test]
     fn equal_content_is_stored_only_once() {
-        let usual = (false, None);
+        let usual = None;
         let on = |names: &[&str]| names.iter().map(|one| (*one).to_owned()).collect::<Vec<_>>();
         let all = deploys(&[("a", &[], false), ("b", &["h1"], false)]);
         assert_eq!(all.submit("b", Some(&on(&["h1"])), usual), Ok(Submission::Nothing(2)));
@@ -511,17 +503,14 @@ mod tests {
     }
 
     #[test]
-    fn outdated_plan_and_rolled_back_content_are_rejected() {
+    fn outdated_plan_is_rejected() {
         let all = deploys(&[("a", &[], false), ("b", &[], true)]);
-        let other = all.submit("c", None, (false, Some(2))).unwrap_err();
+        let other = all.submit("c", None, Some(2)).unwrap_err();
         let wanted = "the newest deploy is 1 (by ann@h1), but the command expected deploy 2; run \
              `quorate deploy plan`";
         assert!(other.to_string().starts_with(wanted), "{other}");
-        assert_eq!(all.submit("c", None, (false, Some(1))), Ok(Submission::Store));
-        assert_eq!(Deploys::default().submit("c", None, (false, Some(0))), Ok(Submission::Store));
-        let again = Refused::RolledBack { id: 2, by: "bob@h2".into() };
-        assert_eq!(all.submit("b", None, (false, None)), Err(again));
-        assert_eq!(all.submit("b", None, (true, None)), Ok(Submission::Store));
+        assert_eq!(all.submit("c", None, Some(1)), Ok(Submission::Store));
+        assert_eq!(Deploys::default().submit("c", None, Some(0)), Ok(Submission::Store));
     }
 
     #[test]
@@ -541,7 +530,7 @@ mod tests {
             Entry { key: record::key(2), value: br#"{"v":2}"#.to_vec(), revision: 1, lease: None };
         let mut all = deploys(&[("a", &[], false)]);
         all.change(&Change::Put(newer));
-        assert_eq!(all.submit("b", None, (false, None)), Err(Refused::NewFormat(2)));
+        assert_eq!(all.submit("b", None, None), Err(Refused::NewFormat(2)));
         assert_eq!((all.next_id([]), all.is_known(2)), (3, true));
         assert_eq!(all.of_host(&host("h1")).map(|(id, _)| id), Some(1));
     }
@@ -563,7 +552,7 @@ mod tests {
         let all = deploys(&[("a", &[], false)]);
         assert_eq!(all.next_id([7, u64::MAX, u64::MAX - 1]), 8);
         let full = all.with([(u64::MAX, DeployRecord::new("b", 1, 1, "ann@h1", 7))]);
-        assert_eq!(full.submit("c", None, (false, None)), Err(Refused::NoNumber));
+        assert_eq!(full.submit("c", None, None), Err(Refused::NoNumber));
     }
 
     /// Deploys to these hosts in turn, and removes old deploys as the command does. `*` is all.

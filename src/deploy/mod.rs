@@ -3,6 +3,7 @@
 //! `quorate deploy` copies a local directory to the store. An agent without a local graph file
 //! applies the newest deploy that targets its host. These modules do no input or output.
 
+pub mod accepted;
 mod choice;
 pub mod contents;
 mod directory;
@@ -10,6 +11,7 @@ mod inputs;
 pub mod preview;
 pub mod progress;
 mod record;
+pub mod rollout;
 pub mod sealed;
 mod site_files;
 mod steps;

@@ -27,6 +27,10 @@ pub struct DeployRecord {
     pub v: u32,
     /// The SHA-256 of the deploy's data (the encoded directory), as hex digits.
     pub sha256: String,
+    /// The same without the sealed secrets, which change with the hosts. Records of older versions
+    /// lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files_sha256: Option<String>,
     /// The size of the deploy's data, in bytes.
     pub size: u64,
     /// The number of files.
@@ -113,6 +117,7 @@ impl DeployRecord {
         DeployRecord {
             v: VERSION,
             sha256: sha256.to_owned(),
+            files_sha256: None,
             size,
             files,
             on: None,
@@ -137,6 +142,12 @@ impl DeployRecord {
     pub fn return_limit(&self) -> Option<Duration> {
         let seconds = self.return_after.unwrap_or(RETURN_AFTER_SECONDS);
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
+    }
+
+    /// Whether the user has given both deploys the same files.
+    pub fn has_files_of(&self, other: &DeployRecord) -> bool {
+        self.sha256 == other.sha256
+            || (self.files_sha256.is_some() && self.files_sha256 == other.files_sha256)
     }
 
     /// Encodes the record.

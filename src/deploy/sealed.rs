@@ -1,7 +1,7 @@
 //! The secrets of a deploy. Each is encrypted for the hosts that may read it, its readers. All
 //! secrets together are one more file of the deploy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -97,16 +97,19 @@ impl Sealed {
         self.secrets.iter().filter_map(open).collect()
     }
 
-    /// The hosts that can read any secret.
-    pub fn readers(&self) -> BTreeSet<HostName> {
-        let names = self.secrets.values().flat_map(|entry| entry.readers.keys());
-        names.filter_map(|name| HostName::parse(name).ok()).collect()
+    /// The hosts that can read any secret, each with the key for which it is sealed.
+    pub fn keys(&self) -> BTreeMap<HostName, PublicKey> {
+        let readers = self.secrets.values().flat_map(|entry| &entry.readers);
+        readers
+            .filter_map(|(name, it)| HostName::parse(name).ok().zip(PublicKey::parse(&it.public)))
+            .collect()
     }
 
-    /// The key for which the secrets of a host are sealed.
-    pub fn key_of(&self, host: &HostName) -> Option<PublicKey> {
-        let reader = self.secrets.values().find_map(|entry| entry.readers.get(host.as_str()));
-        PublicKey::parse(&reader?.public)
+    /// The digest that a directory has without its sealed secrets.
+    pub fn files_sha256(directory: &Directory) -> String {
+        let without =
+            directory.read(SEALED_FILE).and_then(|_| Sealed::default().add_to(directory).ok());
+        without.as_ref().unwrap_or(directory).sha256().to_owned()
     }
 
     /// The readers of `wanted` that cannot read this secret so far.
@@ -203,7 +206,10 @@ mod tests {
             new.copy(&sealed(), wanted).then_some(new)
         };
         assert_eq!(copy(&wanted("age", &[1, 2])), Some(sealed()));
-        assert_eq!(copy(&wanted("age", &[2])).unwrap().readers(), [host(2)].into());
+        assert_eq!(
+            copy(&wanted("age", &[2])).unwrap().keys().into_keys().collect::<Vec<_>>(),
+            [host(2)]
+        );
         let mut rekeyed = wanted("age", &[1]);
         rekeyed.readers.insert(host(2), key(7).public());
         for new in [wanted("other", &[1, 2]), wanted("age", &[1, 3]), rekeyed] {

@@ -50,7 +50,7 @@ fn first_step_takes_a_host_on_which_something_changes() {
 fn host_that_goes_offline_fails_its_step() {
     let cluster = Cluster::before_second_deploy();
     cluster.also_runs(&[("h2", &format!("kill -KILL {}", cluster.agent("h2").pid()))]);
-    let said = cluster.deploy(&["--steps", "2,all"]).exits(6);
+    let said = cluster.deploy(&["--steps", "2,all", "--wait", "25"]).exits(6);
     said.says("h2        went offline during the deploy").says("deploy 2  rolled back");
     assert!(!cluster.agent("h3").log().contains("id=2"));
 }
@@ -129,4 +129,16 @@ fn deploy_that_somebody_rolls_back_exits_with_6() {
     cluster.gets("h1", "motd", "one");
     fs::write(cluster.path("h1", "go"), "").unwrap();
     Said::of(child.wait_with_output().unwrap()).exits(6);
+}
+
+#[test]
+fn restart_of_an_agent_fails_no_step() {
+    let mut cluster = Cluster::before_second_deploy();
+    let child = start_slow_deploy(&cluster, "2,all");
+    cluster.agents.remove("h2").unwrap().stop(Signal::SIGTERM);
+    fs::write(cluster.path("h1", "go"), "").unwrap();
+    cluster.until("only h2 is missing", |it| it["h1"] == "converged" && it["h2"] == "offline");
+    cluster.start(&["h2"]);
+    Said::of(child.wait_with_output().unwrap()).exits(0);
+    cluster.all_have("motd", "two");
 }

@@ -514,7 +514,9 @@ fn with_new(
     let record = DeployRecord::new(directory.sha256(), size, files, by, now_seconds());
     let follows = known.hosts.iter().filter(|(_, host)| host.follows());
     let has = follows.map(|(name, host)| (name.clone(), host.has(name, &known.deploys)));
-    let record = DeployRecord { on, before: Some(known.deploys.before(has)), ..record };
+    let files_sha256 = Some(crate::deploy::sealed::Sealed::files_sha256(directory));
+    let record =
+        DeployRecord { on, files_sha256, before: Some(known.deploys.before(has)), ..record };
     let after = known.deploys.with([(id, record.clone())]);
     (id, record, after)
 }

@@ -7,7 +7,7 @@ use super::check::{Change, Checked, Depth, check};
 use super::site::{Known, read_deploys};
 use super::wait::wait;
 use super::writer::{Writer, note_failures};
-use super::{Answer, Output, exit_code, failed, now_seconds, show};
+use super::{Answer, Output, exit_code, failed, now_seconds, secrets, show};
 use crate::agent::tell;
 use crate::cli::connection::Connected;
 use crate::cli::site::CommandError;
@@ -57,6 +57,8 @@ pub(super) async fn roll_back(
     writer.unlock().await;
     let (known, after, checked) = marked?;
     tell(&checked.warnings);
+    // The rollback is stored, so a failure to warn must not end the command.
+    drop(secrets::warn_about_old_keys(&known, &after, &*connected.store).await);
     if !checked.mistakes.is_empty() {
         tell(format_args!("warning: the earlier deploy has errors now:\n{}", checked.report));
     }
@@ -67,7 +69,7 @@ pub(super) async fn roll_back(
         tell("warning: no deploy is left, so the hosts manage nothing until the next deploy\n");
     }
     let (newest, hosts) = (after.newest().map(|(id, _)| id), checked.hosts.into_iter().collect());
-    let states = wait(&connected.store, (&known, after), &hosts, output.limit()).await;
+    let states = wait(&connected.store, (&known, after), (&hosts, &[]), output.limit()).await;
     note_failures(&*connected.store, &known.deploys, &known.states()).await;
     Ok((newest, states))
 }

@@ -13,13 +13,14 @@ use super::{NOTHING_DEPLOYED, failed, show};
 use crate::agent::graph_file::age;
 use crate::agent::tell;
 use crate::cli::site::CommandError;
-use crate::deploy::Directory;
+use crate::deploy::accepted::AcceptedKeys;
 use crate::deploy::sealed::{Sealed, Wanted};
+use crate::deploy::{DeployRecord, Deploys, Directory};
 use crate::exchange::records::keys;
 use crate::exchange::sealing::Keys;
 use crate::ident::HostName;
 use crate::seal::PrivateKey;
-use crate::store::Store;
+use crate::store::{Compare, Op, Store, Txn};
 
 /// The secrets of a new deploy, before they are sealed.
 #[derive(Default)]
@@ -30,6 +31,7 @@ pub(super) struct Secrets {
     /// The secrets of a later deploy that was rolled back. The same files then give the same
     /// deploy, which the command recognises.
     undone: Sealed,
+    accepted: AcceptedKeys,
 }
 
 /// The hosts that a deploy gives a secret for the first time.
@@ -55,15 +57,17 @@ impl Secrets {
         known: &Known,
         store: &dyn Store,
     ) -> Result<Self, CommandError> {
+        let sealed = async |id| sealed_in(id, known, store).await;
+        // Even a deploy without secrets can push an old one out of the store.
+        let mut accepted = stored_keys(known)?;
+        for id in accepted.to_take_over(&known.deploys) {
+            accepted.accept(sealed(Some(id)).await?.keys());
+            accepted.taken_over = id;
+        }
         let sites = source.sites();
         if sites.values().all(|site| site.secrets().next().is_none()) {
-            return Ok(Secrets::default());
+            return Ok(Secrets { accepted, ..Secrets::default() });
         }
-        let sealed = async |id: Option<u64>| -> Result<Sealed, CommandError> {
-            let Some(id) = id else { return Ok(Sealed::default()) };
-            let directory = read_directory(store, &known.deploys, id).await?;
-            Ok(directory.as_ref().map(Sealed::of).unwrap_or_default())
-        };
         let newest = known.deploys.newest().map(|(id, _)| id);
         let last = known.deploys.iter().next_back().map(|(id, _)| id);
         let earlier = sealed(newest).await?;
@@ -77,12 +81,12 @@ impl Secrets {
         let follows =
             known.hosts.iter().filter(|(_, it)| it.follows()).map(|(name, _)| name.clone());
         let (mut wanted, mut keyless) = (BTreeMap::new(), Vec::new());
-        for host in follows.chain(earlier.readers().into_iter().filter(is_away)) {
+        for host in follows.chain(accepted.hosts().filter(is_away)) {
             let Some(site) = source.directory.graph_file(&host).and_then(|it| sites.get(it)) else {
                 continue;
             };
             let secrets = known.preview(&host, |host| site.secrets_of(host));
-            let key = keys.get(&host, known.auth_since).copied().or_else(|| earlier.key_of(&host));
+            let key = keys.get(&host, known.auth_since).copied().or_else(|| accepted.of(&host));
             let Some(key) = key else {
                 keyless.extend((!secrets.is_empty()).then_some(host));
                 continue;
@@ -92,7 +96,7 @@ impl Secrets {
                 wanted.entry(&secret.path).or_insert_with(new).readers.insert(host.clone(), key);
             }
         }
-        let secrets = Secrets { wanted: wanted.into_values().collect(), earlier, undone };
+        let secrets = Secrets { wanted: wanted.into_values().collect(), earlier, undone, accepted };
         secrets.warn(known, &keyless);
         Ok(secrets)
     }
@@ -123,12 +127,36 @@ impl Secrets {
         self.wanted.iter().map(one).filter(|readers| !readers.hosts.is_empty()).collect()
     }
 
-    /// The readers whose key differs from the one in the newest deploy.
+    /// The readers whose key differs from the one that was last accepted.
     pub(super) fn changed_keys(&self) -> Vec<HostName> {
         let readers = self.wanted.iter().flat_map(|wanted| &wanted.readers);
         let changed =
-            readers.filter(|(host, key)| self.earlier.key_of(host).is_some_and(|it| it != **key));
+            readers.filter(|(host, key)| self.accepted.of(host).is_some_and(|it| it != **key));
         Vec::from_iter(changed.map(|(host, _)| host.clone()).collect::<BTreeSet<_>>())
+    }
+
+    /// Stores the keys of the readers as accepted. Call this before the deploy is stored.
+    pub(super) async fn remember_keys(
+        &self,
+        known: &Known,
+        store: &dyn Store,
+    ) -> Result<(), CommandError> {
+        let mut accepted = self.accepted.clone();
+        accepted.accept(self.wanted.iter().flat_map(|wanted| wanted.readers.clone()));
+        if accepted == stored_keys(known)? {
+            return Ok(());
+        }
+        let key = AcceptedKeys::key();
+        let is_unchanged = match &known.accepted_keys {
+            Some(entry) => Compare::Revision(key.clone(), entry.revision),
+            None => Compare::Missing(key.clone()),
+        };
+        let then = vec![Op::Put { key, value: accepted.encode(), lease: None }];
+        let done = store.txn(Txn { when: vec![is_unchanged], then }).await.map_err(silent)?;
+        if done.applied || stored_keys(&Known::read(store).await?)? == accepted {
+            return Ok(());
+        }
+        Err(failed(format!("somebody else is deploying secrets{NOTHING_DEPLOYED}; try again")))
     }
 
     /// Returns the directory with the sealed secrets. Decrypts only the age files that have changed
@@ -163,6 +191,57 @@ impl Secrets {
             false => sealed.add_to(directory).map_err(failed),
         }
     }
+}
+
+fn stored_keys(known: &Known) -> Result<AcceptedKeys, CommandError> {
+    let Some(entry) = &known.accepted_keys else { return Ok(AcceptedKeys::default()) };
+    AcceptedKeys::decode(&entry.value).ok_or_else(|| {
+        failed(format!("{} is damaged or too new; update quorate on this machine", entry.key))
+    })
+}
+
+/// The secrets of a stored deploy.
+async fn sealed_in(
+    id: Option<u64>,
+    known: &Known,
+    store: &dyn Store,
+) -> Result<Sealed, CommandError> {
+    let Some(id) = id else { return Ok(Sealed::default()) };
+    let directory = read_directory(store, &known.deploys, id).await?;
+    Ok(directory.as_ref().map(Sealed::of).unwrap_or_default())
+}
+
+/// Warns about the hosts that cannot open the secrets of the deploy that a rollback gives them.
+pub(super) async fn warn_about_old_keys(
+    known: &Known,
+    after: &Deploys,
+    store: &dyn Store,
+) -> Result<(), CommandError> {
+    let keys = Keys::of(store.range(&keys::seal_keys_prefix()).await.map_err(silent)?);
+    let mut returning: BTreeMap<u64, Vec<HostName>> = BTreeMap::new();
+    for (name, host) in known.hosts.iter().filter(|(_, host)| host.follows()) {
+        let may_have_secrets = |it: &DeployRecord| it.files_sha256.as_ref() != Some(&it.sha256);
+        if let Some((id, record)) = after.of_host(name)
+            && may_have_secrets(record)
+            && host.runs() != Some(id)
+        {
+            returning.entry(id).or_default().push(name.clone());
+        }
+    }
+    for (id, mut hosts) in returning {
+        let sealed = sealed_in(Some(id), known, store).await?.keys();
+        hosts.retain(|host| {
+            sealed.get(host).zip(keys.get(host, known.auth_since)).is_some_and(|(a, b)| a != b)
+        });
+        if !hosts.is_empty() {
+            tell(format_args!(
+                "warning: the secrets of deploy {id} are sealed for an earlier key of {}; deploy \
+                 its files again, which `quorate deploy get` fetches\n",
+                show::names(&hosts)
+            ));
+        }
+    }
+    Ok(())
 }
 
 async fn decrypt(

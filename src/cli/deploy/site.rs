@@ -9,6 +9,7 @@ use crate::cli::site::CommandError;
 use crate::cluster::etcd::flags::Version;
 use crate::cluster::etcd::users::{self, AuthRecord};
 use crate::cluster::records::keys::{self as records, HostRecord, MemberRecord, PerHost};
+use crate::deploy::accepted::AcceptedKeys;
 use crate::deploy::progress::{self, HostState, KnownHost};
 use crate::deploy::{self, Deploys, Directory, RunningDeploy};
 use crate::exchange::convergence::ConvergenceRecord;
@@ -27,6 +28,8 @@ pub(in crate::cli) struct Known {
     pub(super) deploys: Deploys,
     /// The raw store entries from which the field `deploys` was parsed, with their revisions.
     records: Vec<Entry>,
+    /// The entry with the [`AcceptedKeys`].
+    pub(super) accepted_keys: Option<Entry>,
     pub(super) hosts: BTreeMap<HostName, KnownHost>,
     /// The cluster's settings: host labels, decommissioned hosts and the export policy.
     pub(super) site: Arc<Site>,
@@ -60,13 +63,25 @@ impl Known {
         let (exports, digest) = (roster.exports(), roster.digest());
         let record = |it: Entry| Some((facts::host_of(&it.key)?, FactsRecord::decode(&it.value)?));
         let facts = next().entries.into_iter().filter_map(record).collect();
-        let records = next().entries;
+        let mut records = next().entries;
+        let accepted_keys = records.extract_if(.., |it| it.key == AcceptedKeys::key()).next();
         for host in site.hosts.keys() {
             hosts.entry(host.clone()).or_default();
         }
         hosts.retain(|host, _| !site.is_decommissioned(host));
         let deploys = Deploys::new(&records);
-        Ok(Known { deploys, records, hosts, site, exports, digest, facts, auth_since, unenforced })
+        Ok(Known {
+            deploys,
+            records,
+            accepted_keys,
+            hosts,
+            site,
+            exports,
+            digest,
+            facts,
+            auth_since,
+            unenforced,
+        })
     }
 
     /// The hosts with these names.
@@ -104,10 +119,9 @@ impl Known {
         self.hosts.values().filter_map(KnownHost::runs).collect()
     }
 
-    /// The number for a new deploy. A host does not try a number again that it has rejected.
+    /// The number for a new deploy.
     pub(super) fn next_id(&self) -> u64 {
-        let rejected = self.hosts.values().filter_map(KnownHost::rejects);
-        self.deploys.next_id(self.running().into_iter().chain(rejected))
+        deploy::rollout::next_id(&self.deploys, &self.hosts)
     }
 
     /// The states of all hosts.

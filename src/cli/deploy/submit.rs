@@ -13,16 +13,16 @@ use super::source::Source;
 use super::wait::wait;
 use super::writer::{self, Upload, Writer};
 use super::{
-    Answer, EXIT_HOSTS, Output, Submit, accept, chosen, exit_code, failed, read_source, rollback,
-    show, some_host_follows, source, with_new,
+    Answer, EXIT_HOSTS, Output, Submit, accept, chosen, failed, read_source, rollback, show,
+    some_host_follows, source, with_new,
 };
 use crate::agent::status::Status;
 use crate::agent::tell;
 use crate::cli::connection::Connected;
 use crate::cli::site::CommandError;
 use crate::cli::{remote, status};
-use crate::deploy::progress::{HostState, KnownHost};
-use crate::deploy::{self, Changes, Checkout, DeployRecord, Deploys, Submission};
+use crate::deploy::progress::HostState;
+use crate::deploy::{self, Changes, Checkout, DeployRecord, Deploys, Submission, rollout};
 use crate::exchange::convergence::FAILED_MAX;
 use crate::ident::{HostName, shown};
 use crate::questions::Query;
@@ -56,7 +56,8 @@ pub(super) async fn run(
     let sealed = secrets.seal(&source.directory, identity, accepted).await;
     let unsealed = sealed.map(|directory| source.directory = directory).err();
     let git = git.await.ok().flatten();
-    let new = NewDeploy { source, on, step: None, submit, git, output, connected };
+    let new =
+        NewDeploy { source, on, step: None, testers: Vec::new(), submit, git, output, connected };
     if let Some(error) = unsealed {
         // Report the mistakes in the site first. They need no key.
         new.check(&known, Depth::Mistakes).await?;
@@ -78,11 +79,17 @@ pub(super) async fn run(
     }
     let hosts = show::names(&checked.hosts);
     output.progress(format_args!("checked   {}, no errors for {hosts}\n", new.source.directory));
+    secrets.remember_keys(&known, &*connected.store).await?;
     if steps.is_empty() {
         return Ok(new.apply(known).await?.answer(output));
     }
     let begun = begun.map(|(_, record)| record);
-    begun.map_or(Ok(()), |begun| may_continue(begun, &known))?;
+    if let Some(host) = begun.and_then(|begun| rollout::lost_host(begun, &known.hosts)) {
+        return Err(failed(format!(
+            "{host} got this deploy in an earlier step and is now offline; run `quorate deploy \
+             rollback`, or continue with --on HOST instead of --steps"
+        )));
+    }
     let mut tries = checked.tries;
     let targets = checked.hosts.into_iter().filter_map(|host| tries.remove_entry(&host));
     let (online, offline) = targets.partition(|(host, _)| known.hosts[host].is_reporting());
@@ -95,9 +102,7 @@ pub(super) async fn run(
 
 /// Warns if the last step gives an offline host a change that no online host can try.
 fn warn_about_untried(online: &BTreeMap<HostName, Changes>, offline: &BTreeMap<HostName, Changes>) {
-    let tried: Changes = online.values().flatten().cloned().collect();
-    let untried = offline.iter().filter(|(_, changes)| !changes.is_subset(&tried));
-    let hosts: Vec<HostName> = untried.map(|(host, _)| host.clone()).collect();
+    let hosts = rollout::untried(online, offline);
     if !hosts.is_empty() {
         tell(format_args!(
             "warning: no step can try the changes for {}: an offline host applies them when it \
@@ -107,26 +112,14 @@ fn warn_about_untried(online: &BTreeMap<HostName, Changes>, offline: &BTreeMap<H
     }
 }
 
-/// Checks whether an unfinished deploy with `--steps` may continue. Fails if a host got the deploy
-/// in an earlier step and is now offline. The deploy may have broken that host's connection to the
-/// cluster.
-fn may_continue(begun: &DeployRecord, known: &Known) -> Result<(), CommandError> {
-    let mut offline = known.hosts.iter().filter(|(_, host)| host.follows() && !host.online);
-    match offline.find(|(name, _)| begun.on.is_some() && begun.is_for(name)) {
-        Some((host, _)) => Err(failed(format!(
-            "{host} got this deploy in an earlier step and is now offline; run `quorate deploy \
-             rollback`, or continue with --on HOST instead of --steps"
-        ))),
-        None => Ok(()),
-    }
-}
-
 /// A directory to deploy, with the options of the command.
 struct NewDeploy<'a> {
     source: Source,
     on: Option<Vec<String>>,
     /// The current step of `--steps`, and their number.
     step: Option<(u32, u32)>,
+    /// The hosts that must converge in this step.
+    testers: Vec<String>,
     submit: Submit,
     git: Option<Checkout>,
     output: &'a Output,
@@ -144,12 +137,8 @@ struct Applied {
 }
 
 impl Applied {
-    /// Returns the command's exit code. The command fails if any host had a problem. It also fails
-    /// if a host has converged but runs an older deploy. In that case, somebody has rolled back the
-    /// new deploy.
     fn exit_code(&self) -> u8 {
-        let is_undone = |state| matches!(state, &HostState::Converged(id, _) if id < Some(self.id));
-        if self.states.values().any(is_undone) { EXIT_HOSTS } else { exit_code(&self.states) }
+        if rollout::has_failed(self.id, &self.states, &[]) { EXIT_HOSTS } else { 0 }
     }
 
     fn json(&self) -> Json {
@@ -185,32 +174,9 @@ impl Applied {
 impl NewDeploy<'_> {
     fn submission(&self, known: &Known) -> Result<Submission, CommandError> {
         let terms = (self.submit.again, self.submit.after);
-        let submission =
-            known.deploys.submit(self.source.directory.sha256(), self.on.as_deref(), terms);
-        let is_rejected = |id| known.hosts.values().any(|host| host.rejects() == Some(id));
-        // After a restore, a host keeps its lost deploy until one with a higher number targets it.
-        let is_outrun = |id: u64| {
-            let on = DeployRecord { on: self.on.clone(), ..DeployRecord::new("", 0, 0, "", 0) };
-            let targets = known.hosts.iter().filter(|(name, _)| on.is_for(name)).map(|(_, it)| it);
-            let lost = |host: &KnownHost| host.lost_deploy(&known.deploys);
-            let mut lost = targets.filter(|host| host.follows()).filter_map(lost).peekable();
-            let numbers = id..lost.peek().map_or(id, |_| known.next_id());
-            lost.any(|lost| numbers.contains(&lost))
-        };
-        Ok(match submission.map_err(failed)? {
-            Submission::Nothing(id) | Submission::Extend(id, _) if is_outrun(id) => {
-                Submission::Store
-            }
-            // A host has rejected this deploy, and the user passed `--again`. Submitting the same
-            // deploy number would not make the host try again. So store the files under a new
-            // number.
-            Submission::Nothing(id) | Submission::Extend(id, _)
-                if self.submit.again && is_rejected(id) =>
-            {
-                Submission::Store
-            }
-            submission => submission,
-        })
+        let (_, record, _) =
+            with_new(known, &self.source.directory, self.on.clone(), &self.connected.by);
+        rollout::submission(&record, terms, &known.deploys, &known.hosts).map_err(failed)
     }
 
     /// Compiles the graph that each host would get from this deploy. Fails if there is a mistake.
@@ -234,7 +200,9 @@ impl NewDeploy<'_> {
         });
         let is_meant = |host: &&HostName| deploys.get(id).is_some_and(|one| one.is_for(host));
         let hosts = known.hosts.keys().filter(is_meant).cloned().collect();
-        let states = wait(store, (&known, deploys.clone()), &hosts, self.output.limit()).await;
+        let states =
+            wait(store, (&known, deploys.clone()), (&hosts, &self.testers), self.output.limit())
+                .await;
         if is_new {
             writer::note_failures(&**store, &known.deploys, &known.states()).await;
             writer::note_failures(&**store, &deploys, &states).await;
@@ -324,7 +292,7 @@ impl NewDeploy<'_> {
         let (all, count) = (self.on.clone(), u32::try_from(stages.len()).unwrap_or(u32::MAX));
         let mut last: Option<Applied> = None;
         for (number, hosts) in (1..).zip(stages) {
-            let selected = hosts.clone().unwrap_or_default();
+            self.testers = hosts.clone().unwrap_or_default();
             self.step = Some((number, count));
             self.on = hosts.or_else(|| all.clone());
             let hosts = self.on.as_ref().map_or_else(|| "all hosts".to_owned(), |on| on.join(", "));
@@ -334,12 +302,7 @@ impl NewDeploy<'_> {
                 Some(last) => unfinished(last.id, &error),
                 None => error,
             })?;
-            // Every selected host must have converged, or the stage fails. Even an offline host
-            // makes the stage fail, because that host has not tested the deploy.
-            let is_untested = applied.states.iter().any(|(host, state)| {
-                !matches!(state, HostState::Converged(..)) && selected.contains(&host.to_string())
-            });
-            if is_untested || applied.exit_code() != 0 {
+            if rollout::has_failed(applied.id, &applied.states, &self.testers) {
                 return self.undo(&applied).await.map_err(|error| unfinished(applied.id, &error));
             }
             // If somebody else deploys or rolls back in the meantime, the next step must fail
@@ -366,7 +329,7 @@ impl NewDeploy<'_> {
     async fn undo(&self, stage: &Applied) -> Answer {
         self.output.progress(stage.text());
         let before = read_deploys(&*self.connected.store).await?;
-        if before.newest().is_none_or(|(id, _)| id != stage.id) {
+        if !rollout::may_undo(stage.id, &before) {
             return Err(failed("somebody else has deployed or rolled back at the same time"));
         }
         let ids = [stage.id];

@@ -11,7 +11,7 @@ use super::site::{Known, read_deploys, update_host};
 use crate::agent::tell;
 use crate::cluster::records::keys::PerHost;
 use crate::deploy::progress::{self, HostState, KnownHost};
-use crate::deploy::{self, Deploys};
+use crate::deploy::{self, Deploys, rollout};
 use crate::exchange::records::keys;
 use crate::ident::HostName;
 use crate::store::follow::{FollowEvent, follow};
@@ -29,7 +29,7 @@ type Hosts = BTreeMap<HostName, KnownHost>;
 /// Waits until these hosts are ready, or until `limit` has passed. Returns their last states.
 ///
 /// The caller has just stored a deploy or a rollback. `before` is the state of the cluster before
-/// that change. `deploys` already includes the change.
+/// that change. `deploys` already includes the change. `testers` are the hosts of a step.
 ///
 /// The store may stop answering during the wait. The function returns no error in that case,
 /// because the change is already stored. An error would make the user think that the change was not
@@ -37,7 +37,7 @@ type Hosts = BTreeMap<HostName, KnownHost>;
 pub(super) async fn wait(
     store: &Arc<dyn Store>,
     (before, mut deploys): (&Known, Deploys),
-    awaited: &BTreeSet<HostName>,
+    (awaited, testers): (&BTreeSet<HostName>, &[String]),
     limit: Duration,
 ) -> BTreeMap<HostName, HostState> {
     let (start, mut shown) = (Instant::now(), String::new());
@@ -48,11 +48,7 @@ pub(super) async fn wait(
     loop {
         hosts.retain(|host, _| awaited.contains(host));
         let states = progress::states_since(&before.hosts, &hosts, &deploys, None);
-        let pending = states.iter().filter(|(_, state)| match state {
-            HostState::Silent => start.elapsed() < SILENCE,
-            state => matches!(state, HostState::Busy(_)),
-        });
-        let pending: Vec<&str> = pending.map(|(host, _)| host.as_str()).collect();
+        let pending = rollout::awaited(&states, testers, start.elapsed() < SILENCE);
         let Some(left) = limit.checked_sub(start.elapsed()) else {
             // Find out which hosts lag behind with the exports, so that the others are not blamed.
             let is_vague = states.values().any(|state| *state == HostState::Busy(None));

@@ -1,0 +1,178 @@
+//! Decides how `quorate deploy` goes on: what it stores, whom it waits for, and when it undoes a
+//! step.
+
+use std::collections::BTreeMap;
+
+use super::progress::{HostState, KnownHost};
+use super::{Changes, DeployRecord, Deploys, Refused, Submission};
+use crate::ident::HostName;
+
+type Hosts = BTreeMap<HostName, KnownHost>;
+type States = BTreeMap<HostName, HostState>;
+
+/// The number for a new deploy. A host does not try a number again that it has rejected.
+pub fn next_id(deploys: &Deploys, hosts: &Hosts) -> u64 {
+    deploys.next_id(hosts.values().flat_map(|host| [host.runs(), host.rejects()]).flatten())
+}
+
+/// Decides what to store for the record `new`. `again` and `after` are the flags with these names.
+///
+/// # Errors
+/// See [`Refused`].
+pub fn submission(
+    new: &DeployRecord,
+    (again, after): (bool, Option<u64>),
+    deploys: &Deploys,
+    hosts: &Hosts,
+) -> Result<Submission, Refused> {
+    // A host tries rejected files again only under a new number.
+    let is_retried = |id| again && hosts.values().any(|host| host.rejects() == Some(id));
+    // After a restore, a host keeps its lost deploy until one with a higher number targets it.
+    let is_outrun = |id| {
+        let numbers = id..next_id(deploys, hosts);
+        hosts.iter().any(|(name, host)| {
+            let is_ahead = host.lost_deploy(deploys).is_some_and(|lost| numbers.contains(&lost));
+            is_ahead && host.follows() && new.is_for(name)
+        })
+    };
+    match deploys.submit(&new.sha256, new.on.as_deref(), after)? {
+        Submission::Nothing(id) | Submission::Extend(id, _) if is_outrun(id) || is_retried(id) => {
+            Ok(Submission::Store)
+        }
+        Submission::Store if !again && let Some(refused) = rolled_back(new, deploys) => {
+            Err(refused)
+        }
+        submission => Ok(submission),
+    }
+}
+
+/// Refuses files whose last deploy was rolled back, unless all hosts run these files anyway.
+fn rolled_back(new: &DeployRecord, deploys: &Deploys) -> Option<Refused> {
+    if deploys.newest().is_some_and(|(_, it)| it.on.is_none() && it.has_files_of(new)) {
+        return None;
+    }
+    let (id, last) = deploys.iter().rfind(|(_, record)| record.has_files_of(new))?;
+    Some(Refused::RolledBack { id, by: last.rolled_back.as_ref()?.by.clone() })
+}
+
+/// A host that got the unfinished deploy `begun` in a step, and is now offline. The deploy may have
+/// cut it off, so the steps must not continue.
+pub fn lost_host<'h>(begun: &DeployRecord, hosts: &'h Hosts) -> Option<&'h HostName> {
+    let offline = hosts.iter().filter(|(_, host)| host.follows() && !host.online);
+    offline.map(|(name, _)| name).find(|name| begun.on.is_some() && begun.is_for(name))
+}
+
+/// The offline hosts with a change that no online host can try.
+pub fn untried(
+    online: &BTreeMap<HostName, Changes>,
+    offline: &BTreeMap<HostName, Changes>,
+) -> Vec<HostName> {
+    let tried: Changes = online.values().flatten().cloned().collect();
+    let untried = offline.iter().filter(|(_, changes)| !changes.is_subset(&tried));
+    untried.map(|(host, _)| host.clone()).collect()
+}
+
+/// The hosts that are worth a further wait. `testers` are the hosts of a step. `is_early` says that
+/// a new agent has not had the time for its first report.
+pub fn awaited<'s>(states: &'s States, testers: &[String], is_early: bool) -> Vec<&'s str> {
+    use HostState::{Busy, Failed, Offline, Rejected, Silent, WentOffline};
+    // An absent agent may only restart. Its return cannot save a deploy that has failed elsewhere.
+    let has_failed = states.values().any(|it| matches!(it, Failed { .. } | Rejected { .. }));
+    let awaited = states.iter().filter(|(host, state)| match state {
+        Busy(_) => true,
+        Silent if is_early => true,
+        WentOffline => !has_failed,
+        Offline | Silent => !has_failed && testers.contains(&host.to_string()),
+        _ => false,
+    });
+    awaited.map(|(host, _)| host.as_str()).collect()
+}
+
+/// Whether the deploy `id` has failed. Each of the `testers` must have converged. A host that has
+/// converged on an older deploy shows that somebody has rolled this one back.
+pub fn has_failed(id: u64, states: &States, testers: &[String]) -> bool {
+    states.iter().any(|(host, state)| match state {
+        HostState::Converged(runs, _) => *runs < Some(id),
+        state => state.is_bad() || testers.contains(&host.to_string()),
+    })
+}
+
+/// Whether a failed step may roll the deploy `id` back, without undoing the work of somebody else.
+pub fn may_undo(id: u64, deploys: &Deploys) -> bool {
+    deploys.newest().is_some_and(|(newest, _)| newest == id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::deploy::RolledBack;
+
+    /// The letter stands for the user's files, and the digit for the sealed data. `-` marks a
+    /// rollback, and `@` a deploy for h1 only.
+    fn record(text: &str) -> DeployRecord {
+        DeployRecord {
+            files_sha256: Some(text[..1].to_owned()),
+            rolled_back: text.contains('-').then(|| RolledBack { by: "ann".into(), at: 0 }),
+            on: text.contains('@').then(|| vec!["h1".to_owned()]),
+            ..DeployRecord::new(&text[..2], 0, 0, "", 0)
+        }
+    }
+
+    fn deploys(history: &str) -> Deploys {
+        Deploys::default().with((1..).zip(history.split(' ').map(record)))
+    }
+
+    fn name(number: usize) -> HostName {
+        HostName::parse(&format!("h{number}")).unwrap()
+    }
+
+    #[test]
+    fn last_deploy_of_the_same_files_decides_about_a_refusal() {
+        let refused = |id| Err(Refused::RolledBack { id, by: "ann".into() });
+        for (history, new, again, expected) in [
+            ("a1 b1-", "b1", false, refused(2)),
+            ("a1 b1-", "b1", true, Ok(Submission::Store)),
+            ("a1 b1-", "b2", false, refused(2)),
+            ("a1 b1- c1", "b1", false, refused(2)),
+            ("a1 b1- b1 c1", "b1", false, Ok(Submission::Store)),
+            ("b1 c1 b1-", "b1", false, refused(3)),
+            ("a1 a2-", "a2", false, Ok(Submission::Store)),
+            ("a1 b1@ b2-", "b2", false, refused(3)),
+            ("a1 b1-", "a1", false, Ok(Submission::Nothing(1))),
+        ] {
+            let found = submission(&record(new), (again, None), &deploys(history), &Hosts::new());
+            assert_eq!(found, expected, "{new} after {history}");
+        }
+    }
+
+    #[test]
+    fn step_waits_for_an_absent_agent_and_fails_without_it() {
+        use HostState::{Busy, Converged, Failed, Offline, Silent, WentOffline};
+        let done = || Converged(Some(2), None);
+        for (tester, other, waits_for, fails) in [
+            (done(), Offline, "", false),
+            (done(), Silent, "", false),
+            (done(), WentOffline, "h2", true),
+            (Offline, done(), "h1", true),
+            (Silent, Busy(None), "h1 h2", true),
+            (WentOffline, Failed { count: 1, names: Vec::new() }, "", true),
+            (done(), Converged(Some(1), None), "", true),
+        ] {
+            let states = States::from([(name(1), tester), (name(2), other)]);
+            let testers = ["h1".to_owned()];
+            assert_eq!(awaited(&states, &testers, false).join(" "), waits_for, "{states:?}");
+            assert_eq!(has_failed(2, &states, &testers), fails, "{states:?}");
+        }
+    }
+
+    #[test]
+    fn steps_respect_lost_hosts_and_the_work_of_others() {
+        let offline = |number| Hosts::from([(name(number), KnownHost::default())]);
+        for (begun, host, is_lost) in [("a1@", 1, true), ("a1@", 2, false), ("a1", 1, false)] {
+            assert_eq!(lost_host(&record(begun), &offline(host)).is_some(), is_lost, "{begun}");
+        }
+        for (history, may) in [("a1 b1", true), ("a1 b1-", false), ("a1 b1 c1", false)] {
+            assert_eq!(may_undo(2, &deploys(history)), may, "{history}");
+        }
+    }
+}
