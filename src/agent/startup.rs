@@ -229,7 +229,8 @@ impl RunningAgent {
         let metrics = metrics_port(settings.metrics).await?;
         let (mut membership, store, folder) = membership(&settings, folder).await?;
         let (state_dir, (changes, changed)) = (folder.path().to_owned(), watch::channel(0));
-        let granted = site::start(&store, membership.operator(), &state_dir);
+        let trust = exchange::Trust::default();
+        let granted = site::start(&store, membership.operator(), &state_dir, &trust);
         let (socket, heard) = listen(&membership, &store, &state_dir, changed, &granted)?;
         let (signals, keys) = (signals()?, follow_keys(store.clone()));
         let noop = settings.noop;
@@ -242,6 +243,7 @@ impl RunningAgent {
             noop,
             granted.clone(),
             membership.name_claim(&settings),
+            trust,
         );
         log_start(&settings, &state_dir);
         let accepted = tasks.follower.accept.subscribe();

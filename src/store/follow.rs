@@ -2,7 +2,7 @@
 //! and then each change. If the connection fails, the reader is notified and keeps its data. After
 //! reconnecting, it receives only the changes that it missed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,7 +65,8 @@ fn start(store: Arc<dyn Store>, prefix: &str, is_quiet: bool) -> mpsc::Receiver<
 struct ReportedEntries {
     store: Option<u64>,
     revision: i64,
-    keys: BTreeSet<String>,
+    /// The revision of each key.
+    keys: BTreeMap<String, i64>,
 }
 
 struct Follower<'a> {
@@ -151,7 +152,8 @@ impl Follower<'_> {
         };
         match &message {
             FollowEvent::Reset(snapshot) => {
-                let keys = snapshot.entries.iter().map(|entry| entry.key.clone()).collect();
+                let keys =
+                    snapshot.entries.iter().map(|it| (it.key.clone(), it.revision)).collect();
                 self.reported =
                     Some(ReportedEntries { store: self.store.identity(), revision, keys });
             }
@@ -171,6 +173,11 @@ impl Follower<'_> {
             return Ok(None);
         }
         let next = known.revision + 1;
+        // A restored store can have the same identity and a higher revision, but another past.
+        let mut old = there.entries.iter().filter(|entry| entry.revision < next);
+        if old.any(|entry| known.keys.get(&entry.key) != Some(&entry.revision)) {
+            return Ok(None);
+        }
         let mut revision = there.revision;
         let mut changes = Vec::new();
         if there.entries.iter().any(|entry| entry.revision >= next) {
@@ -182,7 +189,7 @@ impl Follower<'_> {
             changes.extend(changed.entries.into_iter().map(Change::Put));
         }
         let there: BTreeSet<String> = there.entries.into_iter().map(|entry| entry.key).collect();
-        let gone = known.keys.difference(&there).cloned();
+        let gone = known.keys.keys().filter(|key| !there.contains(*key)).cloned();
         changes.extend(gone.map(|key| Change::Delete { key }));
         Ok(Some(Batch { revision, changes }))
     }
@@ -192,7 +199,7 @@ impl Follower<'_> {
         known.revision = batch.revision;
         for change in &batch.changes {
             match change {
-                Change::Put(entry) => known.keys.insert(entry.key.clone()),
+                Change::Put(entry) => known.keys.insert(entry.key.clone(), entry.revision),
                 Change::Delete { key } => known.keys.remove(key),
             };
         }
@@ -423,5 +430,22 @@ mod tests {
         let all = store.inner.range("/a/").await.unwrap().entries;
         assert_eq!(known, all.into_iter().map(|e| (e.key, e.value)).collect());
         assert!(gaps > 1, "the watch broke");
+    }
+
+    #[tokio::test]
+    async fn store_with_another_past_is_read_again() {
+        let store = UnreliableStore::default();
+        put(&store, "/a/restored", "").await;
+        let revision = store.inner.range("/").await.unwrap().revision;
+        let (events, _receiver) = mpsc::channel(1);
+        let follower = Follower {
+            store: &store,
+            prefix: "/a/",
+            events: &events,
+            reported: None,
+            is_quiet: false,
+        };
+        let known = ReportedEntries { store: None, revision, keys: BTreeMap::new() };
+        assert!(follower.missed_changes(&known).await.unwrap().is_none());
     }
 }

@@ -63,6 +63,9 @@ struct FollowerState {
     /// The deploys that this host must not apply again, because it lost contact with its cluster
     /// after applying them.
     abandoned: Vec<RunningDeploy>,
+    /// The deploys that were rolled back before the store was replaced. A backup may still have
+    /// them as active.
+    undone: Vec<(u64, DeployRecord)>,
     /// The deploy ID in the last `RolledBack` event that this task sent.
     rolled_back: Option<u64>,
     /// The last deploy that was sent to the agent's loop. `Some(None)` means that no deploy is
@@ -77,6 +80,20 @@ struct FollowerState {
     /// earlier if the agent gets a graph.
     fallback: Option<Instant>,
     retry: Option<Instant>,
+}
+
+impl FollowerState {
+    fn replace(&mut self, deploys: Deploys) {
+        let before = self.known.replace(deploys).unwrap_or_default();
+        let undone = before.iter().filter(|(_, record)| record.rolled_back.is_some());
+        self.undone.extend(undone.map(|(id, record)| (id, record.clone())));
+    }
+
+    /// Whether the store would give the host a deploy whose rollback it has forgotten.
+    fn revives(&self, (id, record): (u64, &DeployRecord)) -> bool {
+        let is_same = |old: &DeployRecord| (&old.sha256, old.at) == (&record.sha256, record.at);
+        self.undone.iter().any(|(undone, old)| *undone == id && is_same(old))
+    }
 }
 
 impl Follower {
@@ -97,7 +114,10 @@ impl Follower {
                 // based on the result for deploy 4.
                 biased;
                 Ok(()) = self.in_force.changed() => self.graph_changed(&mut state).await,
-                Ok(()) = self.accepted.changed() => state.accepts = true,
+                Ok(()) = self.accepted.changed() => {
+                    state.accepts = true;
+                    state.undone.clear();
+                }
                 Ok(()) = self.pause.changed() => {}
                 loaded = finished(&mut state.loading) => self.loaded(&mut state, loaded).await,
                 passed = finished(&mut state.trial) => match passed {
@@ -112,7 +132,7 @@ impl Follower {
                 () = until(state.retry) => state.retry = None,
                 event = events.recv() => match event {
                     None => return,
-                    Some(FollowEvent::Reset(all)) => state.known = Some(Deploys::new(&all.entries)),
+                    Some(FollowEvent::Reset(all)) => state.replace(Deploys::new(&all.entries)),
                     Some(FollowEvent::Changes(batch)) => {
                         let known = state.known.get_or_insert_default();
                         for change in &batch.changes {
@@ -145,7 +165,8 @@ impl Follower {
     /// Starts to load the deploy that this host should run, unless the agent already has it.
     fn load_next(&self, state: &mut FollowerState) {
         let (Some(known), None) = (&state.known, state.retry) else { return };
-        let next = match self.pause.borrow().is_some() {
+        let revives = known.of_host(&self.reader.host).is_some_and(|it| state.revives(it));
+        let next = match revives || self.pause.borrow().is_some() {
             true => Next::Keep,
             false => known.next_for(&self.reader.host, state.running.as_ref(), state.accepts),
         };

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::follower::StoreVersion;
+use super::trust::StoreVersion;
 use super::{ExportsView, StoreState};
 use crate::exchange::records::record;
 use crate::exchange::records::record::{Life, Record};

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::body_fetcher::Fetching;
+use super::trust::{StoreVersion, Trust};
 use super::{ExportsView, StoreState, unix_now};
 use crate::exchange::publish::plan::{StoredExports, WantedExport};
 use crate::exchange::records::keys;
@@ -86,11 +87,11 @@ struct FollowedPrefix {
     /// Whether the store answers.
     answers: bool,
     revision: i64,
-    /// A copy of `Follower::known` (the last known store version), taken when the read of this
+    /// A copy of `Trust::known` (the last known store version), taken when the read of this
     /// prefix began. If the store then reports an older version, the store may have been replaced.
     ///
     /// The copy is needed because several prefixes are read in parallel. The result for another
-    /// prefix could arrive first and set `Follower::known` to a newer version. Compared with that
+    /// prefix could arrive first and set `Trust::known` to a newer version. Compared with that
     /// newer version, the result for this prefix would wrongly look outdated.
     since: Option<StoreVersion>,
     _following: DropGuard,
@@ -103,13 +104,6 @@ pub(super) struct FollowerMessage {
     message: FollowEvent,
 }
 
-/// The identity and revision of a store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct StoreVersion {
-    pub(super) store: Option<u64>,
-    pub(super) revision: i64,
-}
-
 /// The channels that connect the [`Follower`] task to the rest of the agent.
 pub(super) struct FollowerChannels {
     pub(super) interest: watch::Receiver<Option<Interest>>,
@@ -118,6 +112,7 @@ pub(super) struct FollowerChannels {
     pub(super) own: watch::Sender<OwnRecords>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
+    pub(super) trust: Trust,
     /// The cluster-wide settings from the `site` module: host labels, decommissioned hosts and the
     /// export policy.
     pub(super) granted: watch::Receiver<Arc<Site>>,
@@ -137,10 +132,6 @@ pub(super) struct Follower {
     /// True once the follower has finished its first read of everything that the collect rules
     /// need.
     started: bool,
-    /// The store's identity and revision, from the last time that the follower was in sync.
-    known: Option<StoreVersion>,
-    /// A message for the user, if the store seems to have been replaced or rolled back.
-    doubt: Option<String>,
     fetching: Fetching,
     /// Hosts that went offline before they finished publishing. The value is the time at which the
     /// follower noticed that the host was offline.
@@ -161,6 +152,7 @@ impl Follower {
         known: Option<StoreVersion>,
     ) -> (Self, mpsc::Receiver<FollowerMessage>) {
         let (to, messages) = mpsc::channel(QUEUE);
+        channels.trust.set_known(known);
         let mut own = Roster::default();
         own.follow(BTreeSet::new());
         let follower = Follower {
@@ -175,8 +167,6 @@ impl Follower {
             to,
             interest: None,
             started: false,
-            known,
-            doubt: None,
             incomplete: BTreeMap::new(),
             outdated: false,
             losses: 0,
@@ -196,6 +186,7 @@ impl Follower {
         self.apply_site();
         self.follow_interest();
         self.follow_own();
+        let mut verdicts = self.channels.trust.subscribe();
         loop {
             let patience = self.incomplete.values().min().map(|since| *since + PATIENCE);
             tokio::select! {
@@ -207,11 +198,8 @@ impl Follower {
                     self.apply_site();
                     self.update_view();
                 }
-                Ok(()) = self.channels.accepted.changed() => {
-                    (self.known, self.doubt) = (None, None);
-                    self.parts.values_mut().for_each(|part| part.since = None);
-                    self.update_view();
-                }
+                Ok(()) = self.channels.accepted.changed() => self.accept_store(),
+                Ok(()) = verdicts.changed() => self.update_view(),
                 (digest, content) = self.fetching.next() => {
                     self.outdated |= self.roster.fetched(&digest, content);
                     self.fetch_bodies();
@@ -219,6 +207,17 @@ impl Follower {
                 }
                 () = until(patience) => self.accept_incomplete(),
             }
+        }
+    }
+
+    /// Ends a doubt. The view stays as it is until everything has been read again.
+    fn accept_store(&mut self) {
+        let had_doubt = self.channels.trust.doubt().is_some();
+        self.channels.trust.accept();
+        self.parts.values_mut().for_each(|part| part.since = None);
+        if had_doubt {
+            self.started = false;
+            std::mem::take(&mut self.parts).into_keys().for_each(|of| self.follow(of));
         }
     }
 
@@ -258,7 +257,7 @@ impl Follower {
             complete: false,
             answers: false,
             revision: 0,
-            since: self.known,
+            since: self.channels.trust.known(),
             _following,
         };
         self.parts.insert(of, part);
@@ -324,10 +323,7 @@ impl Follower {
         match &message {
             FollowEvent::Reset(snapshot) => {
                 (part.complete, part.answers, part.revision) = (true, true, snapshot.revision);
-                let now =
-                    StoreVersion { store: self.store.identity(), revision: snapshot.revision };
-                let doubt = part.since.and_then(|known| doubt(known, now));
-                self.doubt = self.doubt.take().or(doubt);
+                self.channels.trust.check(part.since, &*self.store, snapshot.revision);
             }
             FollowEvent::Changes(batch) => {
                 part.answers = true;
@@ -335,7 +331,7 @@ impl Follower {
             }
             FollowEvent::Lost(error) => {
                 tracing::debug!(%error, prefix, "cannot watch the store");
-                (part.answers, part.since) = (false, self.known);
+                (part.answers, part.since) = (false, self.channels.trust.known());
                 self.losses += 1;
             }
         }
@@ -453,11 +449,13 @@ impl Follower {
             return;
         }
         let answers = self.shown_parts().all(|(_, part)| part.answers || !part.complete);
-        let doubt = self.doubt.clone();
+        let doubt = self.channels.trust.doubt();
         let revision = self.parts.values().map(|part| part.revision).max().unwrap_or_default();
         let state = if answers && doubt.is_none() { StoreState::Live } else { StoreState::Stale };
         if state == StoreState::Live {
-            self.known = Some(StoreVersion { store: self.store.identity(), revision });
+            self.channels
+                .trust
+                .set_known(Some(StoreVersion { store: self.store.identity(), revision }));
         }
         let read = |(of, part): (&Followed, &FollowedPrefix)| match of {
             Followed::Slot(slot) if part.complete => Some(slot.clone()),
@@ -520,17 +518,6 @@ struct ViewUpdate {
     slots: BTreeSet<ExportTopic>,
     doubt: Option<String>,
     partial: bool,
-}
-
-/// Returns a message if the store seems to have been replaced or rolled back.
-fn doubt(known: StoreVersion, now: StoreVersion) -> Option<String> {
-    let next = "keeping the previously collected exports; to use the store as it is now, run \
-         `quorate collect accept --store`";
-    if known.store.is_some() && now.store.is_some() && known.store != now.store {
-        return Some(format!("stale: the store was replaced by another one; {next}"));
-    }
-    let (new, old) = (now.revision, known.revision);
-    (new < old).then(|| format!("stale: the store went back from revision {old} to {new}; {next}"))
 }
 
 fn is_of(key: &str, host: &HostName) -> bool {

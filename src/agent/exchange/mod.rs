@@ -41,8 +41,10 @@ mod publisher;
 mod seal_keys;
 mod sealer;
 pub(crate) mod site;
+mod trust;
 
 pub(super) use self::here::{Exchange, ExchangeEvent};
+pub use self::trust::Trust;
 
 /// Whether this host has up-to-date exports from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -204,6 +206,7 @@ pub fn start(
     noop: bool,
     granted: watch::Receiver<Arc<Site>>,
     name_claim: watch::Receiver<Option<NameClaim>>,
+    trust: Trust,
 ) -> ExchangeTasks {
     let cancel = CancellationToken::new();
     let withdraw = Arc::new(AtomicBool::new(false));
@@ -231,8 +234,15 @@ pub fn start(
                 views.send_replace(cached.view);
             }
             let own = own_views;
-            let ends =
-                FollowerChannels { interest: interests, wanted, views, own, accepted, granted };
+            let ends = FollowerChannels {
+                interest: interests,
+                wanted,
+                views,
+                own,
+                accepted,
+                trust,
+                granted,
+            };
             let (follower, messages) = Follower::new(store.clone(), host, ends, known);
             let keeping = async {
                 if lasts {

@@ -1,8 +1,8 @@
 //! Watches the site data in the store: labels, decommissioned hosts, and the policy.
 //!
 //! This module first reads all of the data, and only then passes it to the agent. The data can come
-//! from the store or from a cache file. While the store is unavailable, the last known data stays
-//! in use.
+//! from the store or from a cache file. While the store is unavailable or in doubt, the last known
+//! data stays in use.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 
+use super::Trust;
 use crate::agent::requests::site::SiteRequests;
 use crate::cluster::etcd::users;
 use crate::cluster::etcd::users::AuthRecord;
@@ -44,11 +45,12 @@ pub(crate) fn start(
     store: &Arc<dyn Store>,
     cluster: Option<Operator>,
     state_dir: &Path,
+    trust: &Trust,
 ) -> watch::Receiver<Arc<Site>> {
     let (views, granted) = watch::channel(Arc::default());
     let (hosts_at, policy_at) = (hosts_prefix(), policy::key());
-    let mut hosts = follow(Arc::clone(store), &hosts_at);
-    let mut policies = follow(Arc::clone(store), &policy_at);
+    let mut hosts = trust.follow(store, &hosts_at);
+    let mut policies = trust.follow(store, &policy_at);
     let mut asked = cluster.is_some().then(|| follow(Arc::clone(store), &users::key()));
     // A standalone agent keeps its store in memory, so the store is empty after a restart. A cache
     // file would only bring back data that no longer exists.

@@ -191,8 +191,10 @@ impl Site {
     ) -> ExchangeTasks {
         let folder = self.folder.path().join(folder);
         let store: Arc<dyn Store> = self.store.clone();
-        let granted = super::site::start(&store, None, &folder);
-        let exchange = start(store, host(name), folder, noop, granted, watch::channel(claim).1);
+        let trust = super::Trust::default();
+        let granted = super::site::start(&store, None, &folder, &trust);
+        let exchange =
+            start(store, host(name), folder, noop, granted, watch::channel(claim).1, trust);
         exchange.follower.interest.send_replace(Some(interest(name, &["file"])));
         exchange
     }
