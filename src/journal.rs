@@ -48,7 +48,8 @@ fn now_ms() -> u64 {
 }
 
 /// Adds an event. Never waits for a reader or for the disk.
-pub(crate) fn record(event: Event) {
+pub(crate) fn record(mut event: Event) {
+    crate::secrets::hide_in(&mut event.text);
     lock(&HISTORY).push(event, now_ms());
     NEWS.send_replace(());
 }

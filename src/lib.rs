@@ -72,6 +72,7 @@ mod planner;
 pub mod questions;
 #[doc(hidden)]
 pub mod seal;
+mod secrets;
 pub mod spec;
 mod state_file;
 #[doc(hidden)]

@@ -253,8 +253,15 @@ fn collector(store: Arc<Counted>, folder: &Path, name: &str, kinds: &[&str]) -> 
     let rules: Vec<CollectRule> = kinds.iter().map(rule).collect();
     // The cluster has no host labels and no export policy.
     let granted = watch::channel(Arc::default()).1;
-    let exchange =
-        start(store, host(name), folder.join(name), false, granted, watch::channel(None).1);
+    let exchange = start(
+        store,
+        host(name),
+        folder.join(name),
+        false,
+        granted,
+        watch::channel(None).1,
+        Default::default(),
+    );
     exchange.follower.interest.send_replace(Some(Interest::of(&rules, ThisHost::new(host(name)))));
     exchange.publish.send_replace(Some(Vec::new()));
     exchange

@@ -148,6 +148,7 @@ impl Agent {
     }
 
     async fn run_graph(&mut self, graph: Arc<Graph>) {
+        self.keep_sealed_values();
         self.executor.run_graph(graph).await;
         if self.desired.completeness.is_lacking {
             self.desired.completeness.has_waiting_purge = self.executor.depends_on_managed_paths();

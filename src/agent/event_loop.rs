@@ -181,6 +181,7 @@ impl Agent {
             LoopEvent::Signal(SignalMeaning::End(signal)) => {
                 if systemd::is_service() {
                     systemd::ask_for_time();
+                    tokio::spawn(crate::kind::end_waits_for_the_agent());
                     self.shutdown.limit_wait(Instant::now() + systemd::LONGEST_WAIT);
                 }
                 let event = self.shutdown.signal(signal);

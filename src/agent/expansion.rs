@@ -11,27 +11,11 @@ use super::graph_file::GraphFile;
 use crate::diag::Diagnostic;
 use crate::expand::OUTPUT;
 use crate::kind::Outcome;
+use crate::secrets;
 use crate::spec::Value;
 
-/// A shorter text is not hidden. It would also match exit codes and the message's own words.
-const HIDDEN_BYTES_MIN: usize = 4;
-
-/// Replaces `value` in a message by `***`. A template or a command can cut the value, so the same
-/// happens to each word of the message that is a part of the value.
-fn without(message: &str, value: &str) -> String {
-    let value = value.trim();
-    if value.len() < HIDDEN_BYTES_MIN {
-        return message.to_owned();
-    }
-    let ends_word = |c: char| !c.is_alphanumeric();
-    let mut shown = String::new();
-    for part in message.replace(value, "***").split_inclusive(ends_word) {
-        let word = part.trim_end_matches(ends_word);
-        let is_hidden = word.len() >= HIDDEN_BYTES_MIN && value.contains(word);
-        shown.extend([if is_hidden { "***" } else { word }, &part[word.len()..]]);
-    }
-    shown
-}
+/// An output of this length may be a password, unless it looks like a path or an address.
+const FOREIGN_BYTES_MIN: usize = 8;
 
 impl Agent {
     /// Expands the site, and returns whether its program has changed. Does nothing for a file that
@@ -98,19 +82,17 @@ impl Agent {
         }
     }
 
-    /// Hides the outputs that a resource reads in the message of its run.
+    /// Hides the outputs that a resource reads in the message of its run. An error can also quote
+    /// other outputs, from the files that have them.
     fn hide_outputs(&self, run: &mut RunEnd) {
-        let (Err(message)
-        | Ok(
-            Outcome::Changed(message) | Outcome::WouldChange(message) | Outcome::NotYet(message),
-        )) = &mut run.result
-        else {
-            return;
-        };
+        let is_error = run.result.is_err();
+        let Some(message) = Outcome::text_of(&mut run.result) else { return };
         let edges = &self.executor.running.graph.edges;
         for (output, value) in &self.graph_file.outputs {
             if edges.contains_key(&(output.clone(), run.vertex.resource.clone())) {
-                *message = without(message, value);
+                *message = secrets::hide_input(message, value);
+            } else if is_error && value.len() >= FOREIGN_BYTES_MIN && !value.contains(['/', '.']) {
+                *message = message.replace(value, secrets::HIDDEN);
             }
         }
     }

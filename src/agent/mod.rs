@@ -19,6 +19,7 @@ mod log_buffer;
 mod pause;
 pub mod requests;
 mod restart;
+mod sealed_values;
 mod settings;
 mod shutdown;
 mod startup;

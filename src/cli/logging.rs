@@ -1,7 +1,7 @@
 //! Sets up the agent's log: its format, and the filter from `QUORATE_LOG`.
 
 use std::fmt;
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal, Write};
 
 use clap::ValueEnum;
 use tracing::field::{Field, Visit};
@@ -10,7 +10,7 @@ use tracing_subscriber::field::{RecordFields, VisitOutput};
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
 
-use crate::agent;
+use crate::{agent, secrets};
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(super) enum LogFormat {
@@ -38,7 +38,12 @@ pub(super) fn start(format: LogFormat) {
         .with_ansi(colour);
     match format {
         LogFormat::Text => builder.fmt_fields(QuotedFields).init(),
-        LogFormat::Json => builder.json().flatten_event(true).with_span_list(false).init(),
+        LogFormat::Json => builder
+            .with_writer(|| JsonLines)
+            .json()
+            .flatten_event(true)
+            .with_span_list(false)
+            .init(),
     }
     if let Some(wrong) = wrong {
         tracing::warn!(
@@ -93,6 +98,35 @@ fn filter(wanted: Option<&str>, format: LogFormat) -> EnvFilter {
     }
 }
 
+/// Hides the secrets in the lines of a JSON log. It leaves their syntax, keys and times alone.
+struct JsonLines;
+
+impl Write for JsonLines {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        fn hide(object: &mut serde_json::Value) {
+            for (key, value) in object.as_object_mut().into_iter().flatten() {
+                match value {
+                    _ if key == "timestamp" || key == "level" => {}
+                    serde_json::Value::String(text) => secrets::hide_in(text),
+                    inner => hide(inner),
+                }
+            }
+        }
+        let parsed = (!secrets::is_empty()).then(|| serde_json::from_slice(line).ok()).flatten();
+        let hidden = parsed.and_then(|before: serde_json::Value| {
+            let mut object = before.clone();
+            hide(&mut object);
+            (object != before).then(|| format!("{object}\n"))
+        });
+        agent::LogBuffer.write_all(hidden.as_ref().map_or(line, String::as_bytes))?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        agent::LogBuffer.flush()
+    }
+}
+
 /// Formats a text log line as `message | name=value name="longer value"`. The bar shows where the
 /// message ends, and the quotes show where a value ends.
 struct QuotedFields;
@@ -132,11 +166,12 @@ impl Visit for QuotingVisitor<'_> {
         }
         self.write_message(" |");
         // `DefaultVisitor` puts quotes around the string.
-        self.line.record_str(field, value);
+        self.line.record_str(field, &secrets::hide(value));
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        let text = format!("{value:?}");
+        let mut text = format!("{value:?}");
+        secrets::hide_in(&mut text);
         if field.name() == "message" {
             // A message can contain a file name. A line break in that name must not start a line
             // that looks like another log message.

@@ -61,6 +61,13 @@ const HARMLESS: [&str; 53] = [
 /// How far back, in bytes, to search for the YAML keys under which a line is nested.
 const ABOVE_BYTES: usize = 64 * 1024;
 
+/// The message that stands in for a mistake in a field that is made from `secret`. The real message
+/// could quote the value in a form that no search finds.
+pub(crate) fn without_details(field: Option<&str>, secret: &str) -> String {
+    let subject = field.map_or_else(|| "a field".to_owned(), |name| format!("`{name}`"));
+    format!("{subject} is not valid; the details could reveal {secret}")
+}
+
 /// Returns the offset at which a possible secret starts in the line `text[line..end]`.
 pub(super) fn secret_start(text: &str, (line, end): (usize, usize)) -> Option<usize> {
     let shown = text.get(line..end)?;

@@ -1,13 +1,15 @@
 //! Provides the state of each vertex and a summary of the graph. The status output and the exit
 //! codes are based on this data.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::phase::Phase;
-use super::vertex::VertexState;
+use super::vertex::{VertexState, Watch};
 use super::{Engine, Timestamp, VertexId};
+use crate::graph::Vertex;
 use crate::ident::ResourceId;
 use crate::kind::Outcome;
 
@@ -213,6 +215,46 @@ impl Engine {
             Some(Ok(Outcome::Unchanged | Outcome::Changed(_))) => Past::Applied,
             Some(_) => Past::Unfinished,
         }
+    }
+
+    /// A resource of this kind that is not applied yet, and for which `vertex` can wait. `waiting`
+    /// are the other vertices that wait in this way.
+    pub fn unfinished_beside<'v>(
+        &mut self,
+        vertex: &VertexId,
+        waiting: impl Iterator<Item = &'v VertexId>,
+        (kind, is_meant): (&str, impl Fn(&Vertex) -> bool),
+    ) -> Option<ResourceId> {
+        let first = self.slots.partition_point(|slot| slot.id.resource.kind() < kind);
+        let of_kind = (first..).zip(&self.slots[first..]);
+        let of_kind = of_kind.take_while(|(_, slot)| slot.id.resource.kind() == kind);
+        let open = of_kind.filter(|(_, it)| {
+            it.state != State::Ok && !it.vertex.meta.noop && is_meant(&it.vertex)
+        });
+        let open: Vec<usize> = open.map(|(at, _)| at).collect();
+        open.first()?;
+        let mut later = self.all_after([vertex].into_iter());
+        // Another vertex may wait for what comes after this one. They must not wait for each other.
+        if open.iter().any(|at| later.contains(at)) {
+            later.extend(self.all_after(waiting));
+        }
+        open.iter().find(|at| !later.contains(at)).map(|at| self.slots[*at].id.resource.clone())
+    }
+
+    fn all_after<'v>(&mut self, vertices: impl Iterator<Item = &'v VertexId>) -> BTreeSet<usize> {
+        let mut next: Vec<usize> = vertices.filter_map(|vertex| self.find(vertex)).collect();
+        let mut later = BTreeSet::new();
+        while let Some(at) = next.pop() {
+            let successors = self.slots[at].successors.iter().map(|it| it.to);
+            next.extend(successors.filter(|to| later.insert(*to)));
+        }
+        later
+    }
+
+    /// Whether more than this many runs are under way, or a resource is about to get its watch.
+    pub fn has_more_work_than(&self, runs: usize) -> bool {
+        self.count(State::Running) + self.removed_runs.len() > runs
+            || self.slots.iter().any(|slot| matches!(slot.watch, Watch::Arming))
     }
 
     /// Number of vertices in this state.

@@ -13,7 +13,7 @@ use super::form::{Consumer, Field, Form, Shape, Text, Usage, entry, hash, node, 
 use super::read::Role;
 use super::values::brief;
 use super::{Files, Source};
-use crate::diag::{Diagnostic, Sources, Span};
+use crate::diag::{Diagnostic, Sources, Span, without_details};
 use crate::graph::{Built, EdgeSpec, ResourceSpec};
 use crate::ident::ResourceId;
 use crate::kind::{self, FieldType, Kind};
@@ -473,9 +473,7 @@ impl<'a> Filler<'a> {
                 None => self.sink.add(found),
                 Some(Tainted { taint, .. }) if taint.is_unknown || !found.is_error() => {}
                 Some(Tainted { field, taint, .. }) => {
-                    let names = taint.names();
-                    let message =
-                        format!("`{field}` is not valid; the details could reveal {names}");
+                    let message = without_details(Some(field), &taint.names());
                     self.sink.add(Diagnostic::error(found.span, message));
                 }
             }

@@ -12,6 +12,7 @@
 //! | `fill` | turns one declaration into resources, rules or uses of a role |
 //! | `walk` | visits the roles of a host, and reuses earlier results |
 //! | `assemble`, `ends` | merge equal declarations, and resolve the ends of edges |
+//! | `exposure` | warns about the ways of secrets |
 //! | `explain` | says where a value or a resource comes from |
 
 mod assemble;
@@ -19,6 +20,7 @@ mod declaration;
 mod ends;
 mod evaluate;
 mod explain;
+mod exposure;
 mod fill;
 mod form;
 mod hosts;

@@ -103,6 +103,7 @@ impl Source {
         });
         if let Some(source) = &source {
             source.check_ends(&mut sink);
+            source.exposures().into_iter().for_each(|found| sink.add(found));
         }
         diag::sort(&mut sink.found);
         Reading { source: source.filter(|_| sink.errors == 0), findings: sink.found, sources }

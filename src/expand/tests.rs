@@ -1,7 +1,7 @@
-//! Tests the expansion of sites whose files are in memory. A test named `case_NN` covers a mistake
-//! or a surprise that users have reported for a similar tool.
+//! Tests the expansion of sites whose files are in memory.
 
 mod changes;
+mod exposure;
 mod mistakes;
 mod structure;
 mod templates;

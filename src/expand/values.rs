@@ -118,7 +118,7 @@ impl Variable {
 }
 
 impl Change {
-    fn definition(&self) -> Option<&Definition> {
+    pub(super) fn definition(&self) -> Option<&Definition> {
         match &self.action {
             Action::Set(definition) | Action::Add(definition) => Some(definition),
             Action::Secret(_) => None,

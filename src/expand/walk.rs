@@ -82,6 +82,8 @@ impl Source {
         let mut expansion = expansion.clone();
         if !expansion.findings.iter().any(Diagnostic::is_error) {
             expansion.findings.extend(walk.warnings());
+            let cut = host.private.map(|private| self.cut_lines(&walk.values.secrets(), private));
+            expansion.findings.extend(cut.unwrap_or_default());
         }
         diag::sort(&mut expansion.findings);
         let holders = &mut expansion.secret_holders;

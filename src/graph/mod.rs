@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::ident::{HostName, ResourceId};
-use crate::kind::{GraphView, Name, Resource};
+use crate::kind::{GraphView, Name, Resource, str_field};
 use crate::spec::{Fields, Meta, Receive};
 
 mod amend;
@@ -139,7 +139,8 @@ impl Graph {
 
     /// The paths that the resources manage.
     pub fn managed_paths(&self) -> BTreeSet<PathBuf> {
-        self.vertices.values().filter_map(|vertex| vertex.resource.hints().path).collect()
+        let resources = self.vertices.values().map(|vertex| &vertex.resource);
+        resources.flat_map(|it| [it.hints().path, it.second_path()]).flatten().collect()
     }
 
     /// The directories whose content is copied from a source.
@@ -156,9 +157,25 @@ impl GraphView for Graph {
         relations.flat_map(|relations| relations.provides).collect()
     }
 
+    fn declared(&self) -> Vec<Name> {
+        let relations = self.vertices.values().filter_map(|vertex| vertex.resource.relations());
+        relations.flat_map(|relations| relations.provides).collect()
+    }
+
+    fn has(&self, id: &ResourceId) -> bool {
+        self.vertices.contains_key(id)
+    }
+
     fn notifying_paths(&self, id: &ResourceId) -> Vec<PathBuf> {
         let edges = self.edges.iter().filter(|((_, to), edge)| edge.notify && to == id);
         edges.filter_map(|((from, _), _)| self.vertices.get(from)?.resource.hints().path).collect()
+    }
+
+    fn mode_of(&self, path: &Path) -> Option<&str> {
+        self.vertices.values().find_map(|vertex| {
+            let is_there = |_: &&str| vertex.resource.hints().path.is_some_and(|own| own == path);
+            str_field(&vertex.fields, "mode").filter(is_there)
+        })
     }
 
     fn autogroup(&self, id: &ResourceId) -> bool {

@@ -155,11 +155,28 @@ impl ResourceSpec {
     /// Like [`ResourceSpec::warnings`], for a resource of a site. Its braces were templates, so
     /// they get no warning.
     pub(crate) fn expanded_warnings(&self, kind: &Kind) -> Vec<Diagnostic> {
-        let export = self.export.as_ref().and(kind.export_warning).map(|(message, help)| {
-            FieldError { field: None, message: message.to_owned(), help: Some(help.to_owned()) }
-        });
+        let export = self.export.as_ref().and_then(|it| kind.warning_about(it, &self.fields));
         let found = (kind.warnings)(&self.id, &self.fields).into_iter().chain(export);
         found.map(|found| self.warning(found)).collect()
+    }
+
+    /// The path of a file whose declared mode keeps other users out.
+    pub(crate) fn private_path(&self) -> Option<&str> {
+        kind::str_field(&self.fields, "mode").filter(|mode| !kind::lets_all_read(mode))?;
+        Some(kind::str_field(&self.fields, "path").unwrap_or(self.id.name()))
+    }
+
+    /// Warns if the resource edits a generated password into a file that is not private.
+    pub(crate) fn open_password(
+        &self,
+        is_private: impl FnOnce(&str) -> bool,
+    ) -> Option<Diagnostic> {
+        self.receives.values().find(|it| it.receive.from.kind() == "password")?;
+        let path = kind::str_field(&self.fields, "file").unwrap_or(self.id.name());
+        let message = format!("all users may be able to read the password in {path}");
+        let found = FieldError { field: None, message, help: Some(kind::RESTRICT_FILE.to_owned()) };
+        (matches!(self.id.kind(), "line" | "setting") && !is_private(path))
+            .then(|| self.warning(found))
     }
 
     /// Whether the resource only stands in for one whose fields are not known.

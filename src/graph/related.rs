@@ -27,12 +27,13 @@ pub(super) fn edges(all: &[Managed<'_>]) -> Vec<RelatedEdge> {
     let related: Vec<(usize, &Relations)> =
         related.filter_map(|(at, resource)| Some((at, resource.relations.as_deref()?))).collect();
     let is_absent = |at: usize| all[at].relations.as_ref().is_some_and(|it| it.absent);
+    let stops = |at: usize| all[at].relations.as_ref().is_some_and(|it| it.stops);
     let mut edges = by_name(&related);
-    edges.retain(|edge| is_absent(edge.ends.0) == is_absent(edge.ends.1));
+    edges.retain(|edge| is_absent(edge.ends.0) == is_absent(edge.ends.1) || stops(edge.ends.1));
     edges.extend(by_path(all, &related));
     edges.retain_mut(|edge| {
         let (from, to) = edge.ends;
-        if is_absent(from) && is_absent(to) {
+        if is_absent(from) && (is_absent(to) || stops(to)) {
             *edge = RelatedEdge { ends: (to, from), notify: false };
         }
         from != to && all[edge.ends.0].may_hold(&all[edge.ends.1])

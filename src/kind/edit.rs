@@ -122,7 +122,9 @@ impl PartialEq for Snapshot {
 }
 
 /// The metadata that changes when a file is replaced or rewritten.
-pub(super) fn stamp(found: &Metadata) -> (u64, u64, u64, u64, i64, i64) {
+pub(super) type Stamp = (u64, u64, u64, u64, i64, i64);
+
+pub(super) fn stamp(found: &Metadata) -> Stamp {
     (found.dev(), found.ino(), found.nlink(), found.size(), found.mtime(), found.mtime_nsec())
 }
 

@@ -162,7 +162,7 @@ fn plan_static(old: &[u8], name: &str) -> Option<Edit> {
 fn plan_pretty(old: &[u8], name: &str) -> Plan {
     let escape = |text: String, special| text.replace(special, &format!("\\{special}"));
     let escaped = ['\\', '"', '$', '`'].into_iter().fold(name.to_owned(), escape);
-    let planned = ini::plan(old, None, "PRETTY_HOSTNAME", Some(&format!("\"{escaped}\"")))?;
+    let planned = ini::plan_plain(old, "PRETTY_HOSTNAME", Some(&format!("\"{escaped}\"")))?;
     Ok(planned.map(|edit| Edit { step: "pretty name written", ..edit }))
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The resource watches the file. It does not create missing directories.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -144,6 +144,10 @@ impl Resource for Line {
 
     fn hints(&self) -> Hints {
         Hints { path: Some(self.path.clone()), directory: false }
+    }
+
+    fn adds_to(&self) -> Option<&Path> {
+        self.wanted.present.then_some(&*self.path)
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {

@@ -68,18 +68,21 @@ mod value;
 pub(crate) use unfilled::{WAITS, stand_in};
 pub use unfilled::{unfilled, withheld};
 
+pub use self::authorized_key::KeyEntry;
 pub use self::directory::OpenDirectories;
 pub(crate) use self::directory::led_to;
 pub use self::directory_turn::DirectoryTurns;
 pub(crate) use self::hostname::note_agent_has_machine_name;
 pub(crate) use self::kernel_file::KernelFile;
 pub use self::managed_object::{Aspect, Conflict, conflict};
+pub(crate) use self::mount::awaited::AwaitedMounts;
 pub(crate) use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configuration_of};
 pub use self::replaced::Replaced;
 pub(crate) use self::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX};
 pub use self::source::{Reporter, Source};
+pub(crate) use self::systemd::end_waits_for_the_agent;
 
 /// The prefix of all temporary files that the agent creates next to managed files.
 pub(crate) const TEMPORARY: &str = directory::TEMPORARY;
@@ -319,14 +322,26 @@ impl Kind {
         fields: &Fields,
         export: &Export,
     ) -> Vec<FieldError> {
-        let warning = self.export_warning.map(|(message, help)| FieldError {
-            field: None,
-            message: message.to_owned(),
-            help: Some(help.to_owned()),
-        });
-        let mut warnings = Vec::from_iter(warning);
+        let mut warnings = Vec::from_iter(self.warning_about(export, fields));
         braces::in_export(self, id, fields, export, &mut warnings);
         warnings
+    }
+
+    /// The warning about an export that does not depend on its templates.
+    pub(crate) fn warning_about(&self, export: &Export, fields: &Fields) -> Option<FieldError> {
+        let terms = &export.terms;
+        let is_listed = terms.only.as_ref().is_none_or(|only| only.iter().any(|it| it == "mode"));
+        let mode = terms.set.get("mode").or(fields.get("mode").filter(|_| is_listed));
+        let is_open =
+            [&file::KIND, &line::KIND, &setting::KIND].iter().any(|it| it.name == self.name)
+                && terms.seal.iter().any(|field| field == "content" || field == "value")
+                && !matches!(mode, Some(Value::Str(mode)) if !lets_all_read(mode));
+        let open = (
+            "all users of a recipient may be able to read the sealed text in its file",
+            RESTRICT_FILE,
+        );
+        let (message, help) = self.export_warning.or(is_open.then_some(open))?;
+        Some(FieldError { field: None, message: message.to_owned(), help: Some(help.to_owned()) })
     }
 
     /// Builds a resource, or returns every mistake in its fields. The fields must have the types
@@ -401,6 +416,15 @@ impl Outcome {
             [] => Outcome::Unchanged,
             _ if apply => Outcome::Changed(steps.join(", ")),
             _ => Outcome::WouldChange(steps.join(", ")),
+        }
+    }
+
+    /// The text of the result of a run.
+    pub(crate) fn text_of(result: &mut Result<Outcome, String>) -> Option<&mut String> {
+        match result {
+            Ok(Outcome::Unchanged) => None,
+            Ok(Outcome::Changed(text) | Outcome::WouldChange(text) | Outcome::NotYet(text))
+            | Err(text) => Some(text),
         }
     }
 
@@ -620,6 +644,22 @@ pub trait Resource: Send + Sync + Debug {
     fn relations(&self) -> Option<Relations> {
         None
     }
+    /// A further file that the resource may create, and that `purge` must spare.
+    fn second_path(&self) -> Option<PathBuf> {
+        None
+    }
+    /// Hides the secrets that the resource has left on the host. Another resource may print them
+    /// before this one has run.
+    fn recall_secrets(&self, _id: &ResourceId, _state_dir: &Path) {}
+    /// The file to which the resource adds only a part. The agent does not let it create that file
+    /// while a package may still bring it.
+    fn adds_to(&self) -> Option<&Path> {
+        None
+    }
+    /// The path that a run may write. The agent does not let it write below a missing mount.
+    fn writes_at(&self) -> Option<PathBuf> {
+        self.hints().path
+    }
     /// A digest of the state on the machine, for a resource whose failed changes cause events.
     /// After a failed run, the agent drops the resource's events while the digest stays the same.
     /// Runs on the agent's loop, so it must be quick.
@@ -681,6 +721,14 @@ pub fn needs_root(action: &str) -> Result<(), String> {
     }
     Err(format!("only root can {action}; run the agent as root"))
 }
+
+/// Whether a value of the field `mode` lets all users read.
+pub(crate) fn lets_all_read(mode: &str) -> bool {
+    mode.ends_with(['4', '5', '6', '7'])
+}
+
+/// The next step after a warning about a secret in a file that all can read.
+pub(crate) const RESTRICT_FILE: &str = "set its `mode` and `owner` with a `file` resource";
 
 /// Reads a field as text.
 pub fn str_field<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {

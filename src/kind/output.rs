@@ -4,7 +4,7 @@
 
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,6 +18,7 @@ use super::{
     Context, FieldDef, FieldError, Kind, Outcome, Power, Relations, Resource, Watch, exec, led_to,
 };
 use crate::ident::ResourceId;
+use crate::secrets;
 use crate::spec::{Fields, Value};
 
 const FIELDS: &[FieldDef] = &[
@@ -87,8 +88,28 @@ enum Output {
     Text(String),
 }
 
+impl Output {
+    /// To hide each output everywhere would also hide names, addresses and versions.
+    fn hide_if_sensitive(&self, id: &ResourceId, text: &str) {
+        let is_private = |path: &Path| path.metadata().is_ok_and(|it| it.mode() & 0o004 == 0);
+        if matches!(self, Output::File { path, .. } if is_private(path))
+            || secrets::tokens(text).next().is_some()
+        {
+            secrets::keep(&id.to_string(), text);
+        }
+    }
+}
+
 #[async_trait]
 impl Resource for Output {
+    fn recall_secrets(&self, id: &ResourceId, _: &Path) {
+        if let Output::File { path, .. } = self
+            && let Ok(Ok(text)) = read_start(path).as_deref().map(text_of)
+        {
+            self.hide_if_sensitive(id, &text);
+        }
+    }
+
     fn watches(&self) -> Vec<Watch> {
         let watch =
             |path: &PathBuf, children| Watch::Path { path: path.as_path().into(), children };
@@ -146,6 +167,7 @@ impl Resource for Output {
                 text_of(text.as_bytes()).map_err(|why| format!("`value` {why}"))?
             }
         };
+        self.hide_if_sensitive(cx.in_graph.id(), &text);
         cx.outbox.put("value", Value::Str(text));
         Ok(Outcome::Unchanged)
     }

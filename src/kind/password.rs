@@ -16,6 +16,7 @@ use super::atomic_write::{blocking, open, reason, state_file, write_state};
 use super::fields::Reader;
 use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
 use crate::ident::ResourceId;
+use crate::secrets;
 use crate::spec::{Fields, Value};
 
 /// The characters that passwords are generated from. Letters and digits are safe in every shell and
@@ -164,6 +165,12 @@ impl Resource for Password {
         Vec::new()
     }
 
+    fn recall_secrets(&self, id: &ResourceId, state_dir: &Path) {
+        if let Ok(password) = std::fs::read_to_string(state_file(state_dir, id)) {
+            secrets::keep(&id.to_string(), &password);
+        }
+    }
+
     fn fresh(&self) -> Option<Arc<dyn Resource>> {
         let (id, made) = (self.id.clone(), Mutex::new(None));
         Some(Arc::new(Password { id, length: self.length, saved: self.saved, made }))
@@ -174,6 +181,7 @@ impl Resource for Password {
         let old = self.old(&path, cx.apply).await?;
         let words = match plan(old.as_deref(), self.length, cx.refresh) {
             Action::Keep(password) => {
+                secrets::keep(&self.id.to_string(), &password);
                 cx.outbox.put("password", Value::Str(password));
                 return Ok(Outcome::Unchanged);
             }
@@ -196,6 +204,7 @@ impl Resource for Password {
         } else {
             *self.in_memory() = Some(password.clone());
         }
+        secrets::keep(&self.id.to_string(), &password);
         cx.outbox.put("password", Value::Str(password));
         Ok(Outcome::Changed(words.to_owned()))
     }

@@ -63,7 +63,7 @@ impl Resource for Print {
             return Ok(Outcome::Unchanged);
         };
         tracing::info!(resource = %self.id, "{}", self.message);
-        let line = line + "\n";
+        let line = crate::secrets::hide(&line).into_owned() + "\n";
         // Write on the blocking pool. Standard output may be a full pipe, and waiting for it must
         // not block the event loop.
         tokio::task::spawn_blocking(move || {

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tokio_util::sync::CancellationToken;
+
+use super::authorized_key::KeyEntry;
 use crate::ident::ResourceId;
 
 /// Something on a host that one resource provides and others need.
@@ -17,6 +20,8 @@ pub enum Name {
     Package(String),
     /// A systemd unit with its suffix, such as `nginx.service`.
     Unit(String),
+    /// A public key that may log in.
+    Key(Box<KeyEntry>),
 }
 
 /// The facts from which the graph derives the automatic edges of a resource. Each path also stands
@@ -29,6 +34,9 @@ pub struct Relations {
     pub needs: Vec<Name>,
     /// Whether the resource removes its object. An edge between two such resources is reversed.
     pub absent: bool,
+    /// Whether the resource ends the use of what it needs. It runs before a resource that removes
+    /// such a thing, and after one that provides it.
+    pub stops: bool,
     /// The resource runs before the resources that manage these paths.
     pub before: Vec<PathBuf>,
     /// The resource runs after the resources that manage these paths.
@@ -59,17 +67,62 @@ pub fn configuration_of(name: &str) -> Vec<PathBuf> {
 pub trait GraphView: Send + Sync {
     /// All names that the graph provides. Resources with `noop` provide nothing.
     fn provided(&self) -> Vec<Name>;
+    /// Like [`GraphView::provided`], with the resources that have `noop`.
+    fn declared(&self) -> Vec<Name> {
+        self.provided()
+    }
+    /// Whether the graph has this resource.
+    fn has(&self, _id: &ResourceId) -> bool {
+        false
+    }
     /// The paths of the resources whose changes refresh the resource `id`.
     fn notifying_paths(&self, id: &ResourceId) -> Vec<PathBuf>;
+    /// The `mode` that a resource declares for this path.
+    fn mode_of(&self, _path: &Path) -> Option<&str> {
+        None
+    }
     /// The meta parameter `autogroup` of the resource `id`.
     fn autogroup(&self, id: &ResourceId) -> bool;
 }
 
-/// For each running resource that waits, the reason. The status shows these notes.
+/// What the agent and its running resources tell each other.
 #[derive(Clone, Debug, Default)]
-pub struct Notes(Arc<Mutex<BTreeMap<ResourceId, String>>>);
+pub struct Notes(Arc<SharedNotes>);
+
+#[derive(Debug, Default)]
+struct SharedNotes {
+    /// Why runs wait. The status shows these notes.
+    waits: Mutex<BTreeMap<ResourceId, String>>,
+    /// The warnings that each resource has logged.
+    warnings: Mutex<BTreeMap<ResourceId, Vec<String>>>,
+    stopping: CancellationToken,
+}
+
+/// How many warnings of a resource are remembered.
+const WARNINGS_KEPT: usize = 8;
 
 impl Notes {
+    /// Logs a warning about the resource `id`, unless it was logged before.
+    pub fn warn(&self, id: &ResourceId, text: &str) {
+        let mut all = self.0.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        let logged = all.entry(id.clone()).or_default();
+        if !logged.iter().any(|earlier| earlier == text) {
+            tracing::warn!("{id}: {text}");
+            logged.insert(0, text.to_owned());
+            logged.truncate(WARNINGS_KEPT);
+        }
+    }
+
+    /// Forgets the warnings of a resource that has left the graph.
+    pub fn forget(&self, id: &ResourceId) {
+        self.0.warnings.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
+    }
+
+    /// Tells the runs that the agent waits for them in order to stop.
+    pub fn announce_stop(&self) {
+        self.0.stopping.cancel();
+    }
+
     /// Replaces the note of the resource `id`, or removes it.
     pub fn set(&self, id: &ResourceId, note: Option<String>) {
         match note {
@@ -84,7 +137,7 @@ impl Notes {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ResourceId, String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.waits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -110,6 +163,23 @@ impl InGraph {
         }
     }
 
+    /// Logs a warning about the resource, once.
+    pub fn warn(&self, text: &str) {
+        self.notes.warn(&self.id, text);
+    }
+
+    /// The last warning, or the empty text.
+    #[cfg(test)]
+    pub(crate) fn warning(&self) -> String {
+        let all = self.notes.0.warnings.lock().unwrap();
+        all.get(&self.id).map(|logged| logged[0].clone()).unwrap_or_default()
+    }
+
+    /// Ends when the agent begins to stop.
+    pub async fn agent_stops(&self) {
+        self.notes.0.stopping.cancelled().await;
+    }
+
     /// Says that the run no longer waits.
     pub fn clear_note(&self) {
         self.notes.set(&self.id, None);
@@ -123,6 +193,11 @@ impl InGraph {
     /// The paths of the resources whose changes refresh this one. The work grows with the graph.
     pub fn notifying_paths(&self) -> Vec<PathBuf> {
         self.graph.notifying_paths(&self.id)
+    }
+
+    /// The `mode` that a resource declares for this path. The work grows with the graph.
+    pub fn mode_of(&self, path: &Path) -> Option<&str> {
+        self.graph.mode_of(path)
     }
 
     /// Whether the resource may share its work with others of its kind.

@@ -318,6 +318,9 @@ fn new_host_gets_the_secret_with_the_next_deploy() {
     assert_eq!(support::host::Trace::of(&cluster.directory()), files);
     cluster.deploy(&[]).exits(0).says("nothing to deploy");
 
+    // The newest deploy has no secrets, and so no keys.
+    let fix = cluster.host("h1").write("fix.yaml", "graph: fix\n");
+    cluster.deploy_from(&fix, &["--on", "h1"]).exits(0);
     cluster.agents.remove("h4").expect("an agent").stop(nix::sys::signal::Signal::SIGTERM);
     fs::remove_file(cluster.host("h4").state().join("seal.key")).expect("a key");
     cluster.start(&["h4"]);
@@ -327,6 +330,8 @@ fn new_host_gets_the_secret_with_the_next_deploy() {
     wait_for("the plan shows the new key", warns);
     cluster.deploy(&[&age.flag()]).exits(1).says("pass `--accept-new-key h4`");
     cluster.deploy(&[&age.flag(), "--accept-new-key", "h4"]).exits(0);
+    cluster.ask(&["rollback"]).says("are sealed for an earlier key of h4");
+    cluster.deploy(&["--again"]).exits(0);
 }
 
 #[test]
@@ -396,4 +401,29 @@ fn unknown_host_in_a_group_or_an_export_gets_a_warning() {
     let export = "resources: {value: [{name: v, any: x, export: {to: [h2, lb1]}}]}";
     site(&cluster, &format!("groups: {{web: [h1, wbe2, 'db*']}}\n{export}"));
     cluster.deploy(&["plan"]).exits(0).says("names an unknown host: lb1, wbe2; see");
+}
+
+#[test]
+fn secret_that_another_resource_prints_stays_hidden() {
+    let Some(age) = Age::key() else { return };
+    let cluster = with_secret(&age);
+    site(
+        &cluster,
+        "vars: {pw: }\noverrides: [{hosts: [h2], secrets: {pw: pw.age}}]\nresources:\n  \
+         password: [{name: p, hosts: [h2]}]\n  line:\n  \
+         - {name: a, hosts: [h2], file: 'HOME/all', content: '{{ vars.pw }}', \
+            before: 'exec[x]'}\n  \
+         - {name: b, hosts: [h2], file: 'HOME/all', after: 'line[a]', before: 'exec[x]', \
+            recv: {content: {kind: password, name: p, key: password}}}\n  \
+         exec: [{name: x, hosts: [h2], shell: /bin/sh, cmd: 'cat HOME/all; false'}]\n",
+    );
+    age.encrypt(SECRET, &cluster.directory().join("pw.age"));
+    let hidden = r"its last output: ***\n***";
+    cluster.deploy(&[&age.flag()]).exits(6).says(hidden).says("may be able to read the secret");
+    cluster.host("h2").ask(&["events"]).says(hidden);
+    let log = cluster.agent("h2").log();
+    assert!(
+        log.contains(hidden) && log.contains("line[b]: all users can read the secret"),
+        "{log}"
+    );
 }

@@ -8,6 +8,7 @@ pub(crate) mod flapping;
 pub(crate) mod log_once;
 pub(crate) mod outcome;
 mod pending_refreshes;
+mod prerequisites;
 pub(crate) mod received;
 mod run_queue;
 pub(crate) mod runs;
@@ -18,6 +19,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -26,6 +28,7 @@ use self::disk_sync::{DiskSync, Synced};
 use self::failed_changes::FailedChanges;
 use self::log_once::LoggedResults;
 use self::pending_refreshes::SavedRefreshes;
+use self::prerequisites::{Obstacle, Prerequisites};
 use self::received::{ReceivedValues, ResourceForRun};
 use self::run_queue::QueuedRun;
 use self::runs::{RunEnd, Runs};
@@ -35,10 +38,11 @@ use super::watch::vertices::{WatchNews, Watches};
 use super::watch::{CommandEvents, FileWatcherError, WatchEvent};
 use crate::engine::{Command, Engine, Event, Options, State, Timestamp, VertexId};
 use crate::events::Cause;
+use crate::exchange::{Address, Export};
 use crate::graph::{Graph, Vertex};
 use crate::ident::{HostName, ResourceId};
 use crate::kind::{
-    Context, InGraph, Notes, OpenDirectories, PathsInGraph, Resource, SentValues, Watch,
+    Context, InGraph, KernelFile, Notes, OpenDirectories, PathsInGraph, Resource, SentValues, Watch,
 };
 use crate::metrics::Counters;
 use crate::spec::Fields;
@@ -63,8 +67,11 @@ pub(super) struct Executor {
     /// Why running resources wait.
     pub(super) notes: Notes,
     failed_changes: FailedChanges,
+    prerequisites: Prerequisites,
     pub(super) causes: Causes,
     pub(super) copies: Copies,
+    /// The sealed exports whose values are among the secrets of this host.
+    pub(super) opened_exports: BTreeMap<Address, Arc<Export>>,
     /// Whether runs only check, because of `quorate pause`.
     is_paused: bool,
     /// The resources that got a refresh during a pause. They get it again afterwards.
@@ -183,6 +190,8 @@ pub(super) enum ExecutorEvent {
     RunsEnded(Vec<RunEnd>),
     Touched(Vec<WatchEvent>),
     WatcherEnded,
+    /// The mounts have changed while one was missing.
+    Mounts,
     Keys(FollowEvent),
     Synced(Synced),
 }
@@ -209,11 +218,13 @@ impl Executor {
             counters: Counters::default(),
             causes: Causes::default(),
             copies: Copies::new(&surroundings.state_dir),
+            opened_exports: BTreeMap::new(),
             is_paused: false,
             held_refreshes: BTreeSet::new(),
             surroundings,
             notes: Notes::default(),
             failed_changes: FailedChanges::default(),
+            prerequisites: Prerequisites::default(),
             sources,
             received: ReceivedValues::default(),
             logged: LoggedResults::default(),
@@ -227,7 +238,10 @@ impl Executor {
     /// Waits for the next event. Dropping the future loses no event.
     pub(super) async fn next(&mut self) -> ExecutorEvent {
         let EventSources { paths, commands, keys, .. } = &mut self.sources;
+        let mounts =
+            OptionFuture::from(self.prerequisites.mount_changes.as_ref().map(KernelFile::changed));
         tokio::select! {
+            Some(()) = mounts => ExecutorEvent::Mounts,
             ended = self.runs.next() => ExecutorEvent::RunsEnded(ended),
             touched = touched_paths(paths) => match touched {
                 Some(touched) => ExecutorEvent::Touched(touched),
@@ -249,7 +263,12 @@ impl Executor {
                 }
                 self.start_more().await;
             }
+            ExecutorEvent::Mounts => {
+                self.prerequisites.mount_changes = None;
+                self.try_refused_again().await;
+            }
             ExecutorEvent::Touched(all) => {
+                self.prerequisites.mounts.expire();
                 for touched in all {
                     self.touched(touched).await;
                 }
@@ -304,6 +323,7 @@ impl Executor {
     /// Handles all timers that are due.
     pub(super) async fn time_came(&mut self, now: Instant) {
         self.news.is_graph_file_touched |= self.watches.source_due(now);
+        self.prerequisites.mounts.expire();
         for vertex in self.watches.due(now) {
             self.feed(Event::Touched(vertex)).await;
         }
@@ -323,7 +343,10 @@ impl Executor {
 
     /// Sends an event to the engine, and carries out all resulting commands.
     pub(super) async fn feed(&mut self, event: Event) {
-        self.engine_says.is_ending |= matches!(event, Event::Stop | Event::Hurry);
+        if matches!(event, Event::Stop | Event::Hurry) {
+            self.engine_says.is_ending = true;
+            self.notes.announce_stop();
+        }
         let mut first = Some(event);
         let mut events = VecDeque::new();
         while let Some(event) = first.take().or_else(|| events.pop_front()) {
@@ -341,6 +364,9 @@ impl Executor {
             if !to_watch.is_empty() {
                 events.extend(self.arm_all(&to_watch).await);
             }
+            if !self.prerequisites.parked.is_empty() && events.is_empty() {
+                events.extend(Box::pin(self.resume_parked()).await);
+            }
         }
     }
 
@@ -352,6 +378,7 @@ impl Executor {
         let (managing, copying) = (graph.clone(), graph.clone());
         self.running.paths = PathsInGraph::new(move || managing.managed_paths())
             .with_copies(move || copying.copied_directories());
+        self.prerequisites.mounts.expire();
         self.running.generation += 1;
         self.causes.graph(self.running.generation);
         self.running.since = since_1970();
@@ -481,6 +508,7 @@ impl Executor {
             let wanted = some.iter().filter_map(|vertex| {
                 let found = self.engine.vertex(vertex)?;
                 let polled = found.meta.poll.is_some();
+                found.resource.recall_secrets(&found.id, &self.surroundings.state_dir);
                 let watches = if polled { Vec::new() } else { found.resource.watches() };
                 Some((vertex.clone(), watches))
             });
@@ -510,9 +538,11 @@ impl Executor {
             Command::Unwatch(vertex) => {
                 self.watches.remove(&vertex).await;
                 self.received.forget(&vertex);
+                self.prerequisites.refused.remove(&vertex);
                 self.failed_changes.forget(&vertex);
                 if !self.running.graph.vertices.contains_key(&vertex.resource) {
                     self.logged.forget(&vertex.resource);
+                    self.notes.forget(&vertex.resource);
                     self.causes.take(&vertex.resource);
                     self.held_refreshes.remove(&vertex.resource);
                     self.runs.flapping.forget(&vertex.resource);
@@ -551,7 +581,10 @@ impl Executor {
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, mut refresh, received } = queued;
         let found = self.engine.vertex(&vertex)?;
-        let (apply, polled) = (!found.meta.noop && !self.is_paused, found.meta.poll.is_some());
+        let mut apply = !found.meta.noop && !self.is_paused;
+        let polled = found.meta.poll.is_some();
+        let is_ordered = apply && found.meta.autoedge;
+        let kept = (!received.is_empty()).then(|| received.clone());
         let (timeout, within) = (found.meta.timeout, found.origin.within());
         let ResourceForRun { result, rearm } = self.received.resource(&vertex, found, received);
         let resource = match result {
@@ -562,6 +595,16 @@ impl Executor {
                 return Some(Event::Finished { vertex, run, result, sent: Fields::new() });
             }
         };
+        if is_ordered && let Some(Obstacle { why, may_pass }) = self.obstacle(&vertex, &*resource) {
+            if may_pass {
+                self.notes.set(&vertex.resource, Some(why));
+                let received = kept.unwrap_or_default();
+                self.prerequisites.parked.push(QueuedRun { vertex, run, refresh, received });
+                return None;
+            }
+            self.prerequisites.checking.insert(run, why);
+            apply = false;
+        }
         if rearm {
             self.causes.expect(&vertex.resource, Cause::Refresh);
         }

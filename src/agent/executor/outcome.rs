@@ -1,5 +1,6 @@
 //! Handles the result of a run: logs it, counts it, and sends it to the engine.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use tokio::time::Instant;
@@ -10,8 +11,12 @@ use super::flapping::Ended;
 use super::log_once::ResultChange;
 use super::runs::RunEnd;
 use crate::engine::{self, Event, State, VertexId};
+use crate::graph::Origin;
 use crate::ident::ResourceId;
-use crate::kind::{self, Hints, Outcome, Power, Replaced, Withheld};
+use crate::kind::{
+    self, GraphView, Hints, Outcome, Power, Replaced, Resource, Withheld, str_field,
+};
+use crate::secrets;
 use crate::spec::Fields;
 
 /// Whether `word` can end the description of a step, as in `content written`.
@@ -129,8 +134,27 @@ impl Executor {
         }
     }
 
+    /// Warns if an edit or a collected resource has put a secret into a file that all can read.
+    fn warn_about_open_secret(&mut self, vertex: &VertexId, resource: &dyn Resource) -> Option<()> {
+        let found = self.engine.vertex(vertex)?;
+        let is_collected = found.origin != Origin::Local && found.id.kind() == "file";
+        let path = if is_collected { resource.hints().path? } else { resource.adds_to()?.into() };
+        let all = [&found.fields].into_iter().chain(self.received.values(vertex));
+        let mut texts = all.flat_map(|it| str_field(it, "content").or(str_field(it, "value")));
+        texts.find(|text| secrets::hide(text) != *text)?;
+        path.metadata().ok().filter(|found| found.mode() & 0o004 != 0)?;
+        // A `file` resource may be about to correct the mode.
+        if self.running.graph.mode_of(&path).is_none_or(kind::lets_all_read) {
+            let next = kind::RESTRICT_FILE;
+            let text = format!("all users can read the secret in {}; {next}", path.display());
+            self.notes.warn(&vertex.resource, &text);
+        }
+        Some(())
+    }
+
     /// Handles the result of a run.
     pub(super) async fn run_ended(&mut self, mut ended: RunEnd) {
+        let is_prerequisite = self.note_prerequisites(&mut ended);
         if let Some(limit) = self.runs.late.remove(&ended.run) {
             ended.result = Err(engine::timeout_message(limit));
         }
@@ -157,6 +181,9 @@ impl Executor {
             }
         }
         self.notes.set(id, None);
+        if ended.result.is_ok() && !secrets::is_empty() {
+            self.warn_about_open_secret(&ended.vertex, &*ended.resource);
+        }
         let unblocks = matches!(ended.result, Ok(Outcome::Changed(_)))
             && self.engine.count(State::Failed) > 0
             && kind::find(id.kind()).is_some_and(|kind| kind.unblocks);
@@ -167,6 +194,9 @@ impl Executor {
         self.note_withheld(&vertex.resource, &sent, withheld);
         self.note_removal(&vertex, &result);
         self.feed(Event::Finished { vertex, run, result, sent }).await;
+        if is_prerequisite {
+            self.try_refused_again().await;
+        }
         if unblocks {
             self.try_failed_again().await;
         }

@@ -3,10 +3,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use crate::diag::without_details;
 use crate::engine::VertexId;
 use crate::graph::Vertex;
 use crate::ident::{ResourceId, listed};
 use crate::kind::{self, FieldError, Kind, Resource, Withheld};
+use crate::secrets;
 use crate::spec::{Fields, Value};
 
 /// A resource whose fields were filled in through `recv`.
@@ -87,6 +89,11 @@ impl ReceivedValues {
         news
     }
 
+    /// The values that a vertex has received for its last run.
+    pub(crate) fn values(&self, id: &VertexId) -> Option<&Fields> {
+        Some(&self.built.get(id)?.received)
+    }
+
     /// Drops the cached data of a vertex. Call this when the agent stops watching the vertex.
     pub(crate) fn forget(&mut self, id: &VertexId) {
         self.built.remove(id);
@@ -106,9 +113,6 @@ impl ReceivedValues {
     }
 }
 
-/// The text that replaces a received value in an error.
-const REDACTED: &str = "`***`";
-
 fn build(vertex: &Vertex, fields: &Fields, received: &Fields) -> Result<Arc<dyn Resource>, String> {
     let Some(kind) = kind::find(vertex.id.kind()) else {
         return Err(format!("there is no kind `{}`", vertex.id.kind()));
@@ -117,7 +121,7 @@ fn build(vertex: &Vertex, fields: &Fields, received: &Fields) -> Result<Arc<dyn 
         let blamed = describe_received(vertex, received, &mistakes);
         let causes = mistakes.into_iter().map(|one| refusal(kind, one, received));
         let causes = causes.collect::<Vec<_>>().join("; ");
-        let note = if causes.contains(REDACTED) { " (hidden as `***`)" } else { "" };
+        let note = if causes.contains(secrets::HIDDEN) { " (hidden as `***`)" } else { "" };
         format!("cannot use {blamed}{note}. Cause: {causes}")
     })
 }
@@ -138,38 +142,25 @@ fn describe_received(vertex: &Vertex, received: &Fields, mistakes: &[FieldError]
 /// Describes why a resource is invalid after it has received values through `recv`. The text omits
 /// these values, which may be secrets.
 fn refusal(kind: &Kind, mistake: FieldError, received: &Fields) -> String {
-    let cause = masked(kind, mistake.message, received).unwrap_or_else(|| match mistake.field {
-        Some(field) => format!("`{field}` is not valid"),
-        None => "the details are hidden, because the value may be secret".to_owned(),
+    let has_value = |text: &str| texts(received).any(|value| text.contains(value));
+    let message = received.values().fold(mistake.message, |message, value| match value {
+        Value::Str(text) => secrets::hide_input(&message, text),
+        Value::Int(number) => message.replace(&format!(" is {number};"), " is `***`;"),
+        Value::Bool(_) | Value::List(_) | Value::Map(_) => message,
     });
-    match mistake.help.filter(|help| !texts(received).any(|text| help.contains(text))) {
+    // A message can also quote text that is derived from a value, such as a part of a path.
+    let is_harmless = |quote: &str| {
+        matches!(quote, secrets::HIDDEN | "state: absent")
+            || kind.fields().iter().any(|field| field.name == quote)
+    };
+    let is_safe = message.split('`').skip(1).step_by(2).all(is_harmless)
+        && !has_value(&message)
+        && !texts(received).any(|value| value.contains('`'));
+    let cause = if is_safe { message } else { without_details(mistake.field, "the value") };
+    match mistake.help.filter(|help| !has_value(help)) {
         Some(help) => format!("{cause}; {help}"),
         None => cause,
     }
-}
-
-/// Replaces each received value in `message` with [`REDACTED`]. Returns `None` if the message might
-/// still reveal a value.
-fn masked(kind: &Kind, mut message: String, received: &Fields) -> Option<String> {
-    for value in received.values() {
-        message = match value {
-            Value::Str(text) if text.contains('`') => return None,
-            Value::Str(text) => message.replace(&format!("`{text}`"), REDACTED),
-            Value::Int(number) => {
-                message.replace(&format!(" is {number};"), &format!(" is {REDACTED};"))
-            }
-            Value::Bool(_) | Value::List(_) | Value::Map(_) => message,
-        };
-    }
-    // A message can also quote text that is derived from a value, such as a path that contains the
-    // value. So allow only two things between backticks: field names and `state: absent`.
-    let is_harmless = |quote: &str| {
-        matches!(quote, "***" | "state: absent")
-            || kind.fields().iter().any(|one| one.name == quote)
-    };
-    let is_safe = message.split('`').skip(1).step_by(2).all(is_harmless)
-        && !texts(received).any(|text| message.contains(text));
-    is_safe.then_some(message)
 }
 
 /// The received values that are text and not empty.

@@ -65,20 +65,25 @@ impl Executor {
         while self.runs.ready() < READY
             && let Some(waiting) = self.runs.queue.next()
         {
-            let event = match self.engine.vertex(&waiting.vertex) {
-                Some(_) => self.start(waiting).await,
-                None => Some(self.never_began(waiting)),
-            };
-            if let Some(event) = event {
+            if let Some(event) = self.start_if_current(waiting).await {
                 self.feed(event).await;
             }
+        }
+    }
+
+    /// Starts a run that has waited, unless its resource has left the graph.
+    pub(super) async fn start_if_current(&mut self, waiting: QueuedRun) -> Option<Event> {
+        match self.engine.vertex(&waiting.vertex) {
+            Some(_) => self.start(waiting).await,
+            None => Some(self.never_began(waiting)),
         }
     }
 
     /// Cancels a run. If the run was still in the queue, returns the `Event::Finished` that the
     /// engine expects for it.
     pub(super) fn cancel(&mut self, run: RunId) -> Option<Event> {
-        match self.runs.queue.take(run) {
+        let parked = self.prerequisites.parked.extract_if(.., |it| it.run == run).next();
+        match parked.or_else(|| self.runs.queue.take(run)) {
             Some(waiting) => Some(self.never_began(waiting)),
             None => {
                 self.runs.cancel(run);

@@ -239,8 +239,11 @@ fn finish(
     start: Instant,
     context: &Context,
 ) -> RunEnd {
-    let result = result
+    let mut result = result
         .unwrap_or_else(|_| Err("internal error: the code of this resource panicked".to_owned()));
+    if let Some(text) = Outcome::text_of(&mut result) {
+        crate::secrets::hide_in(text);
+    }
     let ((sent, withheld, replaced), took) = (context.outbox.take_all(), start.elapsed());
     let (refreshed, span) = (context.refresh, tracing::Span::current());
     RunEnd { vertex, run, resource, result, sent, withheld, replaced, refreshed, took, span }

@@ -176,6 +176,12 @@ impl ParsedFile {
                 .collect(),
             (Secrets::Sealed(_), None) => BTreeMap::new(),
         };
+        for (secret, text) in
+            site.source.secrets().filter_map(|it| Some((it, secrets.get(&it.path)?.as_ref().ok()?)))
+        {
+            // Each version of the file is its own owner, so that previews cannot push one out.
+            crate::secrets::keep(&String::from_utf8_lossy(&secret.encrypted), text);
+        }
         let private = Private { secrets, outputs: outputs.clone() };
         let host = Host { me, facts, private: Some(&private) };
         let new = site

@@ -22,7 +22,7 @@ use crate::exchange::requests::document;
 use crate::graph::Origin;
 use crate::ident::ResourceId;
 use crate::kind::Outcome;
-use crate::{picture, planner};
+use crate::{picture, planner, secrets};
 
 /// The time limit for reading all exports. After a timeout, the answer contains only the exports
 /// that this host already knows.
@@ -125,7 +125,7 @@ impl Agent {
             exports: published.exports,
             collected: self.desired.planner.collected().len(),
             judged: self.desired.planner.judged(),
-            messages: messages.into_iter().cloned().collect(),
+            messages: messages.into_iter().map(|text| secrets::hide(text).into()).collect(),
             health: if degraded { Health::Degraded } else { Health::Ok }.into(),
             held,
             store: StoreStatus {

@@ -12,6 +12,7 @@ use super::checks::{
 };
 use super::export::{Candidate, OfferedExport, TemplateValues};
 use super::outcome::held;
+use crate::diag::without_details;
 use crate::exchange::records::record::shown;
 use crate::exchange::{HeldExport, ReasonCode};
 use crate::ident::ResourceId;
@@ -95,8 +96,8 @@ impl CompiledRule {
 
     /// Hides the reason why a resource cannot be built, if it could quote a secret or an output.
     pub(super) fn hide(&self, (code, text): (ReasonCode, String)) -> (ReasonCode, String) {
-        let hidden = "a field is not valid; the details could reveal a secret or an output";
-        (code, if self.has_hidden_values { hidden.to_owned() } else { text })
+        let hidden = || without_details(None, "a secret or an output");
+        (code, if self.has_hidden_values { hidden() } else { text })
     }
 
     /// Checks that the resource's path is inside the rule's target directory. `given` holds the
@@ -179,10 +180,7 @@ impl From<RenderError> for (ReasonCode, String) {
         match error {
             RenderError::Open(error) => (code_of(&error), error.to_string()),
             RenderError::Hidden { code, field } => {
-                let text = format!(
-                    "the template for `{field}` failed; the details are hidden to protect a secret"
-                );
-                (code, text)
+                (code, without_details(Some(&field), "a sealed value"))
             }
         }
     }

@@ -295,7 +295,10 @@ fn templates_see_sealed_fields_only_for_sealable_fields() {
         ("set: {path: \"/srv/{{ fields.content }}\"}", undefined),
         ("within: /, set: {mode: \"{{ fields.content }}\"}", undefined),
         ("within: /, as: {name: \"{{ fields.content }}\"}", undefined),
-        ("within: /, set: {content: \"{{ fields.content.nothing.more }}\"}", "to protect a secret"),
+        (
+            "within: /, set: {content: \"{{ fields.content.nothing.more }}\"}",
+            "reveal a sealed value",
+        ),
     ] {
         let collection = of(&format!("{{rule: r, kind: file, {rule}}}"));
         let messages = collection.messages.concat();

@@ -8,6 +8,10 @@ pub(super) const PASSWD: &str = "/etc/passwd";
 pub(super) const GROUP: &str = "/etc/group";
 pub(super) const SHADOW: &str = "/etc/shadow";
 
+/// The day of expiry, counted from 1970, for an account that the agent could not remove.
+/// Administrators use 0 and 1, so the agent can tell its own mark from theirs.
+pub(super) const CLOSED: &str = "2";
+
 /// A line of `/etc/passwd`.
 pub(super) struct User {
     pub(super) uid: u32,
@@ -29,6 +33,8 @@ pub(super) struct Database {
     pub(super) groups: BTreeMap<String, Group>,
     /// The password hashes. `None` if the agent may not read them.
     pub(super) passwords: Option<BTreeMap<String, String>>,
+    /// The users whose account has expired on [`CLOSED`].
+    pub(super) closed: BTreeSet<String>,
     /// A digest of the three files.
     pub(super) digest: u64,
 }
@@ -69,7 +75,9 @@ impl Database {
             Some(Group { gid: gid.parse().ok()?, members: members.map(str::to_owned).collect() })
         });
         let passwords = shadow.map(|text| table(text, |columns| Some((*columns.first()?).into())));
-        Database { users, groups, passwords, digest: digest(passwd, group, shadow) }
+        let is_closed = |columns: &[&str]| (*columns.get(6)? == CLOSED).then_some(());
+        let closed = table(shadow.unwrap_or_default(), is_closed).into_keys().collect();
+        Database { users, groups, passwords, closed, digest: digest(passwd, group, shadow) }
     }
 
     /// The name of a group with this gid.

@@ -66,6 +66,13 @@ impl Wanted {
 }
 
 impl Plan for Wanted {
+    fn revocations(&self, database: &Database) -> Vec<Step> {
+        let has_members = database.groups.get(&self.name).is_some_and(|it| !it.members.is_empty());
+        let args = ["--members", ""].map(str::to_owned).into();
+        let step = Step::new("gpasswd", args, &self.name, "members removed");
+        Vec::from_iter((has_members && !self.present).then_some(step))
+    }
+
     fn steps(&self, database: &Database, host: &dyn Host) -> Result<Vec<Step>, Obstacle> {
         let name = &self.name;
         let current = database.groups.get(name).map(|group| group.gid);

@@ -75,6 +75,10 @@ enum Obstacle {
 /// What a plan needs to know about the host besides the account files.
 trait Host {
     fn exists(&self, path: &str) -> bool;
+    /// Says which mount is still to come above this path.
+    fn awaited_mount(&self, _path: &str) -> Option<String> {
+        None
+    }
     /// Whether a user has this name. Unlike [`Database`], this includes directory services.
     fn knows_user(&self, name: &str) -> bool;
     /// The gid of a group. Unlike [`Database`], this includes directory services.
@@ -84,6 +88,10 @@ trait Host {
 struct ThisHost;
 
 impl Host for ThisHost {
+    fn awaited_mount(&self, path: &str) -> Option<String> {
+        super::AwaitedMounts::default().above(|| Some(path.into()))
+    }
+
     fn exists(&self, path: &str) -> bool {
         Path::new(path).exists()
     }
@@ -101,7 +109,12 @@ impl Host for ThisHost {
 trait Plan: Send + Sync + 'static {
     /// The steps that lead from `database` to this state.
     fn steps(&self, database: &Database, host: &dyn Host) -> Result<Vec<Step>, Obstacle>;
+    /// The parts of the change that end an access. They apply even if the whole change cannot.
+    fn revocations(&self, database: &Database) -> Vec<Step>;
 }
+
+/// The tools lock the account files themselves, but give up after 15 seconds.
+static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 async fn look(wanted: &Arc<impl Plan>) -> Result<Result<Vec<Step>, Obstacle>, String> {
     let wanted = Arc::clone(wanted);
@@ -112,8 +125,21 @@ async fn look(wanted: &Arc<impl Plan>) -> Result<Result<Vec<Step>, Obstacle>, St
 }
 
 async fn converge(wanted: &Arc<impl Plan>, cx: &Context) -> Result<Outcome, String> {
-    /// The tools lock the account files themselves, but give up after 15 seconds.
-    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let result = change(wanted, cx).await;
+    if result.is_ok() || !cx.apply || !nix::unistd::Uid::effective().is_root() {
+        return result;
+    }
+    let Some(_turn) = cx.cancel.run_until_cancelled(TURN.lock()).await else { return result };
+    for step in wanted.revocations(&*Database::read()?) {
+        match step.run(cx).await {
+            Ok(()) => tracing::info!("{}: {}", cx.in_graph.id(), step.what),
+            Err(why) => cx.in_graph.warn(&why),
+        }
+    }
+    result
+}
+
+async fn change(wanted: &Arc<impl Plan>, cx: &Context) -> Result<Outcome, String> {
     let mut turn = None;
     let mut tries = 0;
     loop {

@@ -116,3 +116,19 @@ fn group_gets_only_the_differences() {
         assert_eq!(plan("group", name, fields), expected, "{fields}");
     }
 }
+
+#[test]
+fn access_ends_without_the_rest_of_a_change() {
+    for (json, expected) in [
+        (r#"{"state": "absent"}"#, "account locked, group sudo removed"),
+        (r#"{"groups": ["missing"], "membership": "inclusive"}"#, "group sudo removed"),
+        (r#"{"shell": "/bin/false", "password": "!"}"#, "shell set to /bin/false, password set"),
+        (r#"{"uid": 5, "groups": ["web"], "shell": "/bin/bash"}"#, ""),
+    ] {
+        let given: serde_json::Map<_, _> = serde_json::from_str(json).unwrap();
+        let fields: Fields = given.iter().map(|(name, json)| (name.clone(), value(json))).collect();
+        let wanted = user::Wanted::read(&ResourceId::new("user", "ann"), &fields).unwrap();
+        let steps = wanted.revocations(&Database::parse(PASSWD, GROUP, Some(SHADOW)));
+        assert_eq!(Vec::from_iter(steps.iter().map(|step| &*step.what)).join(", "), expected);
+    }
+}

@@ -1,5 +1,6 @@
 //! The kind `user`: the fields of a local user. `user_plan` decides what to change.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -31,7 +32,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::flag(
         "managehome",
         "create the home directory of a new user; default: true, except with `system`; if given \
-         as true, a new `homedir` also moves the old directory",
+         as true, also move the old directory to a new `homedir`, or create a missing one",
     ),
     FieldDef::flag("allowduplicateuid", "accept a `uid` that another user has"),
 ];
@@ -82,6 +83,11 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
+    /// Whether the user gets a home directory when it is created.
+    pub(super) fn has_home(&self) -> bool {
+        self.present && self.manage_home.unwrap_or(!self.system)
+    }
+
     pub(super) fn read(id: &ResourceId, fields: &Fields) -> Result<Self, Vec<FieldError>> {
         let mut reader = Reader::new(fields);
         check_name(&mut reader, "name", id.name());
@@ -182,11 +188,21 @@ impl Resource for User {
         Some(Relations { provides, needs, absent: !present, ..Relations::default() })
     }
 
+    /// Only a new user waits for a mount, because the change of another one may end an access.
+    fn writes_at(&self) -> Option<PathBuf> {
+        let Wanted { name, home, .. } = &*self.0;
+        let is_new = self.0.has_home() && !Database::read().ok()?.users.contains_key(name);
+        let home = home.clone().unwrap_or_else(|| format!("/home/{name}"));
+        is_new.then(|| PathBuf::from(home).join(".profile"))
+    }
+
     fn observe(&self) -> Option<u64> {
         Some(Database::read().ok()?.digest)
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        let hash = self.0.password.as_ref();
+        hash.inspect(|hash| crate::secrets::keep(&cx.in_graph.id().to_string(), hash));
         super::converge(&self.0, cx).await
     }
 }

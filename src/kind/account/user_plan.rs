@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::database::{Database, User};
+use super::database::{CLOSED, Database, User};
 use super::user::{Membership, Primary, Wanted};
 use super::{Host, Obstacle, Plan, Step};
 
@@ -47,6 +47,17 @@ impl Plan for Wanted {
         self.plan_ids(current, database, host, &mut options)?;
         self.plan_groups(current.is_some(), database, &mut options)?;
         self.plan_login(current, host, &mut options)?;
+        if database.closed.contains(name) {
+            options.args.extend(["--expiredate".to_owned(), String::new()]);
+            options.changes.push("login allowed".to_owned());
+        }
+        let home = current.and_then(|user| self.home_step(user, host));
+        if let Some(user) = current.filter(|_| self.manage_home == Some(true))
+            && let home = self.home.as_ref().unwrap_or(&user.home)
+            && let Some(why) = host.awaited_mount(home).filter(|_| !host.exists(home))
+        {
+            return Err(Obstacle::Missing(why));
+        }
         let step = match current {
             None => Some(self.creation(options, host)),
             Some(_) if options.args.is_empty() => None,
@@ -56,11 +67,59 @@ impl Plan for Wanted {
                 ..Step::new("usermod", options.args, name, options.changes.join(", "))
             }),
         };
-        Ok(step.into_iter().chain(self.password_step(database)?).collect())
+        Ok(step.into_iter().chain(self.password_step(database)?).chain(home).collect())
+    }
+
+    fn revocations(&self, database: &Database) -> Vec<Step> {
+        let name = &self.name;
+        let Some(user) = database.users.get(name) else { return Vec::new() };
+        let usermod = |option: &str, value: &str, what: String| {
+            Step::new("usermod", vec![option.to_owned(), value.to_owned()], name, what)
+        };
+        let mut steps = Vec::new();
+        if self.present {
+            let is_none =
+                |shell: &&String| shell.ends_with("/nologin") || shell.ends_with("/false");
+            let shell = self.shell.as_ref().filter(is_none).filter(|shell| **shell != user.shell);
+            steps.extend(shell.map(|it| usermod("--shell", it, format!("shell set to {it}"))));
+            let old = database.passwords.as_ref().and_then(|all| all.get(name));
+            let has_password = old.is_some_and(|old| !old.starts_with(['!', '*']));
+            steps.extend(self.password_step(database).ok().flatten().filter(|_| has_password));
+            let gid = self.primary.as_ref().and_then(|primary| match primary {
+                Primary::Numbered(gid) => Some(*gid),
+                Primary::Named(group) => Some(database.groups.get(group)?.gid),
+            });
+            let gid = gid.filter(|gid| *gid != user.gid).map(|gid| gid.to_string());
+            steps.extend(gid.map(|it| usermod("--gid", &it, format!("group set to {it}"))));
+        } else if name == "root" {
+            return steps;
+        } else if !database.closed.contains(name) {
+            // Unlike a locked password, this also stops keys.
+            steps.push(usermod("--expiredate", CLOSED, "account locked".to_owned()));
+        }
+        let may_stay = |group: &String| {
+            let is_listed = self.groups.as_ref().is_none_or(|groups| groups.contains(group));
+            self.present && (is_listed || self.membership == Membership::Minimum)
+        };
+        let joined = database.groups.iter().filter(|(_, group)| group.members.contains(name));
+        steps.extend(joined.filter(|(group, _)| !may_stay(group)).map(|(group, _)| {
+            let args = vec!["--delete".to_owned(), name.clone()];
+            Step::new("gpasswd", args, group, format!("group {group} removed"))
+        }));
+        steps
     }
 }
 
 impl Wanted {
+    /// Creates the missing home of an existing user, if there is no old one to move.
+    fn home_step(&self, user: &User, host: &dyn Host) -> Option<Step> {
+        let home = self.home.as_ref().unwrap_or(&user.home);
+        let is_missing = home != "/nonexistent" && !host.exists(home) && !host.exists(&user.home);
+        let umask = "0077";
+        let step = Step::new("mkhomedir_helper", vec![self.name.clone()], umask, "home created");
+        (is_missing && self.manage_home == Some(true)).then_some(step)
+    }
+
     fn creation(&self, mut options: Options, host: &dyn Host) -> Step {
         let name = &self.name;
         // `useradd` fails if it would create a group that exists.
@@ -70,8 +129,7 @@ impl Wanted {
         if self.system {
             options.flag("--system");
         }
-        let has_home = self.manage_home.unwrap_or(!self.system);
-        options.flag(if has_home { "--create-home" } else { "--no-create-home" });
+        options.flag(if self.has_home() { "--create-home" } else { "--no-create-home" });
         Step::new("useradd", options.args, name, "created")
     }
 

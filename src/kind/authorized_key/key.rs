@@ -1,7 +1,8 @@
 //! Reads and edits the lines of an `authorized_keys` file, as sshd(8) describes them.
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use sha2::{Digest, Sha256};
 
 use crate::kind::edit::Edit;
 use crate::kind::line_end;
@@ -77,13 +78,20 @@ pub(super) fn algorithm_of(key: &str) -> Option<String> {
     is_name.then(|| String::from_utf8_lossy(name).into_owned())
 }
 
-/// Plans a file in which `wanted` is the only line with `key`. Without `wanted`, none stays.
+/// The fingerprint of a key, as `ssh-keygen -l` prints it.
+pub(super) fn fingerprint(key: &str) -> String {
+    let digest = Sha256::digest(STANDARD.decode(key).unwrap_or_default());
+    format!("SHA256:{}", STANDARD_NO_PAD.encode(digest))
+}
+
+/// Plans a file in which `wanted` is the only line whose key has the fingerprint `key`. Without
+/// `wanted`, none stays.
 pub(super) fn plan(old: &[u8], key: &str, wanted: Option<&str>) -> Option<Edit> {
     let mut content = Vec::with_capacity(old.len());
     let mut missing = wanted;
     for line in old.split_inclusive(|byte| *byte == b'\n') {
         let text = String::from_utf8_lossy(line);
-        match KeyLine::parse(&text).filter(|found| found.key == key) {
+        match KeyLine::parse(&text).filter(|found| fingerprint(found.key) == key) {
             None => content.extend(line),
             Some(found) => match missing.take() {
                 Some(wanted) if found.text() == wanted => content.extend(line),

@@ -1,13 +1,17 @@
 //! The kind `ssh:authorized_key`: lets one public key log in as a user. The resource edits only the
-//! lines with this key.
+//! lines with this key, and with the key that it had before.
 
+mod entry;
 mod key;
 mod location;
+mod modes;
+mod options;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
+pub use entry::KeyEntry;
 use key::KeyLine;
 use location::KeyFile;
 use nix::unistd::{Uid, User};
@@ -27,6 +31,8 @@ const USERS: &str = "/etc/passwd";
 
 /// The usual place of the keys in a home directory.
 const KEYS: &str = ".ssh/authorized_keys";
+/// By default, sshd reads this file too.
+const OLD_KEYS: &str = ".ssh/authorized_keys2";
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("user", "the name of the user who may log in with the key"),
@@ -82,10 +88,12 @@ fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Field
     }
     let (key, line) = read_line(&mut reader).unwrap_or_default();
     let wanted = Wanted {
-        user,
-        key,
         line: Some(line).filter(|_| reader.present()),
-        file: reader.absolute("file"),
+        entry: KeyEntry {
+            user,
+            file: reader.absolute("file"),
+            fingerprint: key::fingerprint(&key),
+        },
         mkdir: reader.flag_or("mkdir", true),
     };
     reader.done(Arc::new(AuthorizedKey { wanted, watched: Mutex::default() }) as Arc<dyn Resource>)
@@ -93,7 +101,8 @@ fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Field
 
 /// Returns the key in base64 and its whole line, or records a mistake.
 fn read_line(reader: &mut Reader<'_>) -> Option<(String, String)> {
-    let options = reader.list("options").unwrap_or_default().join(",");
+    let options = reader.list("options").unwrap_or_default();
+    let options = Vec::from_iter(options.iter().map(|it| options::quoted(it))).join(",");
     let is_word = key::word(&options).is_some_and(|(word, _)| word == options);
     if !is_word || options.starts_with('#') || options.contains(char::is_control) {
         let message = "an option has a line break, an open quote or an unquoted space".to_owned();
@@ -129,6 +138,12 @@ fn read_line(reader: &mut Reader<'_>) -> Option<(String, String)> {
         let message = "`content` already starts with options".to_owned();
         reader.refuse("options", message, "write all options in one place");
     }
+    let is_written = is_word && reader.text("state") != Some("absent");
+    if let Some((number, why)) = options::mistake(line.options).filter(|_| is_written) {
+        let field = if options.is_empty() { "content" } else { "options" };
+        let message = format!("option {number} of the key {why}, so the key would not work");
+        reader.refuse(field, message, "see AUTHORIZED_KEYS in `man sshd`");
+    }
     if reader.text("content").unwrap_or(line.comment).trim().contains(['\n', '\r', '\0']) {
         let field = if field == "key" { "comment" } else { field };
         let message = format!("`{field}` has more than one line");
@@ -137,56 +152,73 @@ fn read_line(reader: &mut Reader<'_>) -> Option<(String, String)> {
     Some((line.key.to_owned(), line.text()))
 }
 
+fn look_up(name: &str) -> Result<Option<User>, String> {
+    User::from_name(name)
+        .map_err(|error| format!("cannot look up the user `{name}`: {error}; try again"))
+}
+
 #[derive(Clone, Debug)]
 struct Wanted {
-    user: String,
-    key: String,
+    entry: KeyEntry,
     /// `None` if the key must be absent.
     line: Option<String>,
-    file: Option<PathBuf>,
     mkdir: bool,
 }
 
 impl Wanted {
     fn converge(&self, cx: &Context) -> Result<Outcome, String> {
-        let name = &self.user;
-        let user = User::from_name(name)
-            .map_err(|error| format!("cannot look up the user `{name}`: {error}; try again"))?;
+        let name = &self.entry.user;
         let missing =
             format!("the user `{name}` does not exist; create it, or name another `user`");
-        match (user, &self.line, &self.file) {
-            (Some(user), ..) => self.converge_for(&user, cx),
-            (None, None, None) => Ok(Outcome::Unchanged),
-            // A later user of this name must not inherit the key.
-            (None, None, Some(path)) => {
-                let at = ConfinedPath { path, within: cx.within.as_deref() };
-                edit::file(&at, cx.apply, |old| Ok(key::plan(old, &self.key, None)))
-            }
-            (None, Some(_), _) if cx.apply => Err(missing),
-            (None, Some(_), _) => Ok(Outcome::NotYet(missing)),
+        let user = look_up(name)?;
+        let outcome = match (&user, &self.line) {
+            (Some(user), _) => self.converge_for(user, cx)?,
+            (None, None) => self.entry.remove(None, |_| false, cx)?,
+            (None, Some(_)) if cx.apply => return Err(missing),
+            (None, Some(_)) => return Ok(Outcome::NotYet(missing)),
+        };
+        let mut steps = Vec::from_iter(outcome.status_text());
+        if entry::retire_earlier(self.line.as_ref().map(|_| &self.entry), cx)?
+            && (self.line.is_some() || steps.is_empty())
+        {
+            steps.push("earlier key removed".to_owned());
         }
+        if let Some(user) = user.as_ref().filter(|_| self.line.is_some()) {
+            let at = ConfinedPath { path: &self.path(user), within: cx.within.as_deref() };
+            steps.extend(KeyFile { at, user, mkdir: false }.check_modes(cx)?);
+        }
+        Ok(Outcome::of_steps(&steps, cx.apply))
     }
 
     fn converge_for(&self, user: &User, cx: &Context) -> Result<Outcome, String> {
-        let path = self.file.clone().unwrap_or_else(|| user.dir.join(KEYS));
-        let at = ConfinedPath { path: &path, within: cx.within.as_deref() };
-        let file = KeyFile { at, user, mkdir: self.mkdir };
         // Only root can even read the keys of another user.
         if cx.apply && user.uid != Uid::effective() {
             needs_root("manage the SSH keys of another user")?;
         }
-        edit::file(&file, cx.apply, |old| Ok(key::plan(old, &self.key, self.line.as_deref())))
+        let path = self.path(user);
+        let Some(line) = &self.line else {
+            let stays = |file: &Path| file != path && self.entry.is_declared_in(file, cx);
+            return self.entry.remove(Some(user), stays, cx);
+        };
+        let at = ConfinedPath { path: &path, within: cx.within.as_deref() };
+        let file = KeyFile { at, user, mkdir: self.mkdir };
+        let plan = |old: &[u8]| Ok(key::plan(old, &self.entry.fingerprint, Some(line)));
+        edit::file(&file, cx.apply, plan)
+    }
+
+    fn path(&self, user: &User) -> PathBuf {
+        self.entry.file.clone().unwrap_or_else(|| user.dir.join(KEYS))
     }
 
     /// The file to watch. This runs on the agent's loop, so it asks no directory service.
     fn likely_path(&self) -> PathBuf {
-        self.file.clone().unwrap_or_else(|| {
+        self.entry.file.clone().unwrap_or_else(|| {
             let users = std::fs::read(USERS).unwrap_or_default();
             let users = String::from_utf8_lossy(&users);
-            let entry = users.lines().find(|line| line.split(':').next() == Some(&self.user));
+            let entry = users.lines().find(|line| line.split(':').next() == Some(&self.entry.user));
             let home = entry.and_then(|line| line.split(':').nth(5));
             let home = home.filter(|home| home.starts_with('/'));
-            let home = home.map_or_else(|| format!("/home/{}", self.user), str::to_owned);
+            let home = home.map_or_else(|| format!("/home/{}", self.entry.user), str::to_owned);
             super::file::clean(&format!("{home}/{KEYS}")).into()
         })
     }
@@ -210,9 +242,10 @@ impl Resource for AuthorizedKey {
     fn watches(&self) -> Vec<Watch> {
         let path = self.wanted.likely_path();
         self.watched().clone_from(&path);
-        [&path, Path::new(USERS)]
-            .map(|path| Watch::Path { path: path.into(), children: false })
-            .into()
+        let is_revoked = self.wanted.line.is_none() && self.wanted.entry.file.is_none();
+        let old = is_revoked.then(|| path.with_file_name("authorized_keys2"));
+        let paths = [path, USERS.into()].into_iter().chain(old);
+        paths.map(|path| Watch::Path { path: path.into(), children: false }).collect()
     }
 
     fn watches_are_stale(&self) -> bool {
@@ -220,12 +253,19 @@ impl Resource for AuthorizedKey {
     }
 
     fn hints(&self) -> Hints {
-        Hints { path: self.wanted.file.clone(), directory: false }
+        Hints { path: self.wanted.entry.file.clone(), directory: false }
     }
 
     fn relations(&self) -> Option<Relations> {
-        let needs = vec![Name::User(self.wanted.user.clone())];
-        Some(Relations { needs, absent: self.wanted.line.is_none(), ..Relations::default() })
+        let Wanted { entry, line, .. } = &self.wanted;
+        let needs = vec![Name::User(entry.user.clone())];
+        let provides = Vec::from_iter(line.as_ref().map(|_| Name::Key(Box::new(entry.clone()))));
+        Some(Relations { provides, needs, absent: line.is_none(), ..Relations::default() })
+    }
+
+    /// A missing mount must not delay the end of an access.
+    fn writes_at(&self) -> Option<PathBuf> {
+        self.wanted.line.as_ref().map(|_| self.wanted.likely_path())
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {

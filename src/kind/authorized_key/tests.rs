@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
+use crate::kind::atomic_write::{state_file, write_state};
 use crate::kind::test_run::{build, changed, context, mistakes, would_change};
 use crate::spec::Value;
 
@@ -20,7 +21,8 @@ fn filled(text: &str) -> String {
 
 fn wanted() -> Wanted {
     let line = Some(filled("K ann"));
-    Wanted { user: "ann".to_owned(), key: KEY.to_owned(), line, file: None, mkdir: true }
+    let entry = KeyEntry { user: "ann".to_owned(), file: None, fingerprint: key::fingerprint(KEY) };
+    Wanted { entry, line, mkdir: true }
 }
 
 /// A user with this home. Under root, it is another user than the agent's.
@@ -42,7 +44,8 @@ fn only_lines_with_the_key_change() {
         ("command=\"a \\\" b\" K\nx\n", None, Some("x\n")),
         ("command=\"echo K\" other key\n", None, None),
     ] {
-        let edit = key::plan(filled(old).as_bytes(), KEY, line.map(filled).as_deref());
+        let edit =
+            key::plan(filled(old).as_bytes(), &key::fingerprint(KEY), line.map(filled).as_deref());
         assert_eq!(edit.map(|edit| String::from_utf8(edit.content).unwrap()), new.map(filled));
     }
 }
@@ -138,14 +141,48 @@ async fn missing_user_is_an_error_only_for_a_wanted_key() {
     assert_eq!(absent.run(&context()).await, Ok(Outcome::Unchanged));
 }
 
+#[test]
+fn options_are_checked_as_sshd_does() {
+    for (option, wrong) in [
+        ("from=10.0.0.0/8,!10.1.2.3", None),
+        (r#"No-Pty,command="a,\"b\"",expiry-time="20300101Z""#, None),
+        ("restrict,no-ptty", Some(2)),
+        ("from=10.0.0.1/8", Some(1)),
+        ("expiry-time=2030-01-01", Some(1)),
+        (r#"from="a",from="b""#, Some(2)),
+        ("command", Some(1)),
+        ("from=10.0.0.1,restrict", Some(1)),
+        ("expiry-time=20261399", Some(1)),
+    ] {
+        assert_eq!(options::mistake(&options::quoted(option)).map(|it| it.0), wrong, "{option}");
+    }
+}
+
+#[tokio::test]
+async fn entry_of_a_stored_record_goes_after_a_change() {
+    let folder = tempfile::tempdir().unwrap();
+    let cx = Context { state_dir: folder.path().into(), ..context() };
+    let path = folder.path().join("keys");
+    let file = path.to_str().unwrap();
+    let user = User::from_uid(Uid::effective()).unwrap().unwrap().name;
+    let record = include_str!("../../../tests/compat/key-entry-1.json").replace("/keys", file);
+    write_state(&state_file(folder.path(), cx.in_graph.id()), record.as_bytes()).unwrap();
+    write_state(&path, filled("# other\nK\n").as_bytes()).unwrap();
+    let new = KEY.replace("AQEB", "AgIC");
+    let key = build("ssh:authorized_key", "k", &[("user", &user), ("file", file), ("key", &new)]);
+    assert_eq!(changed(key.unwrap().run(&cx).await), "key added, earlier key removed");
+    assert_eq!(fs::read_to_string(&path).unwrap(), format!("# other\nssh-ed25519 {new}\n"));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
 
     #[test]
     fn any_file_converges_in_one_edit(old in "(K|[a#é\" \\\\\r\n]){0,12}", present: bool) {
         let line = present.then(|| filled("restrict K a"));
-        if let Some(edit) = key::plan(filled(&old).as_bytes(), KEY, line.as_deref()) {
-            prop_assert_eq!(key::plan(&edit.content, KEY, line.as_deref()), None);
+        let key = key::fingerprint(KEY);
+        if let Some(edit) = key::plan(filled(&old).as_bytes(), &key, line.as_deref()) {
+            prop_assert_eq!(key::plan(&edit.content, &key, line.as_deref()), None);
         }
     }
 }

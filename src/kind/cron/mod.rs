@@ -20,11 +20,16 @@ use self::unit_text::{MARK, Timer};
 use super::atomic_write::{blocking, open, reason, replace};
 use super::fields::text;
 use super::process::{run_tool, tool};
-use super::svc::{Control, Refresh, Startup, State, Wanted};
-use super::systemd::{Error, Load, Scope, Status, Tracker, Unit, UnitName};
+use super::svc::{Control, Startup, State, Wanted};
+use super::systemd::{
+    Error, Load, SHUTS_DOWN, Scope, Status, Tracker, Unit, UnitName, is_shutting_down,
+};
 use super::{Aspect, Context, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch};
 use crate::ident::ResourceId;
 use crate::spec::{Fields, Value};
+
+const OFF: Wanted =
+    Wanted { state: Some(State::Stopped), startup: Some(Startup::Disabled), refresh: None };
 
 /// The kind `cron`.
 pub(super) static KIND: Kind = Kind {
@@ -185,6 +190,28 @@ impl Cron {
         Ok(())
     }
 
+    /// systemd would run the job at once if the new schedule has a time since its last run.
+    async fn forget_last_run(&self, cx: &Context) -> Result<(), String> {
+        let name = &self.tracker.name;
+        if status_of(name).await?.load == Load::Loaded {
+            // systemd forgets a unit only if it is stopped and nothing refers to it.
+            Control::new(cx, &self.tracker, Vec::new()).converge(OFF).await?;
+        }
+        // Only a timer with `persistent` has this file.
+        drop(std::fs::remove_file(name.scope().timer_stamps().join(format!("stamp-{name}"))));
+        Ok(())
+    }
+
+    /// Whether the time after the boot is still to come. Otherwise a start runs the job at once.
+    async fn is_ahead_in_this_boot(&self, cx: &Context) -> Result<bool, String> {
+        let line = tool("systemd-analyze", ["timespan", "--", &self.timer.time]);
+        let answer = run_tool(&line, &cx.cancel).await?.tail;
+        let micros = answer.lines().find_map(|it| it.split_once("s: ")?.1.parse::<f64>().ok());
+        let uptime = std::fs::read_to_string("/proc/uptime").unwrap_or_default();
+        let seconds = uptime.split(' ').next().and_then(|it| it.parse::<f64>().ok());
+        Ok(micros.zip(seconds).is_some_and(|(micros, seconds)| micros / 1e6 > seconds))
+    }
+
     /// Names the user or unit that the job needs, if it is missing.
     async fn missing(&self) -> Result<Option<String>, String> {
         if let Some(user) = self.user.clone().filter(|user| user.parse::<u32>().is_err()) {
@@ -243,9 +270,13 @@ impl Resource for Cron {
                 changes.push(file);
             }
         }
+        if !changes.is_empty() && is_shutting_down().await {
+            return Ok(Outcome::NotYet(SHUTS_DOWN.to_owned()));
+        }
         let unit_files = [name.files(), self.timer.unit.files()].concat();
         let mut control = Control::new(cx, &self.tracker, unit_files);
         let mut wanted = Wanted::default();
+        let has_new_timer = changes.iter().any(|file| file.name == *name);
         if self.exists {
             if !changes.is_empty() {
                 self.check_times(cx).await?;
@@ -253,19 +284,19 @@ impl Resource for Cron {
                     return if cx.apply { Err(problem) } else { Ok(Outcome::NotYet(problem)) };
                 }
             }
-            // A timer that ends after its last run must not start again.
-            let should_run = self.timer.remain_after_elapse || !changes.is_empty();
+            let should_run = if matches!(self.timer.trigger, "OnBootSec" | "OnStartupSec") {
+                has_new_timer && self.is_ahead_in_this_boot(cx).await?
+            } else {
+                // A timer that ends after its last run must not start again.
+                self.timer.remain_after_elapse || has_new_timer
+            };
             wanted.state = should_run.then_some(State::Running);
             wanted.startup = self.startup;
-            wanted.refresh =
-                changes.iter().any(|file| file.name == *name).then_some(Refresh::Restart);
-        } else if changes.iter().any(|file| file.name == *name) {
-            let off = Wanted {
-                state: Some(State::Stopped),
-                startup: Some(Startup::Disabled),
-                refresh: None,
-            };
-            control.converge(off).await?;
+            if has_new_timer && cx.apply {
+                self.forget_last_run(cx).await?;
+            }
+        } else if has_new_timer {
+            control.converge(OFF).await?;
         }
         for file in &changes {
             file.apply(&mut control).await?;

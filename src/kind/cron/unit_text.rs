@@ -1,6 +1,6 @@
 //! Writes the text of a timer and of its service.
 
-use crate::kind::systemd::UnitName;
+use crate::kind::systemd::{Scope, UnitName};
 
 /// The first line of each file. The agent replaces and removes only files that start with it.
 pub(super) const MARK: &str = "# Written by quorate for a cron resource. Edits are overwritten.\n";
@@ -39,9 +39,13 @@ impl Timer {
 
     /// The service that runs `cmd` in a shell, in the home directory of the user.
     pub(super) fn service_text(&self, cmd: &str, user: Option<&str>) -> String {
+        // systemd sets `HOME`, `LOGNAME` and `SHELL` only for a service that names its user.
+        let user = user.or((self.unit.scope() == Scope::System).then_some("root"));
         let service = settings([
             ("Type", Some("oneshot".to_owned())),
             ("User", user.map(str::to_owned)),
+            // As with cron, a command in the background outlives the job.
+            ("KillMode", Some("process".to_owned())),
             ("WorkingDirectory", Some("-~".to_owned())),
             ("ExecStart", Some(format!("/bin/sh -c {}", quoted(cmd)))),
         ]);

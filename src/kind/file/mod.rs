@@ -251,6 +251,11 @@ impl Resource for File {
         Hints { path: Some(self.path.to_path_buf()), directory: makes }
     }
 
+    /// A mount point itself may be created, but not filled.
+    fn writes_at(&self) -> Option<std::path::PathBuf> {
+        Some(if self.copies_directory() { self.path.join("*") } else { self.path.to_path_buf() })
+    }
+
     fn relations(&self) -> Option<super::Relations> {
         let Wanted { owner, group, state, .. } = &self.wanted;
         let relations = super::Relations::of_accounts(owner.as_deref(), group.as_deref());

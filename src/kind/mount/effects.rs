@@ -1,29 +1,34 @@
-//! Compares a mount with the machine, and runs `mount` and `umount`.
+//! Runs `mount` and `umount`, and edits `/etc/fstab`.
 
 use std::cell::Cell;
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
 
+use super::compare::{
+    has_become_read_only, has_helper, is_same_source, is_same_type, lacking_flag, remount_options,
+};
 use super::fstab::{self, Entry};
 use super::table::{self, Active, MOUNTINFO};
-use super::{FSTAB, Mount, is_bind};
+use super::{FSTAB, Mount};
 use crate::kind::atomic_write::{blocking, reason};
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::missing;
-use crate::kind::{Context, Outcome, edit, needs_root, process};
-
-/// The options that the kernel reports as they were given, each with its opposite. Other options
-/// cannot be compared: the kernel reports `size=1M` as `size=1024k`.
-const FLAGS: [(&str, &str); 5] =
-    [("ro", "rw"), ("nosuid", "suid"), ("nodev", "dev"), ("noexec", "exec"), ("noatime", "atime")];
+use crate::kind::{Context, Outcome, edit, needs_root, process, systemd};
 
 pub(super) async fn converge(mount: &Mount, cx: &Context) -> Result<Outcome, String> {
     let (planned, old) = edit_fstab(mount, false).await?;
     let active = look(mount, cx).await?;
     let point = mount.point.to_string_lossy();
     let mut steps = Vec::new();
+    let is_wrong = match (&mount.entry, &active) {
+        (Some(entry), Some(active)) => remount_options(entry, old.as_ref(), active).is_some(),
+        (entry, active) => entry.is_some() != active.is_some(),
+    };
+    if is_wrong && systemd::is_shutting_down().await {
+        return Ok(Outcome::NotYet(systemd::SHUTS_DOWN.to_owned()));
+    }
     match (&mount.entry, active) {
         (None, None) => {}
         (None, Some(_)) => {
@@ -42,7 +47,7 @@ pub(super) async fn converge(mount: &Mount, cx: &Context) -> Result<Outcome, Str
             steps.push("mounted".to_owned());
         }
         (Some(entry), Some(active)) => {
-            check_source(entry, &active, cx).await?;
+            check_active(entry, old.clone(), active.clone(), cx).await?;
             if let Some(options) = remount_options(entry, old.as_ref(), &active) {
                 if cx.apply {
                     needs_root("mount file systems")?;
@@ -94,74 +99,41 @@ async fn look(mount: &Mount, cx: &Context) -> Result<Option<Active>, String> {
     .await
 }
 
-/// The options for a remount, or `None` if the mount needs none. `old` is its entry in the file.
-fn remount_options(entry: &Entry, old: Option<&Entry>, active: &Active) -> Option<Vec<String>> {
-    let before = old.map_or(&[][..], |old| &old.options);
-    if entry.has_options(before) && lacking_flag(entry, active).is_none() {
-        return None;
-    }
-    let dropped = FLAGS.iter().filter(|(flag, _)| has(before, flag) && !has(&entry.options, flag));
-    let first = ["remount"].into_iter().chain(dropped.map(|(_, opposite)| *opposite));
-    Some(first.map(str::to_owned).chain(entry.options.iter().cloned()).collect())
-}
-
-fn has(options: &[String], name: &str) -> bool {
-    options.iter().any(|option| option == name)
-}
-
-fn lacking_flag(entry: &Entry, active: &Active) -> Option<&'static str> {
-    let mut flags = FLAGS.into_iter().map(|(flag, _)| flag);
-    flags.find(|flag| has(&entry.options, flag) && !has(&active.flags, flag))
-}
-
-/// Fails if another file system than the wanted one is mounted.
-async fn check_source(entry: &Entry, active: &Active, cx: &Context) -> Result<(), String> {
+/// Fails if the mounted file system differs in a way that a remount must not hide.
+async fn check_active(
+    entry: &Entry,
+    old: Option<Entry>,
+    active: Active,
+    cx: &Context,
+) -> Result<(), String> {
     let tags = ["UUID=", "LABEL=", "PARTUUID=", "PARTLABEL="];
     let mut wanted = entry.clone();
     if tags.iter().any(|tag| entry.device.starts_with(tag)) {
         let advice = "`blkid` lists the devices";
         wanted.device = run("findfs", &[&entry.device], advice, cx).await?.trim().to_owned();
     }
-    let source = PathBuf::from(&active.source);
-    let fs_type = active.fs_type.clone();
     blocking(move || {
-        if is_same_source(&wanted, &source, &fs_type) {
+        let Active { source, fs_type, .. } = &active;
+        let point = &wanted.point;
+        let field = if !is_same_source(&wanted, Path::new(source), fs_type) {
+            "device"
+        } else if !is_same_type(&wanted, &active) {
+            "type"
+        } else if has_become_read_only(&wanted, old.as_ref(), &active) {
+            return Err(format!(
+                "{point} has become read-only, perhaps after a disk error; see `dmesg`, and then \
+                 run `mount -o remount,rw {point}`, or add the option `ro`"
+            ));
+        } else {
             return Ok(());
-        }
+        };
         Err(format!(
-            "another file system ({}, type {fs_type}) is mounted at {}; unmount it first, or \
-             correct `device`",
-            source.display(),
-            wanted.point
+            "another file system ({}, type {fs_type}) is mounted at {point}; unmount it first, or \
+             correct `{field}`",
+            source.display()
         ))
     })
     .await
-}
-
-fn is_same_source(entry: &Entry, source: &Path, fs_type: &str) -> bool {
-    let device = Path::new(&entry.device);
-    let inode = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
-    let same_inode = |other: &Path| inode(device).is_some_and(|found| Some(found) == inode(other));
-    if is_bind(&entry.options) {
-        return same_inode(Path::new(&entry.point));
-    }
-    // A FUSE driver may report any source, and a file system such as tmpfs ignores it.
-    let is_virtual = !entry.device.contains(['/', ':']) && fs_type == entry.fs_type;
-    if device == source || is_virtual || fs_type.split('.').next() == Some("fuse") {
-        return true;
-    }
-    let number = |path: &Path| {
-        let found = path.metadata().ok().filter(|found| found.file_type().is_block_device());
-        found.map(|found| found.rdev())
-    };
-    if let Some(wanted) = number(device) {
-        // The kernel may call the root device `/dev/root`, which does not exist.
-        let mounted = || Some(inode(Path::new(&entry.point))?.0);
-        return number(source).or_else(mounted) == Some(wanted);
-    }
-    let loop_device = Path::new("/sys/block").join(source.file_name().unwrap_or_default());
-    let image = fs::read_to_string(loop_device.join("loop/backing_file"));
-    image.is_ok_and(|image| same_inode(Path::new(image.trim_end())))
 }
 
 /// Creates the mount point and mounts. A failed mount leaves no new directory behind.
@@ -217,55 +189,16 @@ async fn call_mount(
 /// Runs a tool and returns its output.
 async fn run(tool: &str, arguments: &[&str], advice: &str, cx: &Context) -> Result<String, String> {
     let line = process::tool(tool, arguments.iter().copied());
-    let ended = process::run_tool(&line, &cx.cancel).await?;
+    // A helper may leave a daemon, which must not end with the agent's service.
+    let may_leave_daemon =
+        matches!(arguments, ["-t", name, ..] if *name == "auto" || has_helper(name));
+    let scope =
+        ["--scope", "--quiet", "--collect", "-pDefaultDependencies=no", "--", &line.program];
+    let scoped = (may_leave_daemon && systemd::is_booted())
+        .then(|| process::tool("systemd-run", scope.iter().chain(arguments).copied()));
+    let ended = process::run_tool(scoped.as_ref().unwrap_or(&line), &cx.cancel).await?;
     if ended.code != Some(0) {
         return Err(format!("{}; {advice}", ended.describe(&line).trim_end_matches('.')));
     }
     Ok(ended.tail)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn list(options: &str) -> Vec<String> {
-        options.split_terminator(',').map(str::to_owned).collect()
-    }
-
-    fn entry(device: &str, fs_type: &str, options: &str) -> Entry {
-        let [device, point, fs_type] = [device, "/proc", fs_type].map(str::to_owned);
-        Entry { device, point, fs_type, options: list(options), freq: 0, passno: 0 }
-    }
-
-    #[test]
-    fn changed_options_and_lost_flags_cause_a_remount() {
-        for (wanted, old, flags, expected) in [
-            ("", None, "rw", None),
-            ("nodev,size=1M", Some("size=1M,nodev"), "rw,nodev", None),
-            ("size=2M", Some("size=1M"), "rw", Some("remount,size=2M")),
-            ("size=2M", None, "rw", Some("remount,size=2M")),
-            ("ro", Some("ro"), "rw", Some("remount,ro")),
-            ("", Some("ro,noexec"), "ro,noexec", Some("remount,rw,exec")),
-            ("", Some(""), "ro", None),
-        ] {
-            let active = Active { source: "a".into(), fs_type: "tmpfs".into(), flags: list(flags) };
-            let old = old.map(|options| entry("a", "tmpfs", options));
-            let found = remount_options(&entry("a", "tmpfs", wanted), old.as_ref(), &active);
-            assert_eq!(found, expected.map(list), "{wanted} {old:?}");
-        }
-    }
-
-    #[test]
-    fn source_is_recognized_in_other_spellings() {
-        for (wanted, source, fs_type, same) in [
-            (entry("none", "tmpfs", ""), "tmpfs", "tmpfs", true),
-            (entry("tmpfs", "tmpfs", ""), "/dev/sda", "ext4", false),
-            (entry("nas:/a/", "nfs", ""), "nas:/a", "nfs4", true),
-            (entry("nas:/b", "nfs4", ""), "nas:/a", "nfs4", false),
-            (entry("/proc/self/..", "none", "bind"), "proc", "proc", true),
-            (entry("/", "none", "bind"), "proc", "proc", false),
-        ] {
-            assert_eq!(is_same_source(&wanted, Path::new(source), fs_type), same, "{wanted:?}");
-        }
-    }
 }

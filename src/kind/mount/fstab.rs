@@ -1,6 +1,6 @@
 //! Reads and edits the lines of `/etc/fstab`, as fstab(5) describes them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::table::unescape;
 use crate::kind::edit::Edit;
@@ -63,6 +63,15 @@ fn lines(text: &[u8]) -> impl Iterator<Item = (&[u8], Option<Entry>)> {
 /// The first entry for a mount point.
 pub(super) fn find(text: &[u8], point: &Path) -> Option<Entry> {
     lines(text).filter_map(|(_, entry)| entry).find(|entry| Path::new(&entry.point) == point)
+}
+
+/// The mount points that a boot fills, without `/`.
+pub(super) fn boot_points(text: &[u8]) -> Vec<PathBuf> {
+    let entries = lines(text).filter_map(|(_, entry)| entry).filter(|entry| {
+        !["swap", "ignore"].contains(&&*entry.fs_type) && !entry.options.contains(&"noauto".into())
+    });
+    let points = entries.map(|entry| PathBuf::from_iter(Path::new(&entry.point).components()));
+    points.filter(|point| point.is_absolute() && point != "/").collect()
 }
 
 /// Plans a file in which `wanted` is the only entry for `point`. Without `wanted`, none stays. A

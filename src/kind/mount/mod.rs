@@ -3,6 +3,8 @@
 //! The mount comes first. So an entry that does not work never reaches `/etc/fstab`, where it would
 //! stop the next boot. The resource never unmounts a file system to make room for another one.
 
+pub(super) mod awaited;
+mod compare;
 mod effects;
 mod fstab;
 pub(crate) mod table;

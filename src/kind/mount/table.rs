@@ -8,11 +8,11 @@ use std::path::Path;
 pub(crate) const MOUNTINFO: &str = "/proc/self/mountinfo";
 
 /// A mounted file system.
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Active {
     pub(super) source: OsString,
     pub(super) fs_type: String,
-    /// The options that all file systems share, such as `ro`.
+    /// The options of the mount, and then those of its file system. Each part has `ro` or `rw`.
     pub(super) flags: Vec<String>,
 }
 
@@ -22,10 +22,12 @@ pub(super) fn find(list: &[u8], point: &Path) -> Option<Active> {
     let found = list.rsplit(|byte| *byte == b'\n').find_map(|line| {
         let mut fields = line.split(|byte| *byte == b' ');
         fields.nth(4).filter(|field| unescape(field) == point)?;
-        let flags = fields.next()?.split(|byte| *byte == b',').map(text).collect();
+        let mut flags: Vec<_> = fields.next()?.split(|byte| *byte == b',').map(text).collect();
         fields.find(|field| *field == b"-")?;
         let fs_type = text(fields.next()?);
-        Some(Active { source: unescape(fields.next()?), fs_type, flags })
+        let source = unescape(fields.next()?);
+        flags.extend(fields.flat_map(|field| field.split(|byte| *byte == b',')).map(text));
+        Some(Active { source, fs_type, flags })
     });
     found.filter(|found| found.fs_type != "autofs")
 }
@@ -60,7 +62,7 @@ mod tests {
         let list = b"1 0 8:1 / /a\\040b rw - ext4 /dev/a rw\nnonsense\n\
             2 1 0:9 / /a\\040b ro,nodev shared:1 - tmpfs my\\040disk rw,size=4k\n\
             3 0 0:8 / /auto rw - autofs systemd-1 rw\n";
-        let flags = vec!["ro".to_owned(), "nodev".to_owned()];
+        let flags = ["ro", "nodev", "rw", "size=4k"].map(str::to_owned).into();
         let top = Active { source: "my disk".into(), fs_type: "tmpfs".to_owned(), flags };
         assert_eq!(find(list, Path::new("/a b")), Some(top));
         assert_eq!(find(list, Path::new("/a")), None);

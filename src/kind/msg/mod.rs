@@ -74,6 +74,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
                     `priority` are reserved";
         reader.refuse("fields", message, help);
     }
+    // A received secret must not reach the journal or syslog.
+    let body = crate::secrets::hide(&body).into_owned();
     let message = Message { body, priority, more };
     let (journal, syslog) = (reader.flag("journal"), reader.flag("syslog"));
     let said = AtomicBool::new(false);

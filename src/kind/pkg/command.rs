@@ -6,12 +6,13 @@
 use std::fs::{DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use super::locks;
 use crate::kind::atomic_write::reason;
 use crate::kind::process::environment;
+use crate::kind::systemd;
 
 /// dpkg refuses to work without the `sbin` directories.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -28,10 +29,6 @@ pub(super) struct Finished {
     pub(super) success: bool,
     /// Standard output and standard error.
     pub(super) output: String,
-}
-
-pub(super) fn has_systemd() -> bool {
-    Path::new("/run/systemd/system").is_dir()
 }
 
 fn command(program: &str) -> Command {
@@ -68,6 +65,8 @@ pub(super) fn excerpt<'a>(lines: impl IntoIterator<Item = &'a str>) -> String {
 pub(super) struct Session<'a> {
     /// The file that receives their output.
     pub(super) log: PathBuf,
+    /// The file that marks a failed update of the lists.
+    pub(super) failed_update: PathBuf,
     /// The units that the graph manages. Packages must not start them.
     pub(super) units: Vec<String>,
     pub(super) lock_files: Vec<PathBuf>,
@@ -94,7 +93,7 @@ impl Session<'_> {
         let mut command = command("sh");
         // Descriptor 3 takes the status of apt, which closes that descriptor for all scripts.
         command.args(["-c", r#"exec setsid "$@" 3>&1"#, "sh"]);
-        if has_systemd() {
+        if systemd::is_booted() {
             // `packaging/deb/postinst` and `prerm` recognise this name.
             let unit = format!("--unit=quorate-pkg-{}.scope", uuid::Uuid::new_v4().simple());
             command.args(["systemd-run", "--scope", "--quiet", "--collect", &unit, "--"]);

@@ -26,6 +26,10 @@ pub(super) struct Package {
     /// Other spellings of the version that the package manager accepts.
     pub(super) other_versions: Vec<String>,
     pub(super) held: bool,
+    /// Whether some of its files may be missing, so that its configuration cannot finish it.
+    pub(super) is_damaged: bool,
+    /// Whether its removal has begun.
+    pub(super) is_leaving: bool,
     /// Whether it was installed only as a dependency.
     pub(super) automatic: bool,
     /// The other names that it provides. The version of such a name may be empty.
@@ -66,6 +70,15 @@ impl Database {
     /// The package, if any of its programs are on the host.
     pub(super) fn present(&self, name: &str) -> Option<&Package> {
         self.packages.get(self.key(name)).filter(|package| package.status != Status::Absent)
+    }
+
+    /// The packages whose installation or removal has not ended.
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = (&String, &Package)> {
+        self.packages.iter().filter(|(_, package)| package.status == Status::Unfinished)
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        !self.interrupted && self.unfinished().next().is_none()
     }
 
     pub(super) fn is_held(&self, name: &str) -> bool {

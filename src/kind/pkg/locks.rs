@@ -51,19 +51,26 @@ pub(super) fn wait(paths: &[PathBuf], is_wanted: &dyn Fn() -> bool) -> Result<()
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot wait for a package lock: {error}"))?;
-    runtime.block_on(async {
-        while is_wanted() {
-            let closes = watch_closes(paths);
-            let Some(holder) = holder(paths) else { break };
-            NOTE.send_replace(Some(format!("waiting for {holder}")));
-            tokio::select! {
-                Some(_) = async { closes.as_ref().ok()?.readable().await.ok() } => {}
-                () = tokio::time::sleep(RECHECK) => {}
-            }
-        }
-    });
+    runtime.block_on(until_free(paths, is_wanted, |note| drop(NOTE.send_replace(Some(note)))));
     NOTE.send_replace(None);
     if is_wanted() { Ok(()) } else { Err("the wait for a package lock was cancelled".to_owned()) }
+}
+
+/// Ends when none of the files is locked, or `goes_on` is false. Says whom it waits for to `note`.
+pub(super) async fn until_free(
+    paths: &[PathBuf],
+    goes_on: impl Fn() -> bool,
+    note: impl Fn(String),
+) {
+    while goes_on() {
+        let closes = watch_closes(paths);
+        let Some(holder) = holder(paths) else { break };
+        note(format!("waiting for {holder}"));
+        tokio::select! {
+            Some(_) = async { closes.as_ref().ok()?.readable().await.ok() } => {}
+            () = tokio::time::sleep(RECHECK) => {}
+        }
+    }
 }
 
 /// The result becomes readable when a process closes one of the files after opening it to write.

@@ -56,6 +56,11 @@ pub(super) trait Manager: Sync {
     fn digest(&self) -> u64;
     /// The files that other programs lock with `fcntl` while they change packages.
     fn lock_files(&self) -> Vec<PathBuf>;
+    /// Whether the running transaction may concern the service `program`, with this unit file. Any
+    /// package may have stopped a service that `was_stopped`.
+    fn works_on(&self, _program: &str, _unit_file: &str, _was_stopped: bool) -> bool {
+        true
+    }
     /// Whether a source has changed since the lists of packages were fetched.
     fn lists_are_stale(&self) -> bool;
     /// Whether an installation that was not simulated fails instead of removing or downgrading a

@@ -4,7 +4,7 @@
 //! run ends there. Otherwise it joins the `queue`, where one `transaction` serves many resources.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use async_trait::async_trait;
 
@@ -12,8 +12,8 @@ use self::goal::{Goal, State};
 use super::atomic_write::blocking;
 use super::fields::{Reader, flag, mistake};
 use super::{
-    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
-    configuration_of, needs_root,
+    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Source, Watch,
+    configuration_of, needs_root, systemd,
 };
 use crate::ident::ResourceId;
 use crate::spec::{Fields, Value};
@@ -23,6 +23,7 @@ mod command;
 mod database;
 mod dnf;
 mod goal;
+mod lists;
 mod locks;
 mod manager;
 mod queue;
@@ -108,6 +109,27 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     if errors.is_empty() { Ok(Arc::new(Pkg::new(goal))) } else { Err(errors) }
 }
 
+/// Waits while a package manager works on a service. Returns whether it has waited. See
+/// [`manager::Manager::works_on`] for the parameters.
+pub(super) async fn await_work_on(
+    program: &str,
+    unit_file: &str,
+    was_stopped: bool,
+    cx: &Context,
+) -> bool {
+    // The script of a package may have started this agent.
+    let is_inside = std::env::var_os("DPKG_MAINTSCRIPT_PACKAGE").is_some();
+    let Some(manager) = manager::of_host().ok().filter(|_| !is_inside) else { return false };
+    let files = manager.lock_files();
+    let goes_on = || manager.works_on(program, unit_file, was_stopped);
+    let waits = locks::holder(&files).is_some() && goes_on();
+    if waits {
+        locks::until_free(&files, goes_on, |note| cx.in_graph.note(&note)).await;
+        cx.in_graph.clear_note();
+    }
+    waits
+}
+
 #[derive(Debug)]
 struct Pkg {
     goal: Goal,
@@ -129,7 +151,9 @@ impl Pkg {
 #[async_trait]
 impl Resource for Pkg {
     fn watches(&self) -> Vec<Watch> {
-        manager::of_host().map(|manager| manager.watches()).unwrap_or_default()
+        static ROUNDS: LazyLock<Arc<dyn Source>> = LazyLock::new(|| Arc::new(lists::Rounds));
+        let files = manager::of_host().map(|manager| manager.watches()).unwrap_or_default();
+        [files, vec![Watch::Source(ROUNDS.clone())]].concat()
     }
 
     fn relations(&self) -> Option<Relations> {
@@ -144,7 +168,7 @@ impl Resource for Pkg {
     }
 
     fn observe(&self) -> Option<u64> {
-        manager::of_host().ok().map(queue::settled_digest)
+        Some(queue::settled_digest(manager::of_host().ok()?) ^ lists::round())
     }
 
     fn fresh(&self) -> Option<Arc<dyn Resource>> {
@@ -163,9 +187,14 @@ impl Resource for Pkg {
             return Err(format!("{provider} provides {name}; put the hold on {provider} instead"));
         }
         let is_met = self.goal.is_met(&database) && self.goal.marks(&database).is_empty();
-        let digest = (self.goal.state == State::Newest).then(|| manager.digest());
-        if is_met && digest.is_none_or(|digest| self.is_newest_at(digest)) {
+        let digest = (self.goal.state == State::Newest).then(|| manager.digest() ^ lists::round());
+        let is_broken =
+            transaction::needs_repair(&database) && locks::holder(&manager.lock_files()).is_none();
+        if is_met && !is_broken && digest.is_none_or(|digest| self.is_newest_at(digest)) {
             return Ok(Outcome::Unchanged);
+        }
+        if systemd::is_shutting_down().await {
+            return Ok(Outcome::NotYet(systemd::SHUTS_DOWN.to_owned()));
         }
         let verb = if self.goal.state == State::Uninstalled { "remove" } else { "install" };
         let permission = if cx.apply { needs_root(&format!("{verb} packages")) } else { Ok(()) };
@@ -174,6 +203,9 @@ impl Resource for Pkg {
         }
         // Any user may ask whether a newer version exists.
         let apply = cx.apply && permission.is_ok();
+        if is_broken && !apply {
+            cx.in_graph.warn("dpkg has unfinished work; see `dpkg --audit`");
+        }
         let outcome = queue::submit(manager, &self.goal, apply, cx).await?;
         if outcome == Outcome::Unchanged {
             *self.newest_at.lock().unwrap_or_else(PoisonError::into_inner) = digest;

@@ -155,6 +155,7 @@ fn run_batch(manager: &dyn Manager, batch: &[Request]) -> Vec<Result<Outcome, St
         Some(first) => {
             let session = Session {
                 log: first.state_dir.join("kinds/pkg/output.log"),
+                failed_update: first.state_dir.join("kinds/pkg/update-failed"),
                 units: units.into_iter().cloned().collect(),
                 lock_files: manager.lock_files(),
                 is_wanted: &|| batch.iter().any(Request::is_wanted),

@@ -4,16 +4,26 @@
 //! every later transaction of apt fail, although it installs the other packages.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::command::Session;
 use super::database::{Database, Package};
 use super::goal::{Goal, Mark, State};
+use super::lists;
 use super::manager::{Failure, Manager};
 use super::review::{Rejection, Review, review};
 use crate::kind::Outcome;
 
 /// One result for each goal, or an error that concerns all of them.
 type Results = Result<Vec<Result<Outcome, String>>, String>;
+
+/// The digest of the database after the last transaction.
+static LEFT_AT: AtomicU64 = AtomicU64::new(0);
+
+/// Whether some work on packages is unfinished, and no transaction has tried to finish it yet.
+pub(super) fn needs_repair(database: &Database) -> bool {
+    !database.is_whole() && LEFT_AT.load(Ordering::Relaxed) != database.digest
+}
 
 /// The goals that may need other files on the host.
 fn open_goals<'a>(goals: &[&'a Goal], database: &Database) -> Vec<&'a Goal> {
@@ -64,12 +74,29 @@ pub(super) fn preview(manager: &dyn Manager, goals: &[&Goal]) -> Results {
 pub(super) fn apply(manager: &dyn Manager, goals: &[&Goal], session: &Session) -> Results {
     let before = manager.look()?;
     let mut transaction = Transaction { manager, session, update: None, errors: BTreeMap::new() };
-    if before.interrupted {
-        manager.repair(session)?;
+    // A transaction configures the unfinished packages by itself.
+    let needs_files = before.unfinished().any(|(_, it)| it.is_damaged || it.is_leaving);
+    let is_idle = open_goals(goals, &before).iter().all(|goal| goal.is_met(&before));
+    if before.interrupted || needs_files || (is_idle && needs_repair(&before)) {
+        tracing::info!("finishing an interrupted run of dpkg");
+        match manager.repair(session) {
+            // Packages that are right must not block their services.
+            Err(why) if is_idle => tracing::warn!("{why}"),
+            result => result?,
+        }
     }
     transaction.change_files(goals)?;
     transaction.set_marks(goals)?;
     let after = manager.look()?;
+    let is_new = LEFT_AT.swap(after.digest, Ordering::Relaxed) != after.digest;
+    if let Some((name, _)) =
+        after.unfinished().next().filter(|_| is_new && transaction.errors.is_empty())
+    {
+        tracing::warn!(
+            "dpkg cannot finish {name}; see `dpkg --audit` and {}",
+            session.log.display()
+        );
+    }
     let result = |goal: &&Goal| {
         if let Some(why) = transaction.errors.remove(goal.name.as_str()) {
             return Err(why);
@@ -97,7 +124,9 @@ impl<'a> Transaction<'a> {
     fn update_lists(&mut self) -> bool {
         let is_first = self.update.is_none();
         self.update.get_or_insert_with(|| {
-            self.manager.update_lists(self.session).inspect_err(|why| tracing::warn!("{why}"))
+            let result = self.manager.update_lists(self.session);
+            lists::note(&self.session.failed_update, &result);
+            result.inspect_err(|why| tracing::warn!("{why}"))
         });
         is_first
     }
@@ -108,7 +137,8 @@ impl<'a> Transaction<'a> {
         if goals.is_empty() {
             return Ok(());
         }
-        if !goals.iter().all(|goal| goal.removes()) && self.manager.lists_are_stale() {
+        let are_stale = self.manager.lists_are_stale() || self.session.failed_update.exists();
+        if are_stale && !goals.iter().all(|goal| goal.removes()) {
             self.update_lists();
         }
         // A simulation can take as long as the installation. New packages need none, unless the

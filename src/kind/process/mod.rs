@@ -207,7 +207,8 @@ fn said(tail: &str) -> String {
     match tail {
         "" => "it printed nothing".to_owned(),
         tail => {
-            let whole = escaped(tail);
+            // Escapes and the cut would make a secret hard to find.
+            let whole = escaped(&crate::secrets::hide(tail));
             let excess = whole.chars().count().saturating_sub(OUTPUT_TAIL);
             let cut = if excess > 0 { "…" } else { "" };
             let last: String = whole.chars().skip(excess).collect();

@@ -3,16 +3,18 @@
 //! Each format has a module with a pure function that plans the edit. Messages never quote the
 //! value or the file, because both may hold secrets.
 
+pub(super) mod disk;
 pub(super) mod ini;
 mod json;
 mod toml;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 
+use self::ini::{DIALECTS, Dialect, Surroundings};
 use super::atomic_write::blocking;
 use super::confine::ConfinedPath;
 use super::edit::{self, Edit, Plan};
@@ -36,7 +38,8 @@ const FIELDS: &[FieldDef] = &[
     ),
     FieldDef::text(
         "format",
-        "`ini`, `json` or `toml`; default: `json` or `toml` if the file has this suffix, or `ini`",
+        "`json`, `toml`, a dialect such as `shell`, or `ini`, which chooses the dialect; default: \
+         `json` or `toml` if the file has this suffix, or `ini`",
     ),
     FieldDef::text("state", "`exists` (the default) or `absent`, which removes the setting"),
 ];
@@ -113,7 +116,9 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
         let message = "`value` contains a line break or a NUL byte".to_owned();
         reader.refuse("value", message, "write only one line of text");
     }
-    let setting = Setting { path, address, value: value.map(str::to_owned) };
+    let dialect = DIALECTS.iter().find(|dialect| reader.text("format") == Some(dialect.name));
+    let value = value.map(str::to_owned);
+    let setting = Setting { path, address, dialect, value, watched: Arc::default() };
     reader.done(Arc::new(setting) as Arc<dyn Resource>)
 }
 
@@ -129,7 +134,8 @@ fn read_format(reader: &mut Reader<'_>, path: &Path) -> Format {
         }
         _ => Format::Ini,
     };
-    let formats = [("ini", Format::Ini), ("json", Format::Json), ("toml", Format::Toml)];
+    let mut formats = vec![("ini", Format::Ini), ("json", Format::Json), ("toml", Format::Toml)];
+    formats.extend(DIALECTS.iter().map(|dialect| (dialect.name, Format::Ini)));
     reader.choice("format", &formats, by_suffix)
 }
 
@@ -174,10 +180,21 @@ struct Setting {
     address: Address,
     /// `None` if the setting must be absent.
     value: Option<String>,
+    /// The dialect that `format` names.
+    dialect: Option<&'static Dialect>,
+    /// The result of [`Setting::neighbours`] at the last call of [`Resource::watches`].
+    watched: Arc<Mutex<Vec<PathBuf>>>,
 }
 
 impl Setting {
-    fn plan(&self, old: &[u8]) -> Plan {
+    /// The patterns of the files that can overrule the setting. This runs on the agent's loop, so
+    /// it reads only the files whose path or `format` names a dialect with includes.
+    fn neighbours(&self) -> Vec<PathBuf> {
+        let dialect = self.dialect.unwrap_or_else(|| Dialect::of(&self.path, b"", (None, "")));
+        ini::neighbours(&self.path, disk::read, dialect)
+    }
+
+    fn plan(&self, old: &[u8], around: &dyn Surroundings) -> Plan {
         if old.contains(&0) {
             return Err("it is binary or UTF-16; convert it to UTF-8".to_owned());
         }
@@ -186,7 +203,13 @@ impl Setting {
         let text = || str::from_utf8(body).map_err(|_| "it is not UTF-8; convert it".to_owned());
         let value = self.value.as_deref();
         let planned = match &self.address {
-            Address::Ini { section, key } => ini::plan(body, section.as_deref(), key, value),
+            Address::Ini { section, key } => {
+                let path = &self.path;
+                let section = section.as_deref();
+                let dialect =
+                    self.dialect.unwrap_or_else(|| Dialect::of(path, body, (section, key)));
+                ini::plan(body, ini::Wanted { path, dialect, section, key, value }, around)
+            }
             Address::Json { objects, key } => json::plan(text()?, objects, key, value),
             Address::Toml { tables, key } => toml::plan(text()?, tables, key, value),
         };
@@ -229,7 +252,23 @@ fn indentation(text: &str, offset: usize) -> &str {
 #[async_trait]
 impl Resource for Setting {
     fn watches(&self) -> Vec<Watch> {
-        vec![Watch::Path { path: self.path.as_path().into(), children: false }]
+        let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
+        *watched = self.neighbours();
+        let others = watched.iter().map(|pattern| {
+            let directory = disk::split_pattern(pattern).map(|(directory, _)| directory);
+            let path = PathBuf::from(clean(&directory.unwrap_or(pattern).to_string_lossy()));
+            Watch::Path { path: path.into(), children: directory.is_some() }
+        });
+        let own = Watch::Path { path: self.path.as_path().into(), children: false };
+        [own].into_iter().chain(others).collect()
+    }
+
+    fn watches_are_stale(&self) -> bool {
+        *self.watched.lock().unwrap_or_else(PoisonError::into_inner) != self.neighbours()
+    }
+
+    fn adds_to(&self) -> Option<&Path> {
+        self.value.as_ref().map(|_| &*self.path)
     }
 
     fn hints(&self) -> Hints {
@@ -241,7 +280,8 @@ impl Resource for Setting {
         let cx = cx.clone();
         blocking(move || {
             let at = ConfinedPath { path: &setting.path, within: cx.within.as_deref() };
-            edit::file(&at, cx.apply, |old| setting.plan(old))
+            let around = disk::Disk { cx: &cx, own: &setting.path };
+            edit::file(&at, cx.apply, |old| setting.plan(old, &around))
         })
         .await
     }

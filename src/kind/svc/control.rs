@@ -4,19 +4,26 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use futures_util::future::try_join_all;
+use tokio::time::{sleep, timeout};
 
-use super::plan::{Action, Found, Refresh, State, Wanted, plan};
-use super::{changes, jobs};
+use super::plan::{Action, Found, Refresh, Startup, State, Wanted, plan};
+use super::related::Related;
+use super::{changes, init_script, jobs};
 use crate::kind::systemd::{
-    Error, FileState, Job, Load, Phase, Scope, Service, Status, Tracker, Unit,
+    Ending, Error, FileState, Job, Load, Phase, SHUTS_DOWN, Scope, Service, Status, Tracker, Unit,
+    ending, unit_with_alias,
 };
-use crate::kind::{Context, Outcome, needs_root};
+use crate::kind::{Context, Outcome, needs_root, pkg};
 
 /// How often a run starts, if systemd keeps closing the connection.
 const ATTEMPTS: usize = 3;
 /// After this time, the status shows that the run waits for systemd.
 const NOTE_AFTER: Duration = Duration::from_secs(5);
+
+/// How long an agent that stops still waits for a job. The job may wait for the agent's end.
+const STOP_GRACE: Duration = Duration::from_secs(5);
+const AGENT_STOPS: &str = "the agent stops";
 
 /// The work of one run on one unit.
 pub(in crate::kind) struct Control<'a> {
@@ -26,7 +33,7 @@ pub(in crate::kind) struct Control<'a> {
     unit_files: Vec<PathBuf>,
     /// The changes so far, or the planned ones in a dry run.
     steps: Vec<String>,
-    /// Why a dry run cannot say more.
+    /// Why the run has left the rest of its work for later.
     missing: Option<String>,
 }
 
@@ -50,6 +57,11 @@ impl<'a> Control<'a> {
         Ok(self.cx.apply)
     }
 
+    /// Whether the run has left work for later.
+    pub(super) fn is_postponed(&self) -> bool {
+        self.missing.is_some()
+    }
+
     pub(in crate::kind) fn outcome(self) -> Outcome {
         match self.missing {
             Some(problem) => Outcome::NotYet(problem),
@@ -61,6 +73,16 @@ impl<'a> Control<'a> {
 
     /// Does what is needed to reach the goal. After a cancellation, systemd finishes its job alone.
     pub(in crate::kind) async fn converge(&mut self, wanted: Wanted) -> Result<(), String> {
+        let cx = self.cx;
+        tokio::select! {
+            result = self.converge_with_note(wanted) => return result,
+            () = async { cx.in_graph.agent_stops().await; sleep(STOP_GRACE).await } => {}
+        }
+        self.missing = Some(AGENT_STOPS.to_owned());
+        Ok(())
+    }
+
+    async fn converge_with_note(&mut self, wanted: Wanted) -> Result<(), String> {
         let cx = self.cx;
         let name = &self.tracker.name;
         let mut work = pin!(cx.cancel.run_until_cancelled(async {
@@ -75,7 +97,10 @@ impl<'a> Control<'a> {
         let result = match timeout(NOTE_AFTER, &mut work).await {
             Ok(result) => result,
             Err(_) => {
-                cx.in_graph.note(&format!("waiting for systemd; see {}", name.systemctl("status")));
+                if cx.in_graph.notes.of(cx.in_graph.id()).is_none() {
+                    cx.in_graph
+                        .note(&format!("waiting for systemd; see {}", name.systemctl("status")));
+                }
                 work.await
             }
         };
@@ -84,18 +109,96 @@ impl<'a> Control<'a> {
     }
 
     async fn attempt(&mut self, wanted: Wanted) -> Result<(), Error> {
-        let (unit, found) = self.look(wanted).await?;
-        let may_come = matches!(found.status.load, Load::NotFound) && !self.cx.apply;
-        let actions = match plan(&unit.name, wanted, &found) {
-            Err(problem) if may_come => {
-                self.missing = Some(problem);
+        loop {
+            let (unit, found) = self.look(wanted).await?;
+            let Related { sockets, parts } =
+                Related::of(&unit, &found.status, wanted, self.cx).await?;
+            let real = (unit.name != self.tracker.name).then_some(&unit);
+            self.tracker.follow_also(sockets.iter().chain(&parts).chain(real).cloned().collect());
+            let may_come = matches!(found.status.load, Load::NotFound) && !self.cx.apply;
+            let actions = match plan(&unit.name, wanted, &found) {
+                Err(problem) if may_come => {
+                    self.missing = Some(problem);
+                    return Ok(());
+                }
+                planned => planned?,
+            };
+            if self.awaits_packages(&unit, &actions, &found.status).await {
+                continue;
+            }
+            for socket in &sockets {
+                let startup = wanted.startup.filter(|startup| *startup == Startup::Disabled);
+                self.converge_other(socket, Wanted { startup, ..wanted }).await?;
+            }
+            self.carry_out(&unit, &actions, wanted, &found.status, "").await?;
+            let has_job = actions.iter().any(|action| matches!(action, Action::Run(_)));
+            if self.is_postponed() || (has_job && !self.cx.apply) {
                 return Ok(());
             }
-            planned => planned?,
-        };
+            if has_job && wanted.state != Some(State::Stopped) {
+                let is_new = !actions.contains(&Action::Run(Job::Reload));
+                let started = parts.iter().filter(|_| is_new);
+                let started =
+                    started.filter(|it| found.status.wants.contains(&it.name.to_string()));
+                try_join_all(started.map(jobs::part_stays_up).collect::<Vec<_>>()).await?;
+            }
+            for part in &parts {
+                self.converge_other(part, Wanted { state: wanted.state, ..Wanted::default() })
+                    .await?;
+            }
+            return Ok(());
+        }
+    }
+
+    /// Brings a related unit to its goal. A unit whose condition is false is not meant to run.
+    async fn converge_other(&mut self, unit: &Unit, wanted: Wanted) -> Result<(), Error> {
+        loop {
+            let found = self.facts(unit, unit.status().await?, wanted).await?;
+            if unit.was_skipped() {
+                return Ok(());
+            }
+            let actions = plan(&unit.name, wanted, &found)?;
+            if !self.awaits_packages(unit, &actions, &found.status).await {
+                let subject = format!("{} ", unit.name);
+                let done = self.carry_out(unit, &actions, wanted, &found.status, &subject).await;
+                return if unit.was_skipped() { Ok(()) } else { done };
+            }
+        }
+    }
+
+    /// Waits if the actions would start a service on which a package manager works. Returns whether
+    /// it has waited.
+    async fn awaits_packages(&self, unit: &Unit, actions: &[Action], status: &Status) -> bool {
+        let starts = actions.iter().any(|it| matches!(it, Action::Run(Job::Start | Job::Restart)));
+        let was_stopped = status.phase == Phase::Down && !status.has_failed;
+        starts
+            && self.cx.apply
+            && unit.name.suffix() != "timer"
+            && pkg::await_work_on(unit.name.program(), &status.file, was_stopped, self.cx).await
+    }
+
+    /// `subject` goes before each step in the outcome.
+    async fn carry_out(
+        &mut self,
+        unit: &Unit,
+        actions: &[Action],
+        wanted: Wanted,
+        status: &Status,
+        subject: &str,
+    ) -> Result<(), Error> {
         for action in actions {
-            if action.step().map_or(Ok(self.cx.apply), |step| self.begin(step))? {
-                act(&unit, action, wanted, &found.status).await?;
+            let obstacle = match ending().await {
+                Some(Ending::Host) => Some(SHUTS_DOWN),
+                Some(Ending::Agent) if *action == Action::Run(Job::Start) => Some(AGENT_STOPS),
+                Some(Ending::Agent) | None => None,
+            };
+            if let Some(obstacle) = obstacle {
+                self.missing = Some(obstacle.to_owned());
+                break;
+            }
+            let step = action.step().map(|step| format!("{subject}{step}"));
+            if step.map_or(Ok(self.cx.apply), |step| self.begin(&step))? {
+                act(unit, *action, wanted, status, self.cx).await?;
             }
         }
         Ok(())
@@ -112,6 +215,20 @@ impl<'a> Control<'a> {
             unit = self.tracker.load().await?;
             status = unit.status().await?;
         }
+        if status.load == Load::NotFound
+            && let Some(real) = unit_with_alias(&unit.name)
+        {
+            unit = Unit::load(&real).await?;
+            status = unit.status().await?;
+        }
+        let found = self.facts(&unit, status, wanted).await?;
+        let needs_restart = wanted.refresh == Some(Refresh::Reload)
+            && changed.max(changes::of_configuration(&environment_files(&unit), &[]))
+                > found.status.started;
+        Ok((unit, Found { needs_restart, ..found }))
+    }
+
+    async fn facts(&self, unit: &Unit, mut status: Status, wanted: Wanted) -> Result<Found, Error> {
         let should_run = wanted.state == Some(State::Running);
         let may_refresh = wanted.refresh.is_some() && wanted.state != Some(State::Stopped);
         let mut service = Service::default();
@@ -119,16 +236,14 @@ impl<'a> Control<'a> {
             service = unit.service().await?;
         }
         if status.phase == Phase::Changing && (should_run || may_refresh) {
-            status = jobs::await_steady(&unit).await?;
+            status = jobs::await_steady(unit).await?;
         }
         let mut file_state = None;
         if wanted.startup.is_some() && status.load == Load::Loaded {
             file_state = Some(unit.file_state(&status).await?);
         }
-        let needs_restart = wanted.refresh == Some(Refresh::Reload)
-            && changed.max(changes::of_configuration(&environment_files(&unit), &[]))
-                > status.started;
-        Ok((unit, Found { status, service, file_state, needs_restart }))
+        let is_dead = should_run && init_script::is_dead(&status, self.cx).await?;
+        Ok(Found { status, service, file_state, needs_restart: false, is_dead })
     }
 }
 
@@ -138,17 +253,24 @@ fn environment_files(unit: &Unit) -> [PathBuf; 2] {
         .map(|directory| PathBuf::from(directory).join(unit.name.program()))
 }
 
-async fn act(unit: &Unit, action: Action, wanted: Wanted, status: &Status) -> Result<(), Error> {
+async fn act(
+    unit: &Unit,
+    action: Action,
+    wanted: Wanted,
+    status: &Status,
+    cx: &Context,
+) -> Result<(), Error> {
     let name = &unit.name;
     match action {
         Action::Enable | Action::Disable { .. } => {
-            let verb = if let Action::Disable { for_now } = action {
-                unit.disable(status, for_now).await?;
-                "disable"
-            } else {
-                unit.enable(status).await?;
-                "enable"
-            };
+            let verb = if action == Action::Enable { "enable" } else { "disable" };
+            match action {
+                _ if status.init_script.is_some() => {
+                    init_script::set_startup(verb, status, cx).await?
+                }
+                Action::Disable { for_now } => unit.disable(status, for_now).await?,
+                _ => unit.enable(status).await?,
+            }
             // systemd reports success even if it has found no link to change.
             let is_enabled = unit.file_state(status).await? == FileState::Enabled;
             if is_enabled != (action == Action::Enable) {
@@ -166,7 +288,15 @@ async fn act(unit: &Unit, action: Action, wanted: Wanted, status: &Status) -> Re
             if wanted.refresh.is_some() && matches!(job, Job::Start | Job::Restart) {
                 unit.reset_failed().await?;
             }
-            jobs::run(unit, job, status).await
+            jobs::run(unit, job, status).await?;
+            if status.init_script.is_some()
+                && init_script::is_dead(&unit.status().await?, cx).await?
+            {
+                return Err(
+                    format!("the daemon of {name} has ended; see {}", name.journalctl()).into()
+                );
+            }
+            Ok(())
         }
     }
 }

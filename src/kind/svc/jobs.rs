@@ -110,6 +110,11 @@ pub(super) async fn stays_up(unit: &Unit) -> Result<(), Error> {
     Ok(())
 }
 
+/// Like [`stays_up`], for a part that its umbrella unit has started.
+pub(super) async fn part_stays_up(part: &Unit) -> Result<(), Error> {
+    stays_up(part).await.or_else(|error| if part.was_skipped() { Ok(()) } else { Err(error) })
+}
+
 /// The error for a unit that should run, but has ended.
 fn ended(name: &UnitName, service: &Service) -> String {
     let seconds = service.lifetime.unwrap_or_default().as_secs_f64();

@@ -5,8 +5,10 @@
 
 mod changes;
 mod control;
+mod init_script;
 mod jobs;
 mod plan;
+mod related;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -135,7 +137,9 @@ impl Resource for Svc {
 
     fn relations(&self) -> Option<Relations> {
         let name = &self.tracker.name;
-        let mut relations = Relations::default();
+        let stops = self.wanted.state == Some(State::Stopped);
+        let mut relations = Relations { stops, ..Relations::default() };
+        relations.needs.extend(stops.then(|| Name::User(name.program().to_owned())));
         relations.needs.push(Name::Package(name.program().to_owned()));
         // A package does not start a unit that the graph provides. Without `state`, nobody would.
         if name.scope() == Scope::System && self.wanted.state.is_some() {
@@ -165,6 +169,11 @@ impl Resource for Svc {
         wanted.refresh = wanted.refresh.filter(|_| is_refresh);
         let mut control = Control::new(cx, &self.tracker, self.tracker.name.files());
         control.converge(wanted).await?;
+        if control.is_postponed() {
+            // Only a failed refresh is kept for the next agent.
+            let lost = "the refresh must wait until the agent starts again".to_owned();
+            return if cx.refresh && cx.apply { Err(lost) } else { Ok(control.outcome()) };
+        }
         self.has_caught_up.fetch_or(cx.apply, Ordering::Relaxed);
         if is_refresh && cx.apply {
             let note = state_file(&cx.state_dir, cx.in_graph.id());

@@ -44,7 +44,7 @@ impl Wanted {
 }
 
 /// What a run has found.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Found {
     pub(super) status: Status,
     /// Read only if the unit may have to start.
@@ -53,6 +53,8 @@ pub(super) struct Found {
     pub(super) file_state: Option<FileState>,
     /// Whether a file that only a start reads has changed since the last start.
     pub(super) needs_restart: bool,
+    /// Whether the unit is up, but its init script says that the daemon is not.
+    pub(super) is_dead: bool,
 }
 
 /// One thing to do.
@@ -108,7 +110,10 @@ fn plan_startup(name: &UnitName, wanted: Wanted, found: &Found) -> Result<Option
     let Some(goal_and_state) = wanted.startup.zip(found.file_state) else { return Ok(None) };
     Ok(match goal_and_state {
         (Startup::Enabled, FileState::Enabled) => None,
-        (Startup::Enabled, FileState::Disabled | FileState::EnabledForNow) => Some(Action::Enable),
+        (
+            Startup::Enabled,
+            FileState::Disabled | FileState::EnabledForNow | FileState::PartlyEnabled,
+        ) => Some(Action::Enable),
         (Startup::Enabled, FileState::Static) => {
             return Err(format!(
                 "{name} has no [Install] section and cannot be enabled; remove `startup`"
@@ -119,7 +124,9 @@ fn plan_startup(name: &UnitName, wanted: Wanted, found: &Found) -> Result<Option
                 "{name} has no unit file of its own to enable or disable; remove `startup`"
             ));
         }
-        (Startup::Disabled, FileState::Enabled) => Some(Action::Disable { for_now: false }),
+        (Startup::Disabled, FileState::Enabled | FileState::PartlyEnabled) => {
+            Some(Action::Disable { for_now: false })
+        }
         (Startup::Disabled, FileState::EnabledForNow) => Some(Action::Disable { for_now: true }),
         (Startup::Disabled, FileState::Disabled | FileState::Static) => None,
     })
@@ -137,6 +144,7 @@ fn plan_state(name: &UnitName, wanted: Wanted, found: &Found) -> Result<Option<A
             ));
         }
         (Some(State::Running), Phase::Down, _) => Some(Action::Run(Job::Start)),
+        _ if found.is_dead => Some(Action::Run(Job::Restart)),
         (_, Phase::Up, Some(Refresh::Reload)) if reloads => Some(Action::Run(Job::Reload)),
         (_, _, Some(_)) => Some(Action::Run(Job::Restart)),
         (Some(State::Running), Phase::AwaitsRestart, None) => Some(Action::AwaitRestart),
@@ -150,16 +158,10 @@ mod tests {
     use crate::kind::systemd::Scope;
 
     fn found(phase: Phase) -> Found {
-        let status = Status {
-            id: "a.service".to_owned(),
-            load: Load::Loaded,
-            phase,
-            file: "/etc/systemd/system/a.service".to_owned(),
-            can_reload: true,
-            needs_daemon_reload: false,
-            started: None,
-        };
-        Found { status, service: Service::default(), file_state: None, needs_restart: false }
+        Found {
+            status: Status { phase, can_reload: true, ..Status::default() },
+            ..Found::default()
+        }
     }
 
     fn planned(wanted: Wanted, found: &Found) -> String {

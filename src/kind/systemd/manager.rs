@@ -1,7 +1,7 @@
 //! The shared connection to systemd.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
@@ -92,7 +92,7 @@ impl Manager {
     async fn connect(scope: Scope) -> Result<Self, Error> {
         static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
         let uses_bus = scope == Scope::System && !Uid::effective().is_root();
-        if scope == Scope::System && !Path::new("/run/systemd/system").is_dir() {
+        if scope == Scope::System && !super::is_booted() {
             let text =
                 "this host does not run systemd; limit the resource to other hosts with `hosts`";
             return Err(Error::Failed(text.to_owned()));

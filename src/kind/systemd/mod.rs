@@ -3,6 +3,8 @@
 //! All resources share one connection. A [`Tracker`] follows one unit across connections, and a
 //! [`Unit`] reads and changes it.
 
+mod ending;
+mod install;
 mod manager;
 mod name;
 mod private_socket;
@@ -11,8 +13,11 @@ mod status;
 mod tracker;
 mod unit;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+pub(crate) use self::ending::end_waits_for_the_agent;
+pub(super) use self::ending::{Ending, SHUTS_DOWN, ending, is_shutting_down};
+pub(super) use self::install::unit_with_alias;
 pub(super) use self::name::UnitName;
 pub(super) use self::status::{Exit, FileState, Load, Phase, Service, Status};
 pub(super) use self::tracker::{PROBATION, Tracker};
@@ -42,6 +47,15 @@ impl Scope {
         absolute_variable("XDG_CONFIG_HOME").unwrap_or_else(home).join("systemd/user")
     }
 
+    /// The directory in which systemd notes the last runs of timers.
+    pub(super) fn timer_stamps(self) -> PathBuf {
+        if self == Scope::System {
+            return PathBuf::from("/var/lib/systemd/timers");
+        }
+        let home = || std::env::home_dir().unwrap_or_else(|| "/".into()).join(".local/share");
+        absolute_variable("XDG_DATA_HOME").unwrap_or_else(home).join("systemd/timers")
+    }
+
     /// The option that selects this scope in `systemctl` and `journalctl`, after a space.
     fn option(self) -> &'static str {
         match self {
@@ -49,6 +63,11 @@ impl Scope {
             Scope::Session => " --user",
         }
     }
+}
+
+/// Whether this host runs systemd.
+pub(super) fn is_booted() -> bool {
+    Path::new("/run/systemd/system").is_dir()
 }
 
 fn absolute_variable(name: &str) -> Option<PathBuf> {

@@ -56,6 +56,11 @@ impl UnitName {
         Ok(UnitName { stem: stem.to_owned(), suffix, scope })
     }
 
+    /// Another unit in the same scope.
+    pub(in crate::kind) fn other(&self, name: &str) -> Option<UnitName> {
+        UnitName::parse(name, "service", self.scope).ok()
+    }
+
     /// The type of the unit, such as `service`.
     pub(in crate::kind) fn suffix(&self) -> &'static str {
         self.suffix

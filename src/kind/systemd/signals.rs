@@ -21,6 +21,7 @@ pub(super) struct Activity {
     /// The message that this value reflects.
     position: Sequence,
     up: Option<bool>,
+    has_exited: Option<bool>,
     restarts: Option<u64>,
     /// Whether systemd has restarted the service, and the service may still be in a crash loop.
     on_probation: bool,
@@ -37,6 +38,10 @@ impl Activity {
             return;
         }
         self.position = position;
+        if let Some(has_exited) = properties.has_exited() {
+            let had_process = self.has_exited.replace(has_exited) == Some(false);
+            self.changes += u64::from(had_process && has_exited && self.up == Some(true));
+        }
         if let Some(up) = properties.is_up() {
             self.changes += u64::from(self.up.replace(up) == Some(!up));
         }

@@ -1,6 +1,7 @@
 //! The facts that systemd reports about a unit.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use zbus::Variant;
@@ -14,6 +15,24 @@ impl Properties<'_> {
             Some(Variant::Str(text)) => text.as_str(),
             _ => "",
         }
+    }
+
+    /// The names in all of these lists.
+    fn names(&self, lists: &[&str]) -> BTreeSet<String> {
+        let items = lists.iter().flat_map(|list| match self.0.get(list) {
+            Some(Variant::Array(items)) => &items[..],
+            _ => &[],
+        });
+        let name = |item: &Variant<'_>| match item {
+            Variant::Str(name) => Some(name.as_str().to_owned()),
+            _ => None,
+        };
+        items.filter_map(name).collect()
+    }
+
+    /// Whether the unit counts as active without a process. `None` if the properties do not say.
+    pub(super) fn has_exited(&self) -> Option<bool> {
+        self.0.contains_key("SubState").then(|| self.text("SubState") == "exited")
     }
 
     fn flag(&self, name: &str) -> bool {
@@ -59,8 +78,9 @@ pub(super) fn time(microseconds: u64) -> Option<SystemTime> {
 }
 
 /// Whether systemd could read the unit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::kind) enum Load {
+    #[default]
     Loaded,
     NotFound,
     Masked,
@@ -68,8 +88,9 @@ pub(in crate::kind) enum Load {
 }
 
 /// What a unit is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::kind) enum Phase {
+    #[default]
     Up,
     /// The unit is inactive or has failed.
     Down,
@@ -80,7 +101,7 @@ pub(in crate::kind) enum Phase {
 }
 
 /// The state of a unit of any type.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::kind) struct Status {
     /// The unit's real name, which differs from an alias.
     pub(in crate::kind) id: String,
@@ -92,6 +113,17 @@ pub(in crate::kind) struct Status {
     pub(in crate::kind) needs_daemon_reload: bool,
     /// The beginning of the last start.
     pub(in crate::kind) started: Option<SystemTime>,
+    pub(in crate::kind) has_failed: bool,
+    /// Whether the unit counts as active without a process.
+    pub(in crate::kind) has_exited: bool,
+    /// The script that the unit stands for.
+    pub(in crate::kind) init_script: Option<PathBuf>,
+    /// The units that stop with this one.
+    pub(in crate::kind) parts: BTreeSet<String>,
+    /// The units that start with this one.
+    pub(in crate::kind) wants: BTreeSet<String>,
+    /// The sockets, timers and paths that start this unit.
+    pub(in crate::kind) triggers: BTreeSet<String>,
 }
 
 impl Status {
@@ -117,6 +149,14 @@ impl Status {
             can_reload: properties.flag("CanReload"),
             needs_daemon_reload: properties.flag("NeedDaemonReload"),
             started: properties.time("InactiveExitTimestamp"),
+            has_failed: properties.text("ActiveState") == "failed",
+            has_exited: properties.has_exited() == Some(true),
+            init_script: Some(properties.text("SourcePath"))
+                .filter(|path| path.contains("/init.d/"))
+                .map(PathBuf::from),
+            parts: properties.names(&["ConsistsOf", "BoundBy"]),
+            wants: properties.names(&["Wants", "Requires"]),
+            triggers: properties.names(&["TriggeredBy"]),
         }
     }
 }
@@ -140,6 +180,7 @@ pub(in crate::kind) enum Exit {
 pub(in crate::kind) struct Service {
     /// Whether the start job ends before the program has proved that it works.
     pub(in crate::kind) starts_blindly: bool,
+    pub(in crate::kind) is_oneshot: bool,
     /// Whether the service is a `oneshot` without `RemainAfterExit`.
     pub(in crate::kind) never_stays_active: bool,
     /// How often systemd has restarted the service since the last ordinary start.
@@ -167,6 +208,7 @@ impl Service {
         let start_type = properties.text("Type");
         Service {
             starts_blindly: matches!(start_type, "simple" | "exec" | "idle"),
+            is_oneshot: start_type == "oneshot",
             never_stays_active: start_type == "oneshot" && !properties.flag("RemainAfterExit"),
             restarts: number("NRestarts"),
             restart_delay: Duration::from_micros(number("RestartUSec")),
@@ -183,10 +225,12 @@ pub(in crate::kind) enum FileState {
     Enabled,
     /// The unit is enabled only until the next boot.
     EnabledForNow,
+    /// The unit only names others with `Also=`, and not all of them are enabled.
+    PartlyEnabled,
     Disabled,
     /// The unit has no `[Install]` section that names a target.
     Static,
-    /// The unit has no file of its own. For example, it stands for a script in `/etc/init.d`.
+    /// The unit has no file of its own. For example, it stands for a line in `/etc/fstab`.
     Generated,
 }
 

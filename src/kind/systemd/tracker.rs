@@ -1,10 +1,12 @@
 //! Follows one unit for a resource, also across connections.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::future::select_all;
+use tokio::sync::watch;
 
 use super::manager::Manager;
 use super::{Error, Unit, UnitName};
@@ -19,11 +21,21 @@ pub(in crate::kind) const PROBATION: Duration = Duration::from_secs(2);
 pub(in crate::kind) struct Tracker {
     pub(in crate::kind) name: UnitName,
     latest: Mutex<Option<Unit>>,
+    /// Further units whose changes count.
+    others: watch::Sender<Vec<Unit>>,
 }
 
 impl Tracker {
     pub(in crate::kind) fn new(name: UnitName) -> Self {
-        Tracker { name, latest: Mutex::default() }
+        Tracker { name, latest: Mutex::default(), others: watch::Sender::default() }
+    }
+
+    /// Replaces the further units to follow.
+    pub(in crate::kind) fn follow_also(&self, units: Vec<Unit>) {
+        let channel = |unit: &Unit| Arc::as_ptr(&unit.activity);
+        if !self.others.borrow().iter().map(channel).eq(units.iter().map(channel)) {
+            self.others.send_replace(units);
+        }
     }
 
     /// Finds the unit. A reload of systemd can give an alias another meaning.
@@ -41,6 +53,7 @@ impl Tracker {
         let mut hasher = DefaultHasher::new();
         (manager.number, *manager.signals.reloads.borrow(), activity.borrow().works())
             .hash(&mut hasher);
+        self.others.borrow().iter().for_each(|it| it.activity.borrow().works().hash(&mut hasher));
         Some(hasher.finish())
     }
 
@@ -48,7 +61,8 @@ impl Tracker {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Calls `begun` when the watch works. Then reports changes until systemd reloads.
+    /// Calls `begun` when the watch works. Then reports changes until systemd reloads, or there
+    /// are other units to follow.
     async fn follow_until_reload(
         &self,
         reporter: &dyn Reporter,
@@ -56,13 +70,26 @@ impl Tracker {
     ) -> Result<(), Error> {
         let mut reloads = Manager::get(self.name.scope()).await?.signals.reloads.subscribe();
         let unit = self.load().await?;
-        let mut activity = unit.activity.subscribe();
-        let mut reported = activity.borrow_and_update().changes;
+        let mut others = self.others.subscribe();
+        let all = [others.borrow_and_update().clone(), vec![unit.clone()]].concat();
+        let reports = select_all(all.iter().map(|unit| Box::pin(report_changes(unit, reporter))));
         begun();
+        tokio::select! {
+            reloaded = unit.manager.while_open(reloads.changed()) => reloaded.map(drop),
+            _ = others.changed() => Ok(()),
+            _ = reports => Ok(()),
+        }
+    }
+}
+
+/// Returns a future that reports each change after this call, and never ends.
+fn report_changes(unit: &Unit, reporter: &dyn Reporter) -> impl Future<Output = ()> {
+    let mut activity = unit.activity.subscribe();
+    let mut reported = activity.borrow_and_update().changes;
+    async move {
         loop {
             let on_probation = activity.borrow().is_up_on_probation();
             tokio::select! {
-                reloaded = unit.manager.while_open(reloads.changed()) => return reloaded.map(drop),
                 () = tokio::time::sleep(PROBATION), if on_probation => unit.end_probation(),
                 _ = activity.changed() => {}
             }

@@ -9,8 +9,9 @@ use zbus::{OwnedObjectPath, Variant};
 use super::manager::{INTERFACE, Manager, PATH};
 use super::signals::Activity;
 use super::status::{Properties, time};
-use super::{Error, FileState, Service, Status, UnitName};
+use super::{Error, FileState, Service, Status, UnitName, install};
 
+const UNIT: &str = "org.freedesktop.systemd1.Unit";
 const PROPERTIES: &str = "org.freedesktop.DBus.Properties";
 
 /// A request that systemd queues.
@@ -57,7 +58,7 @@ impl Unit {
     }
 
     pub(in crate::kind) async fn status(&self) -> Result<Status, Error> {
-        self.read("org.freedesktop.systemd1.Unit", Status::of).await
+        self.read(UNIT, Status::of).await
     }
 
     pub(in crate::kind) async fn service(&self) -> Result<Service, Error> {
@@ -99,12 +100,13 @@ impl Unit {
     /// Queues a job, and returns its path.
     pub(in crate::kind) async fn queue(&self, job: Job) -> Result<OwnedObjectPath, Error> {
         let method = match job {
-            Job::Start => "StartUnit",
-            Job::Stop => "StopUnit",
-            Job::Reload => "ReloadUnit",
-            Job::Restart => "RestartUnit",
+            Job::Start => "Start",
+            Job::Stop => "Stop",
+            Job::Reload => "Reload",
+            Job::Restart => "Restart",
         };
-        let answer = self.manager.call(method, &(self.name.to_string(), "replace")).await?;
+        // The name may be an alias, which ends when its unit is disabled.
+        let answer = self.manager.call_at(self.path.as_str(), UNIT, method, &"replace").await?;
         Ok(answer.body().deserialize()?)
     }
 
@@ -128,17 +130,36 @@ impl Unit {
 
     /// Makes systemd forget the unit's earlier starts, which count against its limit.
     pub(in crate::kind) async fn reset_failed(&self) -> Result<(), Error> {
-        let interface = "org.freedesktop.systemd1.Unit";
-        self.manager.call_at(self.path.as_str(), interface, "ResetFailed", &()).await.map(drop)
+        self.manager.call_at(self.path.as_str(), UNIT, "ResetFailed", &()).await.map(drop)
     }
 
     /// Reads the links on the disk. The unit's property `UnitFileState` can be stale.
     pub(in crate::kind) async fn file_state(&self, status: &Status) -> Result<FileState, Error> {
+        if let Some(script) = &status.init_script {
+            let is_enabled = install::starts_at_boot(script);
+            return Ok(if is_enabled { FileState::Enabled } else { FileState::Disabled });
+        }
         if status.file.is_empty() {
             return Ok(FileState::Generated);
         }
-        let answer = self.manager.call("GetUnitFileState", &status.id).await?;
-        Ok(FileState::of(answer.body().deserialize()?))
+        let own = self.file_state_of(&status.id).await?;
+        if own != "indirect" {
+            return Ok(FileState::of(&own));
+        }
+        let mut others = Vec::new();
+        for other in install::listed(status.file.as_ref(), "Also") {
+            others.extend(self.file_state_of(&other).await.ok());
+        }
+        let any = |word| others.iter().any(|state| state == word);
+        Ok(match (any("enabled"), any("disabled")) {
+            (true, false) => FileState::Enabled,
+            (true, true) => FileState::PartlyEnabled,
+            (false, _) => FileState::Disabled,
+        })
+    }
+
+    async fn file_state_of(&self, id: &str) -> Result<String, Error> {
+        Ok(self.manager.call("GetUnitFileState", &id).await?.body().deserialize()?)
     }
 
     /// Creates the links that start the unit at boot.

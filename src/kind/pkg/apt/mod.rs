@@ -27,6 +27,9 @@ const NO_QUESTIONS: [(&str, &str); 5] = [
     ("UCF_FORCE_CONFFOLD", "1"),
 ];
 
+const KEEP_CONFIGURATION: [&str; 2] =
+    ["-oDpkg::Options::=--force-confdef", "-oDpkg::Options::=--force-confold"];
+
 pub(super) struct Apt;
 
 impl Apt {
@@ -61,6 +64,30 @@ fn run_with_scripts(session: &Session, words: &[&str]) -> Result<Finished, Strin
     session.run(words, &[&NO_QUESTIONS[..], &[(policy::VARIABLE, &units)]].concat())
 }
 
+/// Finishes the removals and the unpacking that were interrupted.
+fn finish_files(database: &Database, session: &Session) -> Result<(), String> {
+    let mut damaged = Vec::new();
+    for (name, package) in database.unfinished() {
+        if package.is_leaving {
+            run_with_scripts(session, &["dpkg", "--remove", "--", name])?;
+        } else if package.is_damaged {
+            // The sources may no longer have this version.
+            let is_offered = Apt.offer(name, false)?.versions.contains(&package.version);
+            damaged.push(if is_offered {
+                format!("{name}={}", package.version)
+            } else {
+                name.clone()
+            });
+        }
+    }
+    if !damaged.is_empty() {
+        let options = [&KEEP_CONFIGURATION[..], &["--reinstall", "--no-remove"]].concat();
+        let words = [vec!["apt-get".to_owned()], install(&options, &[]), damaged].concat();
+        run_with_scripts(session, &Vec::from_iter(words.iter().map(String::as_str)))?;
+    }
+    Ok(())
+}
+
 fn modified(path: impl AsRef<Path>) -> Option<std::time::SystemTime> {
     std::fs::metadata(path).and_then(|file| file.modified()).ok()
 }
@@ -71,6 +98,8 @@ impl Manager for Apt {
         vec![
             path(status::STATUS, false),
             path(status::EXTENDED_STATES, false),
+            // A killed dpkg changes no other watched file.
+            path("/var/lib/dpkg/lock-frontend", false),
             path(LISTS, true),
             Watch::Tree(Path::new("/etc/apt").into()),
         ]
@@ -99,6 +128,18 @@ impl Manager for Apt {
             "/var/cache/apt/archives/lock",
         ];
         locks.map(PathBuf::from).into()
+    }
+
+    fn works_on(&self, program: &str, unit_file: &str, was_stopped: bool) -> bool {
+        let Ok(database) = self.look() else { return false };
+        let unit_file = unit_file.trim_start_matches("/usr");
+        let has_unit = |name: &String| {
+            let list = std::fs::read_to_string(format!("/var/lib/dpkg/info/{name}.list"));
+            list.is_ok_and(|list| list.lines().any(|it| it.trim_start_matches("/usr") == unit_file))
+        };
+        database
+            .unfinished()
+            .any(|(name, _)| was_stopped || name.contains(program) || has_unit(name))
     }
 
     fn lists_are_stale(&self) -> bool {
@@ -145,8 +186,9 @@ impl Manager for Apt {
         let words = ["dpkg", "--force-confdef", "--force-confold", "--configure", "--pending"];
         let finished = run_with_scripts(session, &words)?;
         // A package whose script still fails does not keep apt from installing others.
-        if finished.success || !self.look()?.interrupted {
-            return Ok(());
+        let database = self.look()?;
+        if finished.success || !database.interrupted {
+            return finish_files(&database, session);
         }
         Err(format!(
             "dpkg was interrupted earlier and cannot finish: {}; run `dpkg --configure -a`",
@@ -165,13 +207,9 @@ impl Manager for Apt {
 
     fn apply(&self, goals: &[&Goal], session: &Session) -> Result<(), Failure> {
         let any = |has: fn(&Goal) -> bool| goals.iter().any(|goal| has(goal));
-        let mut options = vec![
-            "-oDpkg::Options::=--force-confdef",
-            "-oDpkg::Options::=--force-confold",
-            "-oDpkg::Use-Pty=false",
-            "-oAPT::Status-Fd=3",
-            "-oDPkg::Lock::Timeout=60",
-        ];
+        let mut options =
+            vec!["-oDpkg::Use-Pty=false", "-oAPT::Status-Fd=3", "-oDPkg::Lock::Timeout=60"];
+        options.extend(KEEP_CONFIGURATION);
         options.extend((!any(Goal::removes)).then_some("--no-remove"));
         options.extend(any(|goal| goal.allow_downgrade).then_some("--allow-downgrades"));
         options.extend(any(|goal| goal.allow_untrusted).then_some("--allow-unauthenticated"));

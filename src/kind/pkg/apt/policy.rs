@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 
 use crate::kind::atomic_write::{reason, replace};
-use crate::kind::pkg::command::has_systemd;
+use crate::kind::systemd;
 
 const PATH: &str = "/usr/sbin/policy-rc.d";
 
@@ -35,7 +35,7 @@ impl Policy {
     /// Writes the script, unless the host has a policy already.
     pub(super) fn install(units: &[String]) -> Result<Policy, String> {
         let path = Path::new(PATH);
-        if !units.is_empty() && has_systemd() && path.symlink_metadata().is_err() {
+        if !units.is_empty() && systemd::is_booted() && path.symlink_metadata().is_err() {
             replace(path, 0o755, |file| write!(file, "#!/bin/sh\n{MARK}\n{RULES}"))?;
         }
         Ok(Policy)

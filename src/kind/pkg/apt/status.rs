@@ -101,6 +101,8 @@ impl Stanza<'_> {
             status,
             version: self.version.to_owned(),
             held: words.first() == Some(&"hold"),
+            is_damaged: matches!(words[..], [_, "reinstreq", _] | [_, _, "half-installed"]),
+            is_leaving: matches!(words[..], ["deinstall" | "purge", ..]),
             provides: provides.collect(),
             ..Package::default()
         }

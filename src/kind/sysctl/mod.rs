@@ -2,6 +2,8 @@
 //!
 //! The kernel comes first. So a value that it rejects never reaches the file.
 
+mod boot;
+
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, ErrorKind, Write};
@@ -147,14 +149,59 @@ impl Sysctl {
         }
         let needs_edit = cx.apply && planned != Outcome::Unchanged;
         steps.extend(if needs_edit { self.edit_file(cx, true)? } else { planned }.status_text());
+        steps.extend(self.win_at_boot(cx)?);
         Ok(Outcome::of_steps(&steps, cx.apply))
+    }
+
+    /// The resource's file, if it is in a place for the boot.
+    fn boot_file(&self) -> Option<&Path> {
+        let places = boot::DIRECTORIES.into_iter().chain([boot::CLASSIC]);
+        self.file.as_deref().filter(|file| places.clone().any(|place| file.starts_with(place)))
+    }
+
+    fn late_file(&self) -> PathBuf {
+        Path::new(boot::LOCAL).join(format!("zz-quorate-{}.conf", self.name.replace('/', "_")))
+    }
+
+    /// Repeats the value in a file with a late name, for as long as the boot would otherwise end
+    /// with another value. The files of others stay as they are.
+    fn win_at_boot(&self, cx: &Context) -> Result<Option<String>, String> {
+        let name = &self.name;
+        let late = self.late_file();
+        if self.file.is_none() || cx.within.as_ref().is_some_and(|within| !late.starts_with(within))
+        {
+            return Ok(None);
+        }
+        let own = self.boot_file().unwrap_or(&late);
+        let wanted = self.boot_file().and(self.value.as_deref()).map(folded);
+        let files = boot::files(own);
+        let last = files.iter().rev().filter(|file| **file != late).find_map(|file| {
+            let is_own =
+                file == own || (file.is_symlink() && file.canonicalize().is_ok_and(|it| it == own));
+            Some((file, if is_own { wanted.clone() } else { boot::value_in(file, name) }?))
+        });
+        let shown = late.display();
+        if wanted.is_none() || wanted.as_ref() == last.as_ref().map(|(_, value)| value) {
+            if !late.exists() {
+                return Ok(None);
+            }
+            let removed = if cx.apply { fs::remove_file(&late) } else { Ok(()) };
+            removed.map_err(|error| format!("cannot remove {shown}: {}", reason(&error)))?;
+            return Ok(Some(format!("{shown} removed")));
+        }
+        if let Some((file, _)) = last.filter(|(file, _)| file.file_name() > late.file_name()) {
+            return Err(format!("{} sets {name} last at boot; remove its line", file.display()));
+        }
+        let outcome =
+            Sysctl { file: Some(late.clone()), ..self.clone() }.edit_file(cx, cx.apply)?;
+        Ok((outcome != Outcome::Unchanged).then(|| format!("{shown} written")))
     }
 
     fn edit_file(&self, cx: &Context, apply: bool) -> Result<Outcome, String> {
         let Some(path) = &self.file else { return Ok(Outcome::Unchanged) };
         let step = if self.value.is_some() { "file written" } else { "line removed" };
         edit::file(&ConfinedPath { path, within: cx.within.as_deref() }, apply, |old| {
-            let planned = ini::plan(old, None, &self.name, self.value.as_deref())?;
+            let planned = ini::plan_plain(old, &self.name, self.value.as_deref())?;
             Ok(planned.map(|planned| edit::Edit { step, ..planned }))
         })
     }
@@ -193,8 +240,18 @@ impl Sysctl {
 #[async_trait]
 impl Resource for Sysctl {
     fn watches(&self) -> Vec<Watch> {
-        let paths = self.kernel.iter().chain(&self.file);
-        paths.map(|path| Watch::Path { path: path.as_path().into(), children: false }).collect()
+        let own = self.kernel.iter().chain(&self.file).map(PathBuf::as_path);
+        let rivals = self.boot_file().map(|_| [boot::LOCAL, boot::CLASSIC].map(Path::new));
+        let watch = |path: &Path| Watch::Path { path: path.into(), children: path == boot::LOCAL };
+        own.chain(rivals.into_iter().flatten()).map(watch).collect()
+    }
+
+    fn second_path(&self) -> Option<PathBuf> {
+        Some(self.late_file())
+    }
+
+    fn adds_to(&self) -> Option<&Path> {
+        self.file.as_deref().filter(|file| self.value.is_some() && *file == boot::CLASSIC)
     }
 
     fn hints(&self) -> Hints {
@@ -234,7 +291,7 @@ mod tests {
             ];
             let wanted =
                 wanted.map(|path| Watch::Path { path: Path::new(path).into(), children: false });
-            assert_eq!(build("sysctl", name, &[("value", "1")]).unwrap().watches(), wanted);
+            assert_eq!(build("sysctl", name, &[("value", "1")]).unwrap().watches()[..2], wanted);
         }
     }
 
