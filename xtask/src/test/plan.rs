@@ -375,6 +375,10 @@ fn slow_jobs(tests: &[Job]) -> Vec<Job> {
             let variable = Some(("QUORATE_LEASES", "whole"));
             jobs.push(Job { group: "leases".into(), variable, ..alone.clone() });
         }
+        if job.name.starts_with("dialects::") {
+            let variable = Some(("QUORATE_VALUES", "500"));
+            jobs.push(Job { group: "dialects".into(), variable, ..job.clone() });
+        }
         let recovers = job.name.contains("recover") || job.name.contains("auth");
         let subject = match job.group.as_str() {
             "etcd" | "etcd_tls" => "store",
@@ -433,7 +437,7 @@ pub(super) fn needs_programs(
     if selection.long {
         let subjects = ["store", "store timing", "recovery"];
         groups.extend(SUITES.iter().flat_map(|suite| subjects.map(|it| format!("{it} {suite}"))));
-        groups.extend(["leases", "machines", "speed"].map(Into::into));
+        groups.extend(["dialects", "leases", "machines", "speed"].map(Into::into));
         commands.extend(["heal", "chaos", "browser"].map(Into::into));
         commands.extend(SUITES.map(|suite| format!("book {suite}")));
     }

@@ -6,8 +6,10 @@
 #![expect(clippy::unwrap_used, reason = "all of this is test, the helpers included")]
 
 mod account;
+mod dialects;
 mod idle;
 mod nodes;
+mod past;
 mod pkg;
 mod support;
 mod svc;
