@@ -37,6 +37,7 @@ pub(crate) fn inputs(library: &Library, chapter: &Chapter) -> String {
     for path in chapter.header.machines.iter().flat_map(|machines| &machines.package_files) {
         parts.push(sum(&library.read_input(chapter, path).unwrap_or_default()));
     }
+    parts.extend(library.programs(chapter).into_values());
     parts.push(library.read(&library.record_path(&chapter.name)).unwrap_or_default());
     parts.extend(library.rules_text().ok().flatten());
     digest(&parts)

@@ -4,6 +4,8 @@
 //! module reads the blocks, and the `runner` module runs them on a new cluster. The `records`
 //! module compares and saves their output, and the `pages` module renders the saved output.
 //! Building a book never runs a command.
+//!
+//! A page outside any book becomes a chapter too (`chapter::page`), and has no record.
 
 #[macro_use]
 extern crate lab;
@@ -17,7 +19,9 @@ pub mod limit;
 pub mod list;
 pub mod live;
 mod output;
+mod page_files;
 pub mod pages;
+pub mod plain;
 pub mod problem;
 pub mod progress;
 mod provenance;

@@ -8,9 +8,10 @@ use anyhow::Context as _;
 use pulldown_cmark::{Event, Parser, Tag};
 
 use super::chapter::block::{Action, Block, Chapter};
-use super::chapter::header::Language;
+use super::chapter::header::{Language, Making};
 use super::chapter::source::{self, Source};
 use super::limit::Limit;
+use super::page_files::{self, PageFile};
 use super::problem::{self, Problem};
 use super::records::compare::{self, Drift};
 use super::records::{ChapterRecord, FileRecord};
@@ -40,6 +41,8 @@ pub struct Library {
     needs_flag: bool,
     /// Whether the user trusts the book with nodes that run systemd.
     pub allows_systemd: bool,
+    /// The files, if the user has named pages instead of a book.
+    loose: Option<Vec<PageFile>>,
 }
 
 /// The files shown in chapters, keyed by their path relative to [`Library::root`].
@@ -133,7 +136,64 @@ impl Library {
             root,
             settings,
             is_own,
+            loose: None,
         })
+    }
+
+    /// Opens these Markdown files and directories as pages. `book` is the flag that excludes them.
+    pub fn of_pages(paths: &[PathBuf], book: Option<&Path>) -> anyhow::Result<Library> {
+        if book.is_some() {
+            return Err(Exit::error(Exit::USAGE, "name either pages or a --book, not both"));
+        }
+        let files = page_files::find(paths)?;
+        let root = fs::canonicalize(".").context("cannot read the current directory")?;
+        // Not the page itself is resolved, because a link must not choose its own limit.
+        let first = std::path::absolute(paths.first().unwrap_or(&root))?;
+        let is_elsewhere = !first.starts_with(&root) || first.iter().any(|part| part == "..");
+        let home = first.ancestors().find(|it| it.is_dir()).filter(|_| is_elsewhere);
+        let home = fs::canonicalize(home.unwrap_or(&root))?;
+        let repository = home.ancestors().find(|folder| folder.join(".git").exists());
+        let (src, folder, defaults) = Default::default();
+        Ok(Library {
+            limit: Limit(repository.unwrap_or(&home).to_owned()),
+            work: std::path::absolute(surroundings::get().cache.join("pages"))?,
+            settings: Settings {
+                src,
+                root: None,
+                defaults,
+                language: Language::Two,
+                is_plain: false,
+            },
+            is_own: false,
+            needs_flag: false,
+            allows_systemd: false,
+            loose: Some(files),
+            root,
+            folder,
+        })
+    }
+
+    /// False for pages, which have no records, no rules and no cache.
+    pub fn is_book(&self) -> bool {
+        self.loose.is_none()
+    }
+
+    pub(crate) fn is_plain(&self) -> bool {
+        self.settings.is_plain
+    }
+
+    /// The file that `SUMMARY.md` calls `page`.
+    pub(crate) fn page_path(&self, page: &str) -> String {
+        source::beside(&self.inside(&format!("{}/SUMMARY.md", self.settings.src)), page)
+    }
+
+    /// Lets GitHub Actions show a message at its line.
+    pub(crate) fn annotate(&self, at: &problem::At, text: &str) {
+        if std::env::var_os("GITHUB_ACTIONS").is_some() {
+            let file = self.limit.resolve(&self.root.join(&*at.file)).unwrap_or_default();
+            let file = file.strip_prefix(&self.limit.0).unwrap_or(&file).to_string_lossy();
+            eprintln!("{}", problem::annotation(&file, at.line, text));
+        }
     }
 
     /// Whether this is the book of this repository.
@@ -227,20 +287,74 @@ impl Library {
     /// All pages of the book in the order of `SUMMARY.md`. If pages are invalid, the error lists
     /// all their mistakes.
     pub fn pages(&self) -> anyhow::Result<Vec<Page>> {
+        let (pages, problems) = match &self.loose {
+            Some(files) => self.loose_pages(files),
+            None => self.listed_pages()?,
+        };
+        problems.iter().for_each(|problem| self.annotate(&problem.at, &problem.to_string()));
+        problem::refuse(&problems).map(|()| pages)
+    }
+
+    fn loose_pages(&self, files: &[PageFile]) -> (Vec<Page>, Vec<Problem>) {
+        let (mut pages, mut problems) = (Vec::new(), Vec::new());
+        for PageFile { path, is_named } in files {
+            let one = |text: String| {
+                vec![Problem::new(problem::At { file: path.as_str().into(), line: 1 }, text)]
+            };
+            let read = || {
+                let bytes = self
+                    .limit
+                    .read(&self.root.join(path))
+                    .map_err(|error| one(format!("cannot read the page: {error}")))?;
+                // This finds the header in UTF-16 too.
+                let text = String::from_utf8_lossy(&bytes).replace(['\0', '\u{fffd}'], "");
+                let chapter = chapter::page::read(path, str::from_utf8(&bytes).unwrap_or(&text))?;
+                match chapter.header.making {
+                    Making::Nothing if *is_named => Err(one(chapter::page::NO_HEADER.into())),
+                    Making::Fresh if !records::is_text(&bytes) => {
+                        Err(one("the page is not in UTF-8; save it in that encoding".into()))
+                    }
+                    _ => Ok(chapter),
+                }
+            };
+            match read() {
+                Ok(chapter) => {
+                    problems.extend(self.check_files(&chapter));
+                    pages.push(Page { path: path.clone(), chapter });
+                }
+                Err(more) => problems.extend(more),
+            }
+        }
+        (pages, problems)
+    }
+
+    fn listed_pages(&self) -> anyhow::Result<(Vec<Page>, Vec<Problem>)> {
         let listing = self.inside(&format!("{}/SUMMARY.md", self.settings.src));
         let summary = self.read(&listing).with_context(|| format!("cannot read {listing}"))?;
         let mut pages = Vec::new();
         let mut problems = Vec::new();
         for path in linked(summary.trim_start_matches('\u{feff}')) {
-            match self.load(&source::beside(&listing, &path), &path) {
+            match self.load(&self.page_path(&path), &path) {
                 Ok(chapter) => pages.push(Page { path, chapter }),
                 Err(more) => problems.extend(more),
             }
         }
         let chapters: Vec<Chapter> = pages.iter().map(|page| page.chapter.clone()).collect();
         problems.extend(chapter::duplicate_ids(&chapters));
-        problem::refuse(&problems)?;
-        Ok(pages)
+        let mut names = BTreeMap::new();
+        for page in &pages {
+            if let Some(other) = names.insert(&page.chapter.name, page)
+                && [page, other].iter().any(|it| !it.chapter.blocks.is_empty())
+            {
+                let record = self.record_path(&page.chapter.name);
+                let text = format!(
+                    "{} and {} would share the record {record}; rename one of them",
+                    other.path, page.path
+                );
+                problems.push(Problem::new(page.chapter.source.at(0), text));
+            }
+        }
+        Ok((pages, problems))
     }
 
     /// Reports the chapters below `src` that the book does not use, because nothing would test
@@ -343,7 +457,12 @@ impl Library {
                 problems.push(Problem::new(at.clone(), format!("{name} {why}")));
             }
         };
-        for path in chapter.header.machines.iter().flat_map(|machines| &machines.package_files) {
+        for path in chapter
+            .header
+            .machines
+            .iter()
+            .flat_map(|it| it.package_files.iter().chain(&it.programs))
+        {
             check(&chapter.source.at(0), path, &self.input(chapter, path));
         }
         let mut binary = Vec::new();
@@ -360,6 +479,9 @@ impl Library {
 
     /// The file that a chapter means by `path`.
     pub(crate) fn input(&self, chapter: &Chapter, path: &str) -> PathBuf {
+        if chapter.header.is_page {
+            return self.root.join(&chapter.name).with_file_name(path);
+        }
         let is_in_book = chapter.header.language == Language::Two && self.settings.root.is_none();
         if is_in_book { self.folder().join(path) } else { self.root.join(path) }
     }
@@ -367,6 +489,13 @@ impl Library {
     /// Reads the file that a chapter means by `path`.
     pub(crate) fn read_input(&self, chapter: &Chapter, path: &str) -> io::Result<Vec<u8>> {
         self.limit.read(&self.input(chapter, path))
+    }
+
+    /// The digest of each file in the key `programs`.
+    pub(crate) fn programs(&self, chapter: &Chapter) -> BTreeMap<String, String> {
+        let paths = chapter.header.machines.iter().flat_map(|machines| &machines.programs);
+        let digest = |path: &str| chapter::sum(&self.read_input(chapter, path).unwrap_or_default());
+        paths.map(|path| (path.clone(), digest(path))).collect()
     }
 
     /// The rules that replace values in the output of a chapter of this version.
@@ -380,6 +509,7 @@ impl Library {
     pub(crate) fn rules_text(&self) -> anyhow::Result<Option<String>> {
         let path = self.inside("redactions.toml");
         match self.read(&path) {
+            _ if !self.is_book() => Ok(None),
             Ok(text) => Ok(Some(text)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error).with_context(|| format!("cannot read {path}")),
@@ -412,6 +542,9 @@ impl Library {
     /// The ways in which a record no longer fits its chapter, its files or the rules.
     pub(crate) fn stale(&self, chapter: &Chapter, record: &ChapterRecord) -> Vec<Drift> {
         let mut drifts = compare::records(chapter, record, &self.files(chapter));
+        if drifts.is_empty() {
+            drifts = crate::plain::drifts(self, chapter, record);
+        }
         // Wrong rules are reported before a chapter runs.
         if let Ok(rules) = self.rules(chapter.header.language) {
             drifts.extend(compare::secrets(chapter, record, &rules));
@@ -455,7 +588,7 @@ impl Library {
 /// The blocks that show or copy a file, each with its path.
 pub(crate) fn file_blocks(chapter: &Chapter) -> impl Iterator<Item = (&Block, &String)> {
     chapter.blocks.iter().filter_map(|block| match &block.action {
-        Action::File(shown) => Some((block, &shown.path)),
+        Action::File(shown) if !chapter.header.is_page => Some((block, &shown.path)),
         _ => None,
     })
 }

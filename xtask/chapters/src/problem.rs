@@ -63,6 +63,13 @@ pub(crate) fn printable(text: &str) -> String {
     shown
 }
 
+/// The workflow command of GitHub Actions for an error at a line.
+pub(crate) fn annotation(file: &str, line: usize, text: &str) -> String {
+    let escaped = |text: &str| printable(text).replace('%', "%25").replace('\n', "%0A");
+    let file = escaped(file).replace(':', "%3A").replace(',', "%2C");
+    format!("::error file={file},line={line}::{}", escaped(text.trim_end()))
+}
+
 /// The name most similar to `word`, if any name is similar enough.
 pub fn nearest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     known

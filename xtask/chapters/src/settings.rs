@@ -19,6 +19,8 @@ pub(crate) struct Settings {
     pub(crate) defaults: toml::Table,
     /// The version of the chapters that name none.
     pub(crate) language: Language,
+    /// Whether `accept` makes all blocks readable as plain Markdown, not only the listings.
+    pub(crate) is_plain: bool,
 }
 
 /// Reads the text of `book.toml`, which messages call `file`. A book without it has an empty text.
@@ -41,11 +43,14 @@ pub(crate) fn parse(text: &str, file: &str) -> Result<Settings, Vec<Problem>> {
         Some(_) => return Err(vec![Problem::new(at, "`root` must be a path, like \"..\"")]),
         None => None,
     };
+    let is_plain = defaults.remove("plain").map_or(Some(false), |value| value.as_bool());
+    let is_plain =
+        is_plain.ok_or_else(|| vec![Problem::new(at.clone(), "`plain` must be true or false")])?;
     let language = match defaults.get("language") {
         Some(_) => header::of_table(&defaults, &at)?.language,
         None => Language::One,
     };
-    Ok(Settings { src: src.to_owned(), root, defaults, language })
+    Ok(Settings { src: src.to_owned(), root, defaults, language, is_plain })
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 
 use chapters::build::{self, Build};
 use chapters::library::Library;
-use chapters::verify::{self, Manner, Options};
+use chapters::verify::{self, Manner, Selection};
 use chapters::{list, live, shell};
 use clap::{Parser, Subcommand};
 use lab::paths::{self, Exit};
@@ -28,6 +28,7 @@ use self::serve::Server;
 #[command(
     version,
     after_help = "Examples:
+  quorate-book check README.md    run a page that you already have, or a directory of pages
   quorate-book new tutorials      create a book with one chapter
   quorate-book write              run each block as you save it, and show the pages
   quorate-book check              run all chapters on new nodes, as in CI
@@ -63,14 +64,14 @@ enum Verb {
     },
     /// Serve the pages, run each saved block, and write the output of new blocks into the chapter
     Write(Serving),
-    /// Run the chapters on new nodes, and compare their output with the text
+    /// Run the chapters or pages on new nodes, and compare their output with the text
     #[command(alias = "verify")]
-    Check(Options),
+    Check(Selection),
     /// Run the chapters, show the differences, and record them after a question
     #[command(alias = "bless")]
     Accept {
         #[command(flatten)]
-        options: Options,
+        selection: Selection,
         #[command(flatten)]
         manner: Manner,
     },
@@ -88,6 +89,9 @@ enum Verb {
     Shell(shell::Args),
     /// List the blocks of all chapters
     List {
+        /// List the blocks of these Markdown files and directories, instead of a book
+        #[arg(value_name = "PATH")]
+        paths: Vec<PathBuf>,
         /// Print one line of JSON for each block
         #[arg(long)]
         json: bool,
@@ -125,8 +129,9 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let cache = if cli.toolkit.is_some() { paths::target() } else { user_cache()? };
     surroundings::set(Surroundings { cache, toolkit: cli.toolkit.clone() });
     cli.debian_image.select();
-    let library = || {
+    let open = |paths: &[PathBuf]| {
         let mut library = match (&cli.book, &cli.toolkit) {
+            (book, _) if !paths.is_empty() => Library::of_pages(paths, book.as_deref()),
             (Some(folder), _) => Library::at(folder),
             (None, Some(_)) => Library::own(),
             (None, None) => Library::find(),
@@ -134,15 +139,18 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         library.allows_systemd |= cli.allow_systemd;
         anyhow::Ok(library)
     };
+    let library = || open(&[]);
     match cli.verb {
         Verb::New { directory } => new::run(&directory),
         Verb::Write(serve) | Verb::Serve { serve, live: true } => write(&library()?, &serve),
-        Verb::Check(options) => {
-            let library = library()?;
+        Verb::Check(Selection { paths, options }) => {
+            let library = open(&paths)?;
             let chosen = verify::chosen(&library.pages()?, &options)?;
             verify::verify(&library, &chosen, &options, options.chapter.is_empty())
         }
-        Verb::Accept { options, manner } => verify::bless(&library()?, &options, manner),
+        Verb::Accept { selection, manner } => {
+            verify::bless(&open(&selection.paths)?, &selection.options, manner)
+        }
         Verb::Build(args) => build::run(&library()?, &args, mdbook::build),
         Verb::Serve { serve: Serving { build, addr }, live: false } => {
             let library = library()?;
@@ -150,7 +158,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Server::new(&addr, &build.folder(&library)?, None)?.run().map(|()| ExitCode::SUCCESS)
         }
         Verb::Shell(args) => shell::run(&library()?, &args),
-        Verb::List { json } => list::run(&library()?, json),
+        Verb::List { paths, json } => list::run(&open(&paths)?, json),
         Verb::Doctor(args) => lab::doctor::for_books(args),
         Verb::Clean { all } => lab::clean(all),
         Verb::Preprocess { words } => mdbook::preprocess(words.get(1).map(String::as_str)),

@@ -13,7 +13,7 @@ use std::process::{Command, ExitCode};
 use anyhow::Context as _;
 use chapters::library::{Library, Page};
 use chapters::progress::Progress;
-use chapters::verify::{self, Manner, Options};
+use chapters::verify::{self, Manner, Selection};
 use chapters::{build, list, problem, shell};
 use clap::Subcommand;
 use lab::paths::{self, Exit};
@@ -42,12 +42,12 @@ pub(crate) struct Args {
 enum Verb {
     /// Run the commands of each chapter on a new cluster and check their output
     #[command(visible_alias = "check")]
-    Verify(Options),
+    Verify(Selection),
     /// Run the commands of each chapter and record their output as the expected output
     #[command(visible_alias = "accept")]
     Bless {
         #[command(flatten)]
-        options: Options,
+        selection: Selection,
         #[command(flatten)]
         manner: Manner,
     },
@@ -77,6 +77,9 @@ enum Verb {
     Shell(shell::Args),
     /// List the code blocks of all chapters
     List {
+        /// List the blocks of these Markdown files and directories, instead of a book
+        #[arg(value_name = "PATH")]
+        paths: Vec<PathBuf>,
         /// Print one line of JSON for each block
         #[arg(long)]
         json: bool,
@@ -95,14 +98,18 @@ enum Verb {
 /// Runs a command.
 pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCode> {
     args.debian_image.select();
-    let library = || {
-        let mut library = args.book.as_deref().map_or_else(Library::own, Library::at)?;
+    let open = |paths: &[PathBuf]| {
+        let mut library = match args.book.as_deref() {
+            book if !paths.is_empty() => Library::of_pages(paths, book),
+            book => book.map_or_else(Library::own, Library::at),
+        }?;
         library.allows_systemd |= args.allow_systemd;
         anyhow::Ok(library)
     };
+
     match args.verb {
-        Verb::Verify(options) => {
-            let library = library()?;
+        Verb::Verify(Selection { paths, options }) => {
+            let library = open(&paths)?;
             let chosen = verify::chosen(&library.pages()?, &options)?;
             // Other books may describe programs whose commands and flags the toolkit does not know.
             if library.is_own() {
@@ -110,15 +117,17 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             }
             verify::verify(&library, &chosen, &options, options.chapter.is_empty())
         }
-        Verb::Bless { options, manner } => verify::bless(&library()?, &options, manner),
+        Verb::Bless { selection, manner } => {
+            verify::bless(&open(&selection.paths)?, &selection.options, manner)
+        }
         Verb::Prose => {
             let pages = Library::own()?.pages()?;
             check_prose(&pages, &DOCUMENTS, program)?;
             println!("the commands in {} pages exist", pages.len() + DOCUMENTS.len());
             Ok(ExitCode::SUCCESS)
         }
-        Verb::List { json } => list::run(&library()?, json),
-        Verb::Shell(args) => shell::run(&library()?, &args),
+        Verb::List { paths, json } => list::run(&open(&paths)?, json),
+        Verb::Shell(args) => shell::run(&open(&[])?, &args),
         Verb::Build(_) | Verb::Serve { .. } | Verb::Write { .. } | Verb::Preprocess { .. } => {
             let mut command = Command::new(build_program()?);
             command.arg("--toolkit").arg(paths::program()?).args(std::env::args_os().skip(2));

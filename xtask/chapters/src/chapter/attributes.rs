@@ -57,7 +57,18 @@ pub(crate) fn parse(info: &str, at: &At) -> Result<Option<Vec<Attribute>>, Vec<P
     let Some(inner) = info[open + 1..].trim_end().strip_suffix('}') else {
         return Err(one("the attributes do not end with `}`"));
     };
-    if inner.contains(|c: char| c.is_control() && c != '\t') {
+    of_words(inner, "attribute", &KNOWN, at).map(Some)
+}
+
+/// Parses words like `node=h1 hide`. `what` is their name in messages.
+pub(super) fn of_words(
+    inner: &str,
+    what: &str,
+    known: &[&str],
+    at: &At,
+) -> Result<Vec<Attribute>, Vec<Problem>> {
+    let one = |message: &str| vec![Problem::new(at.clone(), message)];
+    if inner.contains(|c: char| c.is_control() && !matches!(c, '\t' | '\n')) {
         return Err(one("the attributes contain a control character"));
     }
     let words = split(inner).ok_or_else(|| one("a quote is not closed"))?;
@@ -68,14 +79,14 @@ pub(crate) fn parse(info: &str, at: &At) -> Result<Option<Vec<Attribute>>, Vec<P
             Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
             None => (word, None),
         };
-        if !KNOWN.contains(&key.as_str()) {
-            problems.push(Problem::unknown(at.clone(), "attribute", &key, &KNOWN));
+        if !known.contains(&key.as_str()) {
+            problems.push(Problem::unknown(at.clone(), what, &key, known));
         } else if attributes.iter().any(|known| known.key == key) {
-            problems.push(Problem::new(at.clone(), format!("attribute `{key}` appears twice")));
+            problems.push(Problem::new(at.clone(), format!("{what} `{key}` appears twice")));
         }
         attributes.push(Attribute { key, value });
     }
-    if problems.is_empty() { Ok(Some(attributes)) } else { Err(problems) }
+    if problems.is_empty() { Ok(attributes) } else { Err(problems) }
 }
 
 /// Whether an info string has an attribute in braces. Other tools use braces too: `js {1,3}`.

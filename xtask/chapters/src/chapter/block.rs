@@ -9,6 +9,7 @@ use crate::output::generated::Made;
 use crate::output::picture::Picture;
 use crate::output::recording::Clip;
 use crate::problem::At;
+use crate::runner::redact::Rules;
 
 /// A chapter, ready to run.
 #[derive(Clone, Debug)]
@@ -25,6 +26,8 @@ pub struct Chapter {
     pub blocks: Vec<Block>,
     /// All fenced code blocks in order, with or without attributes.
     pub(crate) fences: Vec<Fence>,
+    /// The code that looks like commands, but is not in `blocks`.
+    pub(crate) skipped: Vec<At>,
 }
 
 /// A fenced code block, as written in the chapter.
@@ -74,8 +77,8 @@ pub struct Frame {
 impl Frame {
     /// Indents a line as far as the block. An empty line stays empty.
     pub(crate) fn indented(&self, line: &str) -> String {
-        let width = if line.is_empty() { 0 } else { self.prefix.len() };
-        format!("{:width$}{line}", "")
+        let margin = self.prefix.replace(|c| !matches!(c, '>' | '\t'), " ");
+        if line.is_empty() { margin.trim_end().to_owned() } else { margin + line }
     }
 }
 
@@ -165,9 +168,35 @@ pub struct Console {
     pub(crate) capture: Option<Capture>,
     /// The lines that name a node, such as `web:`, if a block of version 2 has several nodes.
     pub(crate) labels: Vec<String>,
+    /// The further settings of a block in a page.
+    pub(crate) page: Option<Box<InPage>>,
+}
+
+/// The settings that only the blocks of a page have.
+#[derive(Clone, Debug)]
+pub(crate) struct InPage {
+    /// The user of the shell, unless it is root.
+    pub(crate) user: Option<String>,
+    /// Matches the prompt of a dialogue, at the start of a line.
+    pub(crate) prompt: Option<regex::Regex>,
+    /// Mask values in the output. The expected lines are masked already.
+    pub(crate) rules: Rules,
+    /// The block with the mark `output`.
+    pub(crate) output: Option<Frame>,
+}
+
+impl Default for InPage {
+    fn default() -> InPage {
+        InPage { user: None, prompt: None, rules: Rules::of_page(), output: None }
+    }
 }
 
 impl Console {
+    /// The user of the shell, unless it is root.
+    pub(crate) fn user(&self) -> Option<&str> {
+        self.page.as_ref()?.user.as_deref()
+    }
+
     /// Parses expected lines of this block. `None` if one of them is invalid.
     pub(crate) fn pattern(&self, expected: &[String]) -> Option<Pattern> {
         let pattern = Pattern::parse(expected).ok()?;
@@ -214,9 +243,10 @@ pub enum Mode {
 }
 
 /// How a block shows standard error.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stderr {
     /// Mixed with standard output, in the order written.
+    #[default]
     Join,
     /// Standard error is shown after standard output, under the heading `stderr:` ([`SECOND`]).
     Split,
@@ -242,6 +272,32 @@ pub struct Step {
     pub first: usize,
     /// The expected exit code; `None` for any.
     pub exit: Option<i64>,
+    pub(crate) role: Role,
+    /// False if a page shows no output, so that only the exit code counts.
+    pub(crate) is_checked: bool,
+    /// The lines of a page after the expected ones, which need not be printed.
+    pub(crate) remarks: Vec<String>,
+}
+
+impl Step {
+    /// A command of one line that succeeds and prints nothing.
+    pub(crate) fn new(command: String, line: usize) -> Step {
+        let (expected, remarks) = Default::default();
+        let (first, role) = (line + 1, Role::Command);
+        Step { command, line, expected, first, exit: Some(0), role, is_checked: true, remarks }
+    }
+}
+
+/// What a step does. A chapter has only commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Command,
+    /// A command that the next steps type into.
+    Dialogue,
+    /// A line for that command.
+    Typed,
+    /// Runs nothing, and has the output of all steps before it.
+    Output,
 }
 
 /// A repository file that a block displays on the page.

@@ -1,5 +1,7 @@
 //! Reads the header of a chapter: TOML in an HTML comment on its first line.
 
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use crate::problem::{At, Problem};
@@ -7,13 +9,15 @@ use lab::project::CHAPTER_HEADER;
 use lab::{Agent, Debian};
 
 /// The keys of a header.
-pub(crate) const KEYS: [&str; 14] = [
+pub(crate) const KEYS: [&str; 16] = [
     "language",
     "nodes",
     "packages",
     "image",
     "systemd",
     "internet",
+    "programs",
+    "hosts",
     "timeout",
     "title",
     "needs",
@@ -27,7 +31,7 @@ pub(crate) const KEYS: [&str; 14] = [
 /// The keys that ask for quorate's own nodes.
 const AGENT_KEYS: [&str; 5] = ["agent", "voters", "os", "cluster", "isolation"];
 /// The keys that only nodes without an agent have.
-const MACHINE_KEYS: [&str; 3] = ["image", "systemd", "internet"];
+const MACHINE_KEYS: [&str; 5] = ["image", "systemd", "internet", "programs", "hosts"];
 
 /// The version of the syntax for chapter headers and block attributes. Adding a keyword does not
 /// need a new version.
@@ -52,6 +56,10 @@ pub(crate) struct Machines {
     pub(crate) systemd: bool,
     /// Whether the nodes can reach other networks.
     pub(crate) internet: bool,
+    /// Paths of the project's own programs.
+    pub(crate) programs: Vec<String>,
+    /// The tutorial's own host names and addresses, each with the name of its node.
+    pub(crate) hosts: BTreeMap<String, String>,
 }
 
 /// The valid values for `agent` in a chapter's header. Each value is paired with its meaning.
@@ -131,6 +139,8 @@ impl Need {
 pub struct Header {
     /// The version of the chapter format.
     pub(crate) language: Language,
+    /// Whether the file is a page outside any book.
+    pub(crate) is_page: bool,
     /// Number of nodes.
     pub nodes: u8,
     /// The host name of each node.
@@ -183,9 +193,34 @@ pub(crate) fn parse(line: &str, at: &At, defaults: &toml::Table) -> Result<Heade
     of_table(&with_defaults(table, defaults), at)
 }
 
-fn idle(language: Language) -> Header {
+/// Reads the header of a page. Commas or line breaks part its keys.
+pub(super) fn of_page(keys: &str, at: &At) -> Result<Header, Vec<Problem>> {
+    let (mut depth, mut quote) = (0, None);
+    let parted = |c: char| {
+        match (quote, c) {
+            (Some(end), _) if c == end => quote = None,
+            (None, '"' | '\'') => quote = Some(c),
+            (None, '#') => quote = Some('\n'),
+            (None, '[' | '{') => depth += 1,
+            (None, ']' | '}') => depth -= 1,
+            (None, ',') if depth == 0 => return '\n',
+            _ => {}
+        }
+        c
+    };
+    let one = |why: &str| vec![Problem::new(at.clone(), format!("header: {why}"))];
+    let table = keys.chars().map(parted).collect::<String>().parse::<toml::Table>();
+    let mut table = table.map_err(|error| one(error.message()))?;
+    if table.entry("language").or_insert(2.into()).as_integer() != Some(2) {
+        return Err(one("a page has only `language = 2`"));
+    }
+    Ok(Header { is_page: true, ..of_table(&table, at)? })
+}
+
+pub(super) fn idle(language: Language) -> Header {
     Header {
         language,
+        is_page: false,
         nodes: 1,
         names: numbered(1),
         machines: None,
@@ -240,6 +275,8 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
             "image" => image(value).map(|name| machines.image = Some(name)),
             "systemd" => switch(value).map(|on| machines.systemd = on),
             "internet" => switch(value).map(|on| machines.internet = on),
+            "programs" => programs(value).map(|paths| machines.programs = paths),
+            "hosts" => hosts(value).map(|hosts| machines.hosts = hosts),
             // `cluster` and `isolation` are two names for the same setting.
             "cluster" | "isolation" => {
                 word(value, &[("fresh", Making::Fresh), ("page", Making::Page)])
@@ -285,6 +322,11 @@ fn conflicts(table: &toml::Table, header: &Header, machines: &Machines) -> Vec<S
         found.push(format!("`voters` ({}) exceeds `nodes` ({})", header.voters, header.nodes));
     }
     if !has_agent(table, header) {
+        for (host, node) in &machines.hosts {
+            if !header.names.contains(node) {
+                found.push(format!("header key `hosts`: there is no node `{node}` for {host}"));
+            }
+        }
         if has("image") && (has("packages") || machines.systemd) {
             found.push("header key `image` excludes `packages` and `systemd`; remove one".into());
         }
@@ -333,6 +375,36 @@ fn names(value: &toml::Value) -> Result<Vec<String>, String> {
         names.push(name.to_owned());
     }
     if (1..=30).contains(&names.len()) { Ok(names) } else { Err("expected 1 to 30 names".into()) }
+}
+
+fn programs(value: &toml::Value) -> Result<Vec<String>, String> {
+    let paths = value.clone().try_into::<Vec<String>>();
+    let paths = paths.map_err(|_| "expected a list of files, like [\"target/debug/shop\"]")?;
+    let mut names = BTreeMap::new();
+    for path in &paths {
+        if let Some(other) = names.insert(path.rsplit('/').next(), path) {
+            return Err(format!("{other} and {path} have the same name"));
+        }
+    }
+    Ok(paths)
+}
+
+fn hosts(value: &toml::Value) -> Result<BTreeMap<String, String>, String> {
+    let hosts = value.clone().try_into::<BTreeMap<String, String>>();
+    let hosts = hosts.map_err(|_| "expected names in quotes, like { \"db.test\" = \"db\" }")?;
+    let mut addresses = BTreeMap::new();
+    for (host, node) in &hosts {
+        if host.parse::<Ipv4Addr>().is_ok() {
+            if let Some(other) = addresses.insert(node, host) {
+                return Err(format!("`{node}` has only one address; remove {other} or {host}"));
+            }
+        } else if !host.contains(|c: char| c.is_ascii_alphabetic())
+            || !host.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+        {
+            return Err(format!("{host:?} is neither a host name nor an IPv4 address"));
+        }
+    }
+    Ok(hosts)
 }
 
 fn switch(value: &toml::Value) -> Result<bool, String> {

@@ -2,10 +2,15 @@
 
 pub(crate) mod attributes;
 pub mod block;
+pub(crate) mod doubts;
 pub mod header;
+mod markup;
+pub(crate) mod page;
 pub(crate) mod pattern;
+pub(crate) mod plain;
 pub(crate) mod sequence;
 pub mod source;
+pub(crate) mod syntax;
 #[cfg(test)]
 pub(crate) mod tests;
 mod unseen;
@@ -18,7 +23,8 @@ use sha2::{Digest, Sha256};
 
 use self::attributes::Attribute;
 use self::block::{
-    Action, Block, Capture, Chapter, Console, Fence, Frame, Mode, Place, Shown, Stderr, Step,
+    Action, Block, Capture, Chapter, Console, Fence, Frame, InPage, Mode, Place, Shown, Stderr,
+    Step,
 };
 use self::header::{Header, Language, Making, Need};
 use self::pattern::{Match, Pattern};
@@ -40,6 +46,7 @@ pub fn chapter(
     source: Source,
     defaults: &toml::Table,
 ) -> Result<Chapter, Vec<Problem>> {
+    let source = plain::set_aside(source).map_err(|problem| vec![problem])?;
     let first = source.lines.first().map_or("", String::as_str);
     let mut header = header::parse(first, &source.at(0), defaults)?;
     let text = source.text();
@@ -52,7 +59,7 @@ pub fn chapter(
             && html.trim_start().starts_with(CHAPTER_HEADER)
             && open > 0
         {
-            let text = "a chapter header must be on the first line";
+            let text = "a chapter header must be on the first line, and marks work only in pages";
             problems.push(Problem::new(source.at(open), text));
         }
         let Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(info))) = event else { continue };
@@ -63,6 +70,10 @@ pub fn chapter(
             Ok(block) => blocks.extend(block),
             Err(more) => problems.extend(more),
         }
+    }
+    let skipped = unseen::skipped(&source, &blocks);
+    if header.making == Making::Nothing && !skipped.is_empty() {
+        problems.extend(unseen::near_header(&source));
     }
     if !is_ordinary_page(&header) {
         problems.extend(unseen::problems(&source, &spans));
@@ -86,7 +97,7 @@ pub fn chapter(
     }
     let name = name.to_owned();
     if problems.is_empty() {
-        Ok(Chapter { name, header, source, blocks, fences })
+        Ok(Chapter { name, header, source, blocks, fences, skipped })
     } else {
         problems.sort_by(|a, b| a.at.cmp(&b.at));
         Err(problems)
@@ -162,9 +173,19 @@ fn block(
     };
     let body = source.lines[open + 1..close].iter().map(unindented).collect();
     let frame = Frame { prefix: prefix.to_owned(), mark: mark.to_owned(), body };
-    Reader { source, header, at: &at, attributes, open, close, frame, problems: Vec::new() }
-        .read(language)
-        .map(Some)
+    Reader {
+        source,
+        header,
+        at: &at,
+        attributes,
+        open,
+        close,
+        frame,
+        in_page: None,
+        problems: Vec::new(),
+    }
+    .read(language)
+    .map(Some)
 }
 
 /// Parses a code block and collects every mistake in it.
@@ -176,6 +197,8 @@ struct Reader<'a> {
     open: usize,
     close: usize,
     frame: Frame,
+    /// The commands and settings of a block in a page, which has its own syntax for them.
+    in_page: Option<(Vec<Step>, InPage)>,
     problems: Vec<Problem>,
 }
 
@@ -214,6 +237,12 @@ impl Reader<'_> {
         } else {
             self.console(&place)
         };
+        let before = self.source.plain.get(&self.open).and_then(|(_, lines)| lines.last());
+        let is_in_comment = before.is_some_and(|line| line.trim() == CHAPTER_HEADER);
+        if is_in_comment && !hide && !self.body().is_empty() && matches!(action, Action::Console(_))
+        {
+            self.wrong("commands in a comment need `hide`");
+        }
         let runs = action.has_output();
         // In version 2, `accept` adds the ID.
         if !hide && runs && id.is_none() && !is_two {
@@ -394,8 +423,8 @@ impl Reader<'_> {
 
     fn file(&mut self, place: &Place) -> Action {
         let path = self.text("file").unwrap_or_default();
-        if !self.body().is_empty() {
-            self.wrong("the body of a `file` block must be empty: the build copies the file");
+        if !self.body().is_empty() && !self.header.is_page {
+            self.wrong("the block is not closed before the next one");
         }
         if self.header.language == Language::Two {
             if path.starts_with('/') {
@@ -472,13 +501,7 @@ impl Reader<'_> {
         let eventually = self.duration("eventually");
         let every = self.duration("every").unwrap_or(EVERY);
         let timeout = self.duration("timeout").unwrap_or(TIMEOUT);
-        let ways = [
-            ("exact", Match::Exact),
-            ("subset", Match::Subset),
-            ("unordered", Match::Unordered),
-            ("json", Match::Json),
-        ];
-        let how = self.choice("match", &ways, Match::Exact);
+        let how = self.how();
         let streams = [("join", Stderr::Join), ("split", Stderr::Split), ("drop", Stderr::Drop)];
         let stderr = self.choice("stderr", &streams, Stderr::Join);
         if eventually.is_some() && exit == Some(None) {
@@ -492,9 +515,25 @@ impl Reader<'_> {
         if stderr != Stderr::Join && (terminal.is_some() || mode != Mode::Run) {
             self.wrong("`stderr` cannot be combined with `bg`, `stop` or `tty`");
         }
-        let steps = self.steps(&mode, exit.unwrap_or(Some(0)));
+        let exit = exit.unwrap_or(Some(0));
+        let (steps, page) = match self.in_page.take() {
+            Some((mut steps, page)) => {
+                steps.last_mut().into_iter().for_each(|last| last.exit = exit);
+                (steps, Some(Box::new(page)))
+            }
+            None => (self.steps(&mode, exit), None),
+        };
+        let is_half = |step: &&Step| {
+            page.is_none()
+                && step.exit == Some(0)
+                && syntax::Command::of(&step.command).runs_in_part()
+        };
+        for step in steps.iter().filter(is_half).filter(|_| *place != Place::Host) {
+            let text = "the command is not complete; start each of its further lines with `> `";
+            self.problems.push(Problem::new(self.source.at(step.line), text));
+        }
         if self.header.language == Language::Two {
-            if steps.len() > 1 && mode != Mode::Run {
+            if steps.len() > 1 && mode != Mode::Run && page.is_none() {
                 self.wrong("`bg` needs exactly one command; join several with `&&`");
             }
         } else if steps.len() != 1 && (eventually.is_some() || mode != Mode::Run) {
@@ -518,7 +557,19 @@ impl Reader<'_> {
             capture,
             terminal,
             labels,
+            page,
         })
+    }
+
+    /// The attribute `match`.
+    fn how(&mut self) -> Match {
+        let ways = [
+            ("exact", Match::Exact),
+            ("subset", Match::Subset),
+            ("unordered", Match::Unordered),
+            ("json", Match::Json),
+        ];
+        self.choice("match", &ways, Match::Exact)
     }
 
     /// The attribute `tty`: width and height of a terminal.
@@ -576,16 +627,14 @@ impl Reader<'_> {
         let mut steps: Vec<Step> = Vec::new();
         let body = self.body().to_vec();
         if matches!(mode, Mode::Stop { .. }) {
-            let (command, line, first) = (String::new(), self.open, self.open + 1);
-            steps.push(Step { command, line, expected: body, first, exit });
+            steps.push(Step { expected: body, exit, ..Step::new(String::new(), self.open) });
             self.patterns(&steps);
             return steps;
         }
         for (offset, text) in body.iter().enumerate() {
             let line = self.open + 1 + offset;
             if let Some(command) = text.strip_prefix("$ ") {
-                let (command, expected) = (command.trim_end().to_owned(), Vec::new());
-                steps.push(Step { command, line, expected, first: line + 1, exit: Some(0) });
+                steps.push(Step::new(command.trim_end().to_owned(), line));
             } else if let Some(step) = steps.last_mut() {
                 // Editors remove the space from an empty line of a here-document.
                 let is_bare = text == ">" && self.header.language == Language::Two;

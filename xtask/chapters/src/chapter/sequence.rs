@@ -100,9 +100,12 @@ impl Sequence<'_> {
             } else if let Some((cause, since)) = self.off.get(node).filter(|_| needs_running) {
                 let (state, remedy) =
                     if *cause == Power::Pause { ("paused", "unpause") } else { ("off", "start") };
+                let event = match self.header.is_page {
+                    true => format!("`event {remedy} {node}`"),
+                    false => format!("event=\"{remedy} {node}\""),
+                };
                 let text = format!(
-                    "`{node}` is {state} since {since}; use another node, or first add \
-                     event=\"{remedy} {node}\""
+                    "`{node}` is {state} since {since}; use another node, or first add {event}"
                 );
                 self.wrong(at, text);
             }

@@ -1,6 +1,7 @@
 //! Loads the text of a chapter and expands its `{{#include}}` lines. Remembers which file each line
 //! came from.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, LazyLock};
 
@@ -15,15 +16,26 @@ const MAX_DEPTH: usize = 4;
 pub type Read<'a> = &'a dyn Fn(&str) -> io::Result<String>;
 
 /// A chapter's text, line by line.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Source {
     /// The lines without line endings.
     pub lines: Vec<String>,
     /// For each element of `lines`, the file and the line number where it was written.
     pub(crate) origins: Vec<At>,
+    /// The lines that only plain Markdown shows, with their start. The key is the index of the
+    /// element of `lines` after them.
+    pub(crate) plain: BTreeMap<usize, (At, Vec<String>)>,
 }
 
 impl Source {
+    /// One file, without its includes.
+    pub(crate) fn of(path: &str, text: &str) -> Source {
+        let file: Arc<str> = Arc::from(path);
+        let lines = Vec::from_iter(text.trim_start_matches('\u{feff}').lines().map(str::to_owned));
+        let origins = (1..=lines.len()).map(|line| At { file: file.clone(), line }).collect();
+        Source { lines, origins, plain: BTreeMap::new() }
+    }
+
     /// The text as one string, a newline after each line.
     pub fn text(&self) -> String {
         self.lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
@@ -48,7 +60,7 @@ impl Source {
 /// Reads `path` and the files that it includes. A line `{{#include PATH}}` includes a file. The
 /// path is relative to the file that contains the line.
 pub fn load(path: &str, read: Read<'_>) -> Result<Source, Problem> {
-    let mut source = Source { lines: Vec::new(), origins: Vec::new() };
+    let mut source = Source::default();
     let start = At { file: Arc::from(path), line: 1 };
     append(&mut source, path, &start, 0, read)?;
     if source.lines.is_empty() {
@@ -69,13 +81,12 @@ fn append(
     }
     let text = read(path)
         .map_err(|error| Problem::new(asked.clone(), format!("cannot read {path}: {error}")))?;
-    let file: Arc<str> = Arc::from(path);
-    for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
-        let at = At { file: file.clone(), line: index + 1 };
-        match included(line) {
+    let Source { lines, origins, .. } = Source::of(path, &text);
+    for (line, at) in lines.into_iter().zip(origins) {
+        match included(&line) {
             Some(target) => append(source, &beside(path, target), &at, depth + 1, read)?,
             None => {
-                source.lines.push(line.to_owned());
+                source.lines.push(line);
                 source.origins.push(at);
             }
         }

@@ -29,7 +29,7 @@ fn with_header(head: &str, text: &str) -> Result<Chapter, Vec<String>> {
     let lines: Vec<String> = [head].into_iter().chain(text.lines()).map(str::to_owned).collect();
     let file: Arc<str> = Arc::from("c.md");
     let origins = (1..=lines.len()).map(|line| At { file: file.clone(), line }).collect();
-    chapter::chapter("c", Source { lines, origins }, &toml::Table::new())
+    chapter::chapter("c", Source { lines, origins, ..Source::default() }, &toml::Table::new())
         .map_err(|problems| problems.iter().map(Problem::to_string).collect())
 }
 
@@ -139,7 +139,7 @@ fn every_mistake_is_reported_with_its_line() {
         ("Run this: ```console {node=h1 id=a}\n".into(), "c.md:2: Markdown does not read"),
         ("{{ #include steps.md }}\n".into(), "c.md:2: `{{#include}}` of Markdown must stand"),
         ("- {{#include steps.md}}\n".into(), "c.md:2: `{{#include}}` of Markdown must stand"),
-        ("```yaml {file=a.yaml}\nx: 1\n```\n".into(), "the body of a `file` block must be empty"),
+        ("```yaml {file=a.yaml}\n```sh\n```\n".into(), "the block is not closed"),
         ("```yaml {file=a.yaml to=/x}\n```\n".into(), "`to` needs `node=`"),
         ("```yaml {file=../a.yaml}\n```\n".into(), "without `..`"),
         ("```yaml {file=a.yaml lines=3..1}\n```\n".into(), "`lines` must be FIRST..LAST"),

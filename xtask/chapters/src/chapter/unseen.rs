@@ -3,8 +3,9 @@
 
 use super::attributes::KNOWN;
 use super::block::Block;
+use super::markup::Part;
 use super::source::{self, Source};
-use crate::problem::Problem;
+use crate::problem::{At, Problem};
 
 /// Reports each such place. `fences` holds the first and the last line of every fenced code block.
 pub(super) fn problems(source: &Source, fences: &[(usize, usize)]) -> Vec<Problem> {
@@ -36,6 +37,33 @@ pub(super) fn problems(source: &Source, fences: &[(usize, usize)]) -> Vec<Proble
         Some(Problem::new(source.at(index), text))
     };
     source.lines.iter().enumerate().filter_map(problem).collect()
+}
+
+/// The fences that look like commands, and are none of these blocks.
+pub(super) fn skipped(source: &Source, blocks: &[Block]) -> Vec<At> {
+    let (mut found, mut line) = (Vec::new(), 0);
+    while line < source.lines.len() {
+        if let Some(code) = Part::fence(&source.lines, line) {
+            if code.looks_runnable() && blocks.binary_search_by_key(&line, |it| it.span.0).is_err()
+            {
+                found.push(source.at(line));
+            }
+            line = code.span.1;
+        }
+        line += 1;
+    }
+    found
+}
+
+/// Reports a comment before the first fence that was meant as the header.
+pub(super) fn near_header(source: &Source) -> Option<Problem> {
+    let mut lines =
+        (0..source.lines.len()).take_while(|it| Part::fence(&source.lines, *it).is_none());
+    let line =
+        lines.find(|line| Part::comment(&source.lines, *line).is_some_and(|it| it.0.is_meant()))?;
+    let is_reported = source.lines[line].contains(lab::project::CHAPTER_HEADER);
+    let text = "no block would run; write the header in line 1, like `<!-- quorate: nodes = 1 -->`";
+    (!is_reported).then(|| Problem::new(source.at(line), text))
 }
 
 /// Reports the includes that a page would show as they are written. Inside a block, they are text.

@@ -243,7 +243,7 @@ fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> String {
 }
 
 /// Tells an event whose block has no text.
-fn sentence(event: &Event) -> String {
+pub(crate) fn sentence(event: &Event) -> String {
     let list = |nodes: &[String], otherwise: &str| {
         let names: Vec<String> = nodes.iter().map(|node| format!("`{node}`")).collect();
         match names.split_last() {
@@ -273,7 +273,7 @@ fn sentence(event: &Event) -> String {
 }
 
 /// Names where a block runs.
-fn place(block: &Block, language: Language) -> String {
+pub(crate) fn place(block: &Block, language: Language) -> String {
     match (&block.place, language) {
         (crate::chapter::block::Place::Host, Language::Two) => "your machine".to_owned(),
         _ => block.place_name(),

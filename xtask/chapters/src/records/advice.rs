@@ -17,13 +17,19 @@ const LOOKUP_FAILURES: [&str; 5] = [
 pub(super) fn after_failure(chapter: &Chapter, got: &StepRecord, is_last: bool) -> String {
     let expect = match is_last {
         true => format!("if this exit code is right, add exit={} to the block", got.exit),
+        false if chapter.header.is_page => {
+            format!("if this exit code is right, end the block here, and give it exit={}", got.exit)
+        }
         false => {
             format!("if this exit code is right, add the line `? {}` after the output", got.exit)
         }
     };
     let Some(machines) = &chapter.header.machines else { return expect };
     let has_printed = |sign: &str| got.lines.iter().any(|line| line.contains(sign));
-    if got.exit == 127 {
+    let has_prompt = got.command.split(' ').next().is_some_and(|it| it.ends_with(['#', '$']));
+    if chapter.header.is_page && (has_prompt || has_printed("bash: syntax error")) {
+        "for a placeholder or another prompt than `$ `, mark the block with `skip`".to_owned()
+    } else if got.exit == 127 {
         let program = got.lines.iter().find_map(|line| {
             let rest =
                 line.strip_suffix(": command not found").or(line.strip_suffix(": not found"));
@@ -32,6 +38,8 @@ pub(super) fn after_failure(chapter: &Chapter, got: &StepRecord, is_last: bool) 
         let program = program.unwrap_or_else(|| "a program".to_owned());
         let place = if machines.image.is_some() {
             "it to the `image`"
+        } else if chapter.header.is_page {
+            "its package to `packages`, or its file to `programs`"
         } else {
             "its package to `packages`"
         };

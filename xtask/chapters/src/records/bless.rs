@@ -4,10 +4,13 @@
 //! block.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+
+use regex::Regex;
 
 use super::compare::{Seen, fits, has_failed, recorded, unchecked};
 use super::quote::{self, Frame};
-use super::{BlockRecord, ChapterRecord, FileRecord, StepRecord, real, varying};
+use super::{BlockRecord, ChapterRecord, FileRecord, StepRecord, corrections, real, varying};
 use crate::chapter::block::{Action, Block, Chapter, Console, Fence, Mode, Step};
 use crate::chapter::header::Language;
 use crate::chapter::pattern::{Match, Op, json};
@@ -39,6 +42,12 @@ pub(crate) fn edits(
         let (Action::Console(console), Some(seen)) = (&block.action, seen.get(&index)) else {
             continue;
         };
+        if chapter.header.is_page {
+            edits.extend(
+                corrections::of(chapter, block, seen, again.get(&index)).unwrap_or_default(),
+            );
+            continue;
+        }
         if obstacle(chapter, block, seen, again.get(&index)).is_some() {
             continue;
         }
@@ -77,6 +86,21 @@ pub(crate) fn obstacle(
     again: Option<&Seen>,
 ) -> Option<String> {
     let Action::Console(console) = &block.action else { return None };
+    if chapter.header.is_page {
+        return corrections::of(chapter, block, seen, again).err();
+    }
+    for (number, (step, got)) in console.steps.iter().zip(&seen.steps).enumerate() {
+        let second = again.and_then(|again| again.steps.get(number)).unwrap_or(got);
+        if unchecked(block, step) || [got, second].iter().all(|it| fits(console, step, &it.lines)) {
+            continue;
+        }
+        if let Err(why) = check_no_dialogue(chapter, step, got) {
+            return Some(why);
+        }
+        if console.how == Match::Exact && has_moved(&got.lines, &second.lines) {
+            return Some("the lines come in another order each time; add `match=unordered`".into());
+        }
+    }
     if !chapter.source.is_in_one_piece(block.span) {
         return Some("the block contains `{{#include}}`, so edit its output by hand".to_owned());
     }
@@ -98,6 +122,36 @@ pub(crate) fn obstacle(
     ))
 }
 
+/// Fails if new output would replace the lines that a reader types into a program.
+pub(super) fn check_no_dialogue(
+    chapter: &Chapter,
+    step: &Step,
+    got: &StepRecord,
+) -> Result<(), String> {
+    static TYPED: LazyLock<Regex> = LazyLock::new(|| {
+        let prompt = r"[\w\[][^\s<>]*(?: \S+\])?[>#$]|[>#]|>>>|\(\w*db\)|(?:\(\S+\))?\s*\$";
+        // An indented flag is the rest of a command that lacks its backslash.
+        Regex::new(&format!(r"^(?:(?:{prompt})\s\S|\s+--\w)")).expect("a constant")
+    });
+    let is_typed = |line: &&String| TYPED.is_match(line);
+    let Some(line) = step.expected.iter().find(is_typed) else { return Ok(()) };
+    if got.lines.iter().any(|line| is_typed(&line)) {
+        return Ok(());
+    }
+    let next = match chapter.header.is_page {
+        true => "start a command with `$ `, mark a dialogue with `run prompt='REGEX'`",
+        false => "give it to the command in a here-document",
+    };
+    Err(format!("nothing has typed `{line}`; {next}, or remove the line"))
+}
+
+/// Whether lines have changed their places between two outputs.
+fn has_moved(one: &[String], other: &[String]) -> bool {
+    let pairs = one.iter().zip(other).filter(|(a, b)| one.len() == other.len() && a != b);
+    let (here, there): (BTreeSet<_>, BTreeSet<_>) = pairs.unzip();
+    here.intersection(&there).count() > 1
+}
+
 /// Computes the edits that give an ID to each block that has run well and needs one. `taken` holds
 /// the IDs of the whole book.
 pub(crate) fn ids(
@@ -109,8 +163,9 @@ pub(crate) fn ids(
     let stem: String = chapter.name.chars().map(plain).collect();
     let free = (1..).map(|number| format!("{stem}-{number}")).filter(|id| !taken.contains(&**id));
     let blocks = seen.iter().map(|(index, seen)| (&chapter.blocks[*index], seen));
-    let blocks =
-        blocks.filter(|(it, seen)| it.id.is_none() && it.has_result() && !has_failed(it, seen));
+    let blocks = blocks.filter(|(it, seen)| {
+        !chapter.header.is_page && it.id.is_none() && it.has_result() && !has_failed(it, seen)
+    });
     let edit = |((block, _), id): ((&Block, &Seen), String)| {
         let line = chapter.source.lines[block.span.0].trim_end();
         let line = match line.strip_suffix('}').map(str::trim_end) {
@@ -132,7 +187,7 @@ pub(crate) fn new_blocks(chapter: &Chapter, record: &ChapterRecord) -> BTreeSet<
             && record.blocks.iter().all(|known| known.fence != block.digest)
     };
     let blocks = chapter.blocks.iter().enumerate();
-    let is_two = chapter.header.language == Language::Two;
+    let is_two = chapter.header.language == Language::Two && !chapter.header.is_page;
     blocks.filter(|(_, block)| is_two && is_new(block)).map(|(index, _)| index).collect()
 }
 
@@ -201,18 +256,34 @@ fn has_same_words(expected: &str, actual: &str) -> bool {
     expected.split_whitespace().eq(quote::printed(actual).split_whitespace())
 }
 
+/// The new text of each file that these edits change.
+pub(crate) fn texts(
+    edits: &[Edit],
+    read: crate::chapter::source::Read<'_>,
+) -> std::io::Result<BTreeMap<String, String>> {
+    let paths: BTreeSet<&str> = edits.iter().map(|edit| &*edit.at.file).collect();
+    let text = |path: &str| {
+        let own: Vec<&Edit> = edits.iter().filter(|edit| *edit.at.file == *path).collect();
+        Ok((path.to_owned(), apply(&read(path)?, &own)))
+    };
+    paths.into_iter().map(text).collect()
+}
+
 /// Applies edits to the text of a file. Edits must not overlap.
 pub(crate) fn apply(text: &str, edits: &[&Edit]) -> String {
-    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+    let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+    let lacking = if text.ends_with('\n') { "" } else { end };
+    let mut lines =
+        Vec::from_iter([text, lacking].concat().split_inclusive('\n').map(str::to_owned));
     let mut ordered = edits.to_vec();
     ordered.sort_by_key(|edit| std::cmp::Reverse(edit.at.line));
     for edit in ordered {
         let from = (edit.at.line - 1).min(lines.len());
         let to = (from + edit.remove).min(lines.len());
-        lines.splice(from..to, edit.lines.iter().cloned());
+        lines.splice(from..to, edit.lines.iter().map(|line| [line, end].concat()));
     }
-    let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
-    lines.iter().flat_map(|line| [line.as_str(), end]).collect()
+    let text = lines.concat();
+    text.strip_suffix(lacking).unwrap_or(&text).to_owned()
 }
 
 /// Merges the output of a run into the chapter's old recorded output. A block keeps its old

@@ -9,7 +9,7 @@ use similar::{Algorithm, DiffTag, TextDiff, capture_diff_slices};
 use super::advice;
 use super::real::Line;
 use super::{BlockRecord, ChapterRecord, FileRecord, StepRecord};
-use crate::chapter::block::{Action, Block, Chapter, Console, Step};
+use crate::chapter::block::{Action, Block, Chapter, Console, Role, Step};
 use crate::chapter::header::Language;
 use crate::chapter::pattern::{Match, Op, json};
 use crate::output::recording;
@@ -72,7 +72,7 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
     let elapsed = seen.elapsed.as_secs_f64();
     let is_two = chapter.header.language == Language::Two;
     let accept = match is_two {
-        true if seen.trouble.is_some() => "correct the block, and run the chapter again".to_owned(),
+        true if seen.trouble.is_some() => "correct the block, and run it again".to_owned(),
         true => format!("if the new output is right: {}", accept(chapter, block)),
         false => {
             format!("matched redaction rules: {hits}     accept with: {}", accept(chapter, block))
@@ -104,7 +104,7 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
         };
         if wrong_exit.is_some() && is_two {
             let found = drift(step.line, what, printed(chapter, step, &got.lines));
-            let is_last = console.steps.last() == Some(step);
+            let is_last = console.steps.iter().rfind(|it| it.role != Role::Output) == Some(step);
             return Some(Drift { next: advice::after_failure(chapter, got, is_last), ..found });
         }
         let (index, diff) = difference(chapter, console, step, &got.lines);
@@ -145,13 +145,14 @@ fn printed(chapter: &Chapter, step: &Step, lines: &[String]) -> Vec<String> {
 
 fn heading(chapter: &Chapter, step: &Step) -> String {
     let command = step.command.lines().next().unwrap_or("(output of the background command)");
-    format!("{:>5} | $ {command}", chapter.source.at(step.line).line)
+    let prompt = if step.role == Role::Typed { '>' } else { '$' };
+    format!("{:>5} | {prompt} {command}", chapter.source.at(step.line).line)
 }
 
 /// Whether the output of this step is ignored. This applies if the block is hidden from readers and
 /// the step lists no expected output.
 pub(crate) fn unchecked(block: &Block, step: &Step) -> bool {
-    block.hide && step.expected.is_empty()
+    !step.is_checked || (block.hide && step.expected.is_empty())
 }
 
 /// Whether the actual output in `lines` matches the expected output of a step.
@@ -160,6 +161,9 @@ pub(crate) fn fits(console: &Console, step: &Step, lines: &[String]) -> bool {
 }
 
 fn accept(chapter: &Chapter, block: &Block) -> String {
+    if chapter.header.is_page {
+        return format!("{} {}", Hint::Accept, lab::quoted(&chapter.name));
+    }
     if chapter.header.language == Language::Two {
         return format!("{} --chapter {}", Hint::Accept, chapter.name);
     }
@@ -195,7 +199,12 @@ fn difference(
     }
     let ops = console.pattern(&expected).map(|pattern| pattern.align(&actual)).unwrap_or_default();
     let mut first = None;
-    let number = |at: usize| chapter.source.at(step.first + at).line;
+    // Sorted lines keep the numbers that they have in the chapter.
+    let index = |at: usize| {
+        let written = || step.expected.iter().position(|line| *line == expected[at]);
+        step.first + (console.how == Match::Unordered).then(written).flatten().unwrap_or(at)
+    };
+    let number = |at: usize| chapter.source.at(index(at)).line;
     for op in ops {
         match op {
             Op::Keep(at, line) => diff.push(format!("{:>5}   {}", number(at), actual[line])),
@@ -213,7 +222,7 @@ fn difference(
             Op::Insert(line) => diff.push(format!("      + {}", actual[line])),
         }
     }
-    (first.map_or(step.line, |at| step.first + at), diff)
+    (first.map_or(step.line, index), diff)
 }
 
 /// Checks that a chapter, and the files that it shows, still match the chapter's recording.
@@ -289,7 +298,7 @@ pub(crate) fn secrets(chapter: &Chapter, record: &ChapterRecord, rules: &Rules) 
     chapter.blocks.iter().filter(has_secret).map(drift).collect()
 }
 
-fn accept_chapter(chapter: &Chapter) -> String {
+pub(crate) fn accept_chapter(chapter: &Chapter) -> String {
     format!("accept with: {} --chapter {}", Hint::Accept, chapter.name)
 }
 

@@ -8,6 +8,7 @@ mod advice;
 pub(crate) mod bless;
 pub(crate) mod cache;
 pub(crate) mod compare;
+mod corrections;
 #[cfg(test)]
 mod mutation_tests;
 mod quote;

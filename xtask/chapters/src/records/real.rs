@@ -27,6 +27,14 @@ impl Line {
         Line::Printed(pieces)
     }
 
+    /// The text with its real values.
+    pub(crate) fn shown(&self) -> String {
+        match self {
+            Line::Label(_) => self.compared(),
+            Line::Printed(pieces) => pieces.iter().map(|it| it.shown.as_str()).collect(),
+        }
+    }
+
     /// The text that is compared with the chapter.
     pub(crate) fn compared(&self) -> String {
         match self {

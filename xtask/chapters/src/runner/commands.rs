@@ -1,15 +1,16 @@
 //! Runs the commands of a block of version 2, each time in a [`Session`].
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::PoisonError;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
 
-use super::session::{Progress, Script, Session};
+use super::session::{self, Progress, Script, Session};
+use super::survival::Background;
 use super::{ASK, Player, captured_values};
-use crate::chapter::block::{Block, Console, Mode, Place, Stderr, Step};
+use crate::chapter::block::{Action, Block, Console, Mode, Place, Step};
 use crate::chapter::pattern::Match;
 use crate::output::colour;
 use crate::output::picture::Picture;
@@ -24,7 +25,7 @@ const STEADY: Duration = Duration::from_secs(2);
 const TERMINAL: (u16, u16) = (80, 24);
 
 /// The end of a command on one node, and its lines.
-type Ended = (Progress, Vec<String>);
+pub(super) type Ended = (Progress, Vec<String>);
 
 impl Player<'_> {
     pub(super) fn commands(
@@ -69,7 +70,10 @@ impl Player<'_> {
             self.left.memory = memory.clone();
             self.raw.clear();
             let began = Instant::now();
-            let result = self.attempt(block, console, &save, seen);
+            let result = match console.page {
+                Some(_) => self.steps_of_page(block, console, &console.steps, seen),
+                None => self.attempt(block, console, &save, seen),
+            };
             if seen.steps != before {
                 same_since = Instant::now();
             }
@@ -82,7 +86,7 @@ impl Player<'_> {
                 console.steps.iter().zip(&seen.steps).all(fits)
             };
             let is_done = result.is_ok() && is_right && !compare::has_failed(block, seen);
-            if is_done || Instant::now() + console.every > until {
+            if is_done || self.is_stuck || Instant::now() + console.every > until {
                 break result;
             }
             // Slow answers mean a busy machine, and more attempts would only delay the nodes.
@@ -131,24 +135,25 @@ impl Player<'_> {
         Ok(())
     }
 
+    /// The text of a command, with real addresses and captured values.
+    pub(super) fn command(&self, step: &Step) -> String {
+        let line = captured_values::line(&self.stage.localise(&step.command), &self.left.captured);
+        line.before + &line.text
+    }
+
     fn script(&self, node: &str, console: &Console) -> Script {
-        let command = |step: &Step| {
-            let command = self.stage.localise(&step.command);
-            let line = captured_values::line(&command, &self.left.captured);
-            (line.before + &line.text, step.exit)
-        };
         Script {
-            commands: console.steps.iter().map(command).collect(),
+            commands: console.steps.iter().map(|step| (self.command(step), step.exit)).collect(),
             stderr: console.stderr,
             terminal: console.terminal,
             restore: self.left.states.get(node).cloned(),
-            save: None,
+            ..Script::default()
         }
     }
 
     /// Adds the result of a command on all nodes of the block to `seen`. Fails if the command did
     /// not end on one of them.
-    fn note(
+    pub(super) fn note(
         &mut self,
         block: &Block,
         console: &Console,
@@ -161,7 +166,7 @@ impl Player<'_> {
         let has_labels = ended.len() > 1 && ended.iter().any(|(_, printed)| !printed.is_empty());
         for (index, (_, printed)) in ended.iter().enumerate() {
             lines.extend(has_labels.then(|| Line::label(&nodes[index])));
-            for line in printed {
+            for line in essential(console, step, printed) {
                 self.raw.push(colour::plain(line));
                 lines.push(self.line(block, line, console.terminal.is_some()));
             }
@@ -183,7 +188,7 @@ impl Player<'_> {
         Ok(())
     }
 
-    fn line(&mut self, block: &Block, text: &str, has_colours: bool) -> Line {
+    pub(super) fn line(&mut self, block: &Block, text: &str, has_colours: bool) -> Line {
         let places = [self.chapter.name.as_str(), block.id.as_deref().unwrap_or_default()];
         let text = if has_colours {
             self.run.rules.safely_coloured(text, &places)
@@ -191,7 +196,13 @@ impl Player<'_> {
             colour::plain(text)
         };
         let text = self.stage.generalise(&text);
-        Line::of(self.run.rules.pieces(text.trim_end(), &places, &mut self.left.memory))
+        let (rules, text) = match &block.action {
+            Action::Console(Console { page: Some(page), .. }) => {
+                (&page.rules, session::as_interactive(&text))
+            }
+            _ => (self.run.rules, text),
+        };
+        Line::of(rules.pieces(text.trim_end(), &places, &mut self.left.memory))
     }
 
     /// Starts a background command, and waits until its first lines are the expected ones.
@@ -204,11 +215,20 @@ impl Player<'_> {
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
         let [node] = &self.nodes(block)[..] else { bail!("`bg` needs exactly one node") };
-        let script = Script { terminal: Some(TERMINAL), ..self.script(node, console) };
+        let [earlier @ .., step] = &console.steps[..] else { bail!("the block has no command") };
+        let script = if console.page.is_some() {
+            self.steps_of_page(block, console, earlier, seen)?;
+            if compare::has_failed(block, seen) {
+                return Ok(());
+            }
+            self.beside_shell(node, console, step)?
+        } else {
+            self.script(node, console)
+        };
+        let script = Script { terminal: Some(TERMINAL), ..script };
         let mut session = Session::start(self.stage, node, &script)?;
         let limit = self.time_left()?.min(console.eventually.unwrap_or(console.timeout));
         let until = Instant::now() + limit;
-        let step = &console.steps[0];
         let memory = self.left.memory.clone();
         let mut compared: Vec<String> = Vec::new();
         let mut is_right = !is_new && compare::fits(console, step, &compared);
@@ -218,7 +238,8 @@ impl Player<'_> {
                 session.wait(if is_new { until.min(Instant::now() + STEADY) } else { until });
             while let Some(line) = session.lines.get(compared.len()).filter(|_| !is_right) {
                 compared.push(self.line(block, line, false).compared());
-                is_right = !is_new && compare::fits(console, step, &compared);
+                is_right =
+                    !is_new && compare::fits(console, step, essential(console, step, &compared));
             }
         }
         self.left.memory = memory;
@@ -233,7 +254,8 @@ impl Player<'_> {
         }
         let end =
             if matches!(progress, Progress::Exited(_)) { progress } else { Progress::Done(0) };
-        self.left.background.insert(name.to_owned(), Arc::new(Mutex::new(session)));
+        let index = self.chapter.blocks.partition_point(|it| it.span < block.span);
+        self.left.background.insert(name.to_owned(), Background::new(session, node.clone(), index));
         // A diff would leave out the lines that any text matches, and they often say what is wrong.
         let skips_lines =
             console.how == Match::Subset || step.expected.iter().any(|it| it == "...");
@@ -255,13 +277,13 @@ impl Player<'_> {
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
         let session = self.left.background.remove(name);
-        let session = session.with_context(|| format!("`{name}` does not run"))?;
+        let session = session.with_context(|| format!("`{name}` does not run"))?.session;
         let mut session = session.lock().unwrap_or_else(PoisonError::into_inner);
         let until = Instant::now() + self.time_left()?.min(console.timeout);
         // Before the shell has told its process ID, a signal would end the shell itself.
         session.wait_for_start(until);
         let killed = if signal == "INT" {
-            session.interrupt();
+            session.type_in("\u{3}");
             130
         } else {
             let node = self.nodes(block).first().cloned().unwrap_or_default();
@@ -294,10 +316,9 @@ impl Player<'_> {
             let Some(command) = &picture.command else { break };
             let script = Script {
                 commands: vec![(self.stage.localise(command), None)],
-                stderr: Stderr::Join,
-                terminal: None,
+
                 restore: self.left.states.get(&node.name).cloned(),
-                save: None,
+                ..Script::default()
             };
             let mut session = Session::start(self.stage, &node.name, &script)?;
             let (end, lines) = session.finish(Instant::now() + ASK);
@@ -315,6 +336,17 @@ impl Player<'_> {
         seen.steps.push(StepRecord { command, lines, ..StepRecord::default() });
         Ok(())
     }
+}
+
+/// The output without the lines around it that a page need not show.
+fn essential<'l>(console: &Console, step: &Step, lines: &'l [String]) -> &'l [String] {
+    if console.page.is_none() {
+        return lines;
+    }
+    let has_text = |line: &String| !colour::plain(line).trim().is_empty();
+    let lines = &lines[lines.iter().position(has_text).unwrap_or(lines.len())..];
+    let last = lines.iter().rposition(|line| has_text(line) && !step.remarks.contains(line));
+    &lines[..last.map_or(0, |last| last + 1)]
 }
 
 /// The exit code of a command, or why it has none.

@@ -1,19 +1,21 @@
 //! Runs the blocks of a chapter and collects their output.
 
+mod addresses;
 mod captured_values;
 mod commands;
 pub(crate) mod input_files;
+mod lasting;
 pub(crate) mod parallel;
 pub(crate) mod redact;
 pub(crate) mod requirements;
 mod session;
 pub(crate) mod stage;
+mod survival;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
@@ -103,7 +105,7 @@ pub(crate) struct Left {
     /// For each node, the file in which the last shell has saved its state.
     states: BTreeMap<String, String>,
     /// The shells of the background commands of version 2, by name.
-    background: BTreeMap<String, Arc<Mutex<Session>>>,
+    background: BTreeMap<String, survival::Background>,
     /// How many output lines of each background command have been shown.
     shown: BTreeMap<String, usize>,
     /// The values that `capture=` has extracted from command output, by name. Later commands refer
@@ -147,6 +149,8 @@ pub(crate) fn resume(
         left: left.last().cloned().unwrap_or_default(),
         raw: Vec::new(),
         observed: None,
+        shells: BTreeMap::new(),
+        is_stuck: false,
     };
     let mut outcome = Outcome::default();
     let wanted = chapter.blocks.iter().enumerate().take(run.blocks.end);
@@ -169,6 +173,7 @@ pub(crate) fn resume(
         }
         (run.progress)(block);
         let is_new = run.new.contains(&index);
+        player.release(block);
         let seen = player.block(block, is_new);
         left.push(player.left.clone());
         let has_failed = compare::has_failed(block, &seen);
@@ -185,8 +190,11 @@ pub(crate) fn resume(
             Stop::AtFailure => has_failed,
             Stop::Never => false,
         };
+        let mut later = chapter.blocks.iter().take(run.blocks.end).skip(index + 1);
+        let next = later.find(|it| !it.action.is_idle()).filter(|_| !stop);
         outcome.drifts.extend(drift);
-        if stop {
+        let has_died = player.report_deaths(next, &mut outcome);
+        if stop || player.is_stuck || (has_died && run.stop != Stop::Never) {
             break;
         }
     }
@@ -204,6 +212,10 @@ struct Player<'a> {
     raw: Vec<String>,
     /// What the cluster has shown up to the end of the latest recording.
     observed: Option<Vec<lab::view::Observation>>,
+    /// The lasting shells of a page, by node and user.
+    shells: BTreeMap<(String, Option<String>), Session>,
+    /// Whether a command of a page has not ended, or has ended its shell. Nothing can follow it.
+    is_stuck: bool,
 }
 
 impl Player<'_> {
@@ -460,8 +472,11 @@ impl Player<'_> {
     }
 
     fn file(&self, block: &Block, shown: &Shown) -> anyhow::Result<()> {
-        let bytes = (self.run.read)(&shown.path)
-            .map_err(|error| anyhow::anyhow!("cannot read {}: {error}", shown.path))?;
+        let bytes = match self.chapter.header.is_page {
+            true => block.frame.body.iter().flat_map(|line| line.bytes().chain(*b"\n")).collect(),
+            false => (self.run.read)(&shown.path)
+                .map_err(|error| anyhow::anyhow!("cannot read {}: {error}", shown.path))?,
+        };
         let Some(to) = &shown.to else { return Ok(()) };
         let bytes = match str::from_utf8(&bytes) {
             Ok(text) if super::records::is_text(&bytes) => self.stage.localise(text).into_bytes(),

@@ -6,6 +6,7 @@
 //! existing placeholder.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use regex::Regex;
 use serde::Deserialize;
@@ -66,6 +67,8 @@ impl Piece {
 pub(crate) struct Rules {
     rules: Vec<Rule>,
     placeholder: Regex,
+    /// The `vary=` of a page. It applies first, and only once, so that `^` keeps its meaning.
+    vary: Vec<Rule>,
 }
 
 #[derive(Deserialize)]
@@ -112,6 +115,30 @@ impl Rules {
         Rules::new(rules)
     }
 
+    /// The rules for a block of a page. They number no values, because a page does not show all
+    /// output.
+    pub(crate) fn of_page() -> Rules {
+        static BUILT_IN: LazyLock<Rules> =
+            LazyLock::new(|| Rules::of_book(None, Language::Two).expect("a constant"));
+        let mut all = BUILT_IN.clone();
+        all.rules.iter_mut().for_each(|rule| rule.numbered = false);
+        all
+    }
+
+    /// Also masks the first group of this expression.
+    pub(crate) fn vary(&mut self, regex: Option<Regex>) {
+        let (name, stem) = ("vary".to_owned(), "VARY".to_owned());
+        self.vary.extend(regex.map(|regex| Rule { name, regex, stem, ..self.rules[0].clone() }));
+    }
+
+    /// A line of a page, as it is compared.
+    pub(crate) fn masked(&self, line: &str) -> String {
+        if line.trim() == "..." {
+            return "...".to_owned();
+        }
+        self.line(line.trim_end(), &[], &mut Memory::default())
+    }
+
     /// Reads the rule file. Errors say which rule is wrong and why.
     pub(crate) fn parse(text: &str) -> Result<Rules, String> {
         let file: File = toml::from_str(text).map_err(|error| error.to_string())?;
@@ -137,7 +164,7 @@ impl Rules {
         let stems = if stems.is_empty() { "[^\\s\\S]".into() } else { stems.join("|") };
         let placeholder =
             Regex::new(&format!(r"\[(?:{stems})[0-9]*\]")).map_err(|error| error.to_string())?;
-        Ok(Rules { rules, placeholder })
+        Ok(Rules { rules, placeholder, vary: Vec::new() })
     }
 
     /// The names of the rules that are not limited to a chapter or block, in order. When the whole
@@ -201,6 +228,9 @@ impl Rules {
             done = found.end();
         }
         pieces.push(Piece::of(&line[done..], PieceKind::Text));
+        for vary in &self.vary {
+            pieces = pieces.into_iter().flat_map(|piece| vary.split(piece, memory)).collect();
+        }
         let applies = |rule: &&Rule| rule.scope.as_deref().is_none_or(|it| places.contains(&it));
         // Each match turns some text into a value, so this loop ends.
         loop {

@@ -45,6 +45,12 @@ pub(crate) fn check_allowed(library: &Library, chapter: &Chapter) -> anyhow::Res
         );
         return Err(Exit::error(Exit::MISSING, text));
     }
+    for path in header.machines.iter().flat_map(|machines| &machines.programs) {
+        if !library.input(chapter, path).is_file() {
+            let text = format!("{at}: the program {path} is missing; build it first");
+            return Err(Exit::error(Exit::MISSING, crate::problem::printable(&text)));
+        }
+    }
     if header.has_systemd() && !library.allows_systemd {
         let text = format!(
             "{at}: nodes with systemd get the right SYS_ADMIN, with which their commands could \

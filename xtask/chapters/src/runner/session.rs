@@ -4,12 +4,16 @@
 //! a random mark and the exit code. The commands travel in the environment, so that `ps` and
 //! `pkill -f` do not find them. The shell saves its directory and exported variables in a file that
 //! a restart of the node removes.
+//!
+//! The lasting shell of a page prints the same marks, but reads its commands from its input.
 
 use std::fmt::Write as _;
 use std::hash::{BuildHasher as _, RandomState};
-use std::time::Instant;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
-use lab::{COMMAND_MARK, Next};
+use lab::{Attachment, COMMAND_MARK, Next};
+use regex::Regex;
 
 use super::stage::{Process, Stage};
 use crate::chapter::block::{SECOND, Stderr};
@@ -19,7 +23,7 @@ use crate::output::colour;
 const CHOOSE: &str = "s=sh; command -v bash >/dev/null && s=bash";
 
 /// What a shell has to do.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Script {
     /// Each command with its expected exit code. After another code, the shell runs no more.
     pub(crate) commands: Vec<(String, Option<i64>)>,
@@ -30,6 +34,10 @@ pub(crate) struct Script {
     pub(crate) restore: Option<String>,
     /// The file in which the shell saves its state.
     pub(crate) save: Option<String>,
+    /// Whether programs must not redraw the lines of the terminal.
+    pub(crate) is_dumb: bool,
+    /// Another user than root.
+    pub(crate) user: Option<String>,
 }
 
 impl Script {
@@ -40,39 +48,16 @@ impl Script {
             let name = format!("QUORATE_COMMAND_{number}");
             let _ok = write!(text, "__command_{number}=${name}; unset {name}; ");
         }
-        // The trap lets the shell survive Ctrl-C, so that it can report the command's exit code.
-        let _ok = write!(
-            text,
-            "{}; __mark() {{ printf '\\n{mark} %s\\n' \"$*\"; }}; __status() {{ return $1; }}; \
-             trap : INT TERM; trap '__mark exit $?' EXIT; __code=0; __mark pid $$",
-            restore(self.restore.as_deref())
-        );
+        text.push_str(&start(self.restore.as_deref(), self.user.as_deref(), mark));
         for (number, (_, expected)) in self.commands.iter().enumerate() {
-            let run = format!(
-                "{{ __status $__code && :; }} 2>/dev/null; command eval \"$__command_{number}\""
-            );
-            let (redirect, afterwards) = match self.stderr {
-                Stderr::Join => ("", ""),
-                Stderr::Drop => (" 2>/dev/null", ""),
-                Stderr::Split => (
-                    " 2>\"$__errors\"",
-                    "[ ! -s \"$__errors\" ] || { __mark stderr; cat \"$__errors\"; }; \
-                     rm \"$__errors\";",
-                ),
-            };
-            let prepare = if self.stderr == Stderr::Split { "__errors=$(mktemp); " } else { "" };
             let save = self.save.as_ref().filter(|_| number + 1 == self.commands.len());
             let save = save.map_or_else(String::new, |file| {
                 format!("unset {COMMAND_MARK} SHLVL TERM; export PWD; export -p >|{file};")
             });
             let stop =
                 expected.map_or_else(String::new, |code| format!("[ $__code = {code} ] || exit;"));
-            // `set -x` must not show these lines.
-            let _ok = write!(
-                text,
-                "; {prepare}{run}{redirect}; {{ __code=$?; {afterwards} {save} \
-                 __mark done $__code; {stop} }} 2>/dev/null"
-            );
+            let command = format!("\"$__command_{number}\"");
+            let _ok = write!(text, "; {}", run(&command, self.stderr, &save, &stop));
         }
         text
     }
@@ -93,17 +78,60 @@ impl Script {
     }
 }
 
+/// Shell text that prepares a shell for [`run`].
+fn start(state: Option<&str>, user: Option<&str>, mark: &str) -> String {
+    // The trap lets the shell survive Ctrl-C, so that it can report the command's exit code.
+    format!(
+        "{}; __mark() {{ printf '\\n{mark} %s\\n' \"$*\"; }}; __status() {{ return $1; }}; \
+         trap : INT TERM; trap '__mark exit $?' EXIT; __code=0; __mark pid $$",
+        restore(state, user)
+    )
+}
+
+/// Shell text that runs a quoted command, then `before`, prints the mark, and runs `after`.
+fn run(command: &str, stderr: Stderr, before: &str, after: &str) -> String {
+    let (prepare, redirect, errors) = match stderr {
+        Stderr::Join => ("", "", ""),
+        Stderr::Drop => ("", " 2>/dev/null", ""),
+        Stderr::Split => (
+            "__errors=$(mktemp); ",
+            " 2>\"$__errors\"",
+            "[ ! -s \"$__errors\" ] || { __mark stderr; cat \"$__errors\"; }; rm \"$__errors\";",
+        ),
+    };
+    // `set -x` must not show the lines in braces.
+    format!(
+        "{prepare}{{ __status $__code && :; }} 2>/dev/null; command eval {command}{redirect}; \
+         {{ __code=$?; {errors} {before} __mark done $__code; {after} }} 2>/dev/null"
+    )
+}
+
+/// A command that saves the directory, variables, functions and aliases of its shell in `file`.
+pub(crate) fn copy_state(file: &str) -> String {
+    format!(
+        "(set +eux; unset IFS {COMMAND_MARK} SHLVL TERM COLUMNS; \
+         [ \"$BASH\" ] || {{ set | sed /^PPID=/d; export -p; exit; }}; \
+         for __name in $(compgen -v); do case $__name in \
+         BASH*|*RANDOM|SECONDS|LINENO|GROUPS|DIRSTACK|_) ;; *) declare -p $__name;; esac; done; \
+         shopt -p extglob expand_aliases; shopt -po pipefail; declare -f; \
+         alias -p; :) >|{file}"
+    )
+}
+
 /// Shell text that gives a shell the state in `file`, or that of a new node if the file is gone.
-fn restore(file: Option<&str>) -> String {
+fn restore(file: Option<&str>, user: Option<&str>) -> String {
+    let home = user.map_or("cd /root".to_owned(), |user| {
+        format!("HOME=~{user}; export HOME USER={user} LOGNAME={user}; cd || cd /")
+    });
     let saved = file.map_or_else(String::new, |file| {
         format!("[ ! -f {file} ] || {{ . {file}; cd \"$PWD\"; }};")
     });
-    format!("{{ cd /root; {saved} }} 2>/dev/null")
+    format!("{{ {home}; {saved} }} 2>/dev/null")
 }
 
 /// A script that opens an interactive shell with the state in `file`.
 pub(crate) fn interactive(file: Option<&str>) -> String {
-    let inner = lab::quoted(&format!("{}; exec \"$0\"", restore(file)));
+    let inner = lab::quoted(&format!("{}; exec \"$0\"", restore(file, None)));
     format!("{CHOOSE}; exec $s -c {inner} $s")
 }
 
@@ -135,45 +163,113 @@ pub(crate) struct Session {
     has_blank: bool,
     /// The shell's process ID in the node.
     pub(crate) pid: Option<i64>,
+    /// When the shell has told it.
+    started: Option<Instant>,
+    /// The end of the command, if only [`Session::peek`] has seen it.
+    end: Option<Progress>,
 }
 
 impl Session {
     /// Starts a shell in a node.
     pub(crate) fn start(stage: &dyn Stage, node: &str, script: &Script) -> anyhow::Result<Session> {
-        let mark = format!("mark-{:016x}", RandomState::new().hash_one(0));
+        let mark = new_mark();
         let mut variables = vec![format!("QUORATE_BLOCK={}", script.text(&mark))];
         let commands = script.commands.iter().enumerate();
         variables.extend(commands.map(|(at, (text, _))| format!("QUORATE_COMMAND_{at}={text}")));
-        variables.push(script.terminal.map_or("COLUMNS=80", |_| "TERM=xterm-256color").to_owned());
-        let process =
-            stage.spawn(node, &script.launcher(), &variables, script.terminal.is_some())?;
-        Ok(Session {
-            process,
-            mark,
-            unread: Vec::new(),
-            lines: Vec::new(),
-            has_blank: false,
-            pid: None,
-        })
+        let term = if script.is_dumb { "TERM=dumb" } else { "TERM=xterm-256color" };
+        variables.push(script.terminal.map_or("COLUMNS=80", |_| term).to_owned());
+        let (has_terminal, user) = (script.terminal.is_some(), script.user.as_deref());
+        let attachment = Attachment { has_terminal, has_input: false, user };
+        Ok(Session::of(stage.spawn(node, &script.launcher(), &variables, attachment)?, mark))
+    }
+
+    /// Starts a shell that waits for [`Session::enter`].
+    pub(crate) fn lasting(
+        stage: &dyn Stage,
+        node: &str,
+        user: Option<&str>,
+    ) -> anyhow::Result<Session> {
+        let attachment = Attachment { has_terminal: false, has_input: true, user };
+        let launcher = format!("{CHOOSE}; exec $s 2>&1");
+        let variables = ["COLUMNS=80", "USER=root", "LOGNAME=root"].map(str::to_owned);
+        let mut shell =
+            Session::of(stage.spawn(node, &launcher, &variables, attachment)?, new_mark());
+        let start = start(None, user, &shell.mark);
+        shell.type_in(&format!("shopt -s expand_aliases 2>/dev/null; {start}\n"));
+        Ok(shell)
+    }
+
+    fn of(process: Box<dyn Process>, mark: String) -> Session {
+        let (unread, lines, pid, started, end) = Default::default();
+        Session { process, mark, unread, lines, has_blank: false, pid, started, end }
+    }
+
+    /// Gives a lasting shell its next command. Drops what its jobs have printed since the last one.
+    pub(crate) fn enter(&mut self, command: &str, stderr: Stderr) {
+        if self.pid.is_some() && self.peek(Instant::now()).is_none() {
+            self.lines.clear();
+        }
+        let command = format!("{} </dev/null", lab::quoted(command));
+        self.type_in(&(run(&command, stderr, "", "") + "\n"));
     }
 
     /// Waits until more lines have arrived or the command has ended, but not beyond `until`.
     pub(crate) fn wait(&mut self, until: Instant) -> Progress {
-        let mut progress = self.read_lines();
+        let mut progress = self.end.take().or_else(|| self.read_lines());
         while progress.is_none() {
             let Some(left) = until.checked_duration_since(Instant::now()) else { break };
-            progress = match self.process.next(left) {
-                Next::Bytes(bytes) => {
-                    let has_line = bytes.contains(&b'\n');
-                    self.unread.extend(bytes);
-                    if has_line { self.read_lines() } else { None }
-                }
-                Next::TooMuch => Some(Progress::TooMuch),
-                Next::Ended => Some(Progress::Exited(None)),
-                Next::Late => break,
-            };
+            progress = self.receive(left);
         }
         progress.unwrap_or(Progress::Late)
+    }
+
+    /// Reads one piece of output. `None` if it completes no line.
+    fn receive(&mut self, limit: Duration) -> Option<Progress> {
+        match self.process.next(limit) {
+            Next::Bytes(bytes) => {
+                let has_line = bytes.contains(&b'\n');
+                self.unread.extend(bytes);
+                if has_line { self.read_lines() } else { None }
+            }
+            Next::TooMuch => Some(Progress::TooMuch),
+            Next::Ended => Some(Progress::Exited(None)),
+            Next::Late => Some(Progress::Late),
+        }
+    }
+
+    /// Reads all that arrives before `until`. Returns the end of the command, and keeps it for the
+    /// next wait.
+    pub(crate) fn peek(&mut self, until: Instant) -> Option<Progress> {
+        while self.end.is_none() {
+            match self.receive(until.saturating_duration_since(Instant::now())) {
+                Some(Progress::Late) => break,
+                progress => self.end = progress.filter(|it| *it != Progress::Printed),
+            }
+        }
+        self.end
+    }
+
+    /// Waits until the line without an end is a prompt, and drops it. Otherwise returns what has
+    /// happened instead.
+    pub(crate) fn wait_for_prompt(
+        &mut self,
+        is_prompt: &dyn Fn(&str) -> bool,
+        until: Instant,
+    ) -> Option<Progress> {
+        const PROMPT_MAX: usize = 4096;
+        while self.unread.len() > PROMPT_MAX || !is_prompt(&colour::plain(&on_screen(&self.unread)))
+        {
+            match self.receive(until.saturating_duration_since(Instant::now())) {
+                None | Some(Progress::Printed) => {}
+                end => {
+                    self.end = end;
+                    self.lines = self.finish(until).1;
+                    return end;
+                }
+            }
+        }
+        self.unread.clear();
+        None
     }
 
     /// Waits until the command has ended, but not beyond `until`. Returns its lines too.
@@ -192,13 +288,16 @@ impl Session {
     }
 
     /// Waits until the shell has started its first command, but not beyond `until`.
-    pub(crate) fn wait_for_start(&mut self, until: Instant) {
-        while self.pid.is_none() && self.wait(until) == Progress::Printed {}
+    pub(crate) fn wait_for_start(&mut self, until: Instant) -> Option<Instant> {
+        while self.pid.is_none() && self.end.is_none() && Instant::now() < until {
+            self.end = Some(self.wait(until))
+                .filter(|it| !matches!(it, Progress::Printed | Progress::Late));
+        }
+        self.started
     }
 
-    /// Types Ctrl-C.
-    pub(crate) fn interrupt(&mut self) {
-        self.process.interrupt();
+    pub(crate) fn type_in(&mut self, text: &str) {
+        self.process.type_in(text);
     }
 
     /// Reads the complete lines up to the end of the command.
@@ -228,13 +327,24 @@ impl Session {
         self.has_blank = false;
         let (word, number) = words.trim().split_once(' ').unwrap_or((words.trim(), ""));
         match (word, number.parse().ok()) {
-            ("pid", pid) => self.pid = pid,
+            ("pid", pid) => (self.pid, self.started) = (pid, Some(Instant::now())),
             ("stderr", _) => self.lines.push(SECOND.to_owned()),
             ("done", Some(code)) => return Progress::Done(code),
             (_, code) => return Progress::Exited(code),
         }
         Progress::Printed
     }
+}
+
+fn new_mark() -> String {
+    format!("mark-{:016x}", RandomState::new().hash_one(0))
+}
+
+/// A message of the shell as a reader gets it, who has no script with line numbers.
+pub(crate) fn as_interactive(line: &str) -> String {
+    static PLACE: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"^bash: (?:eval: )?line \d+: ").expect("a constant"));
+    PLACE.replace(line, "bash: ").into_owned()
 }
 
 /// A line as a terminal leaves it: only the text after its last carriage return. Colours stay.

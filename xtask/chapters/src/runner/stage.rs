@@ -5,8 +5,10 @@
 //! values. The recorded output is then the same on every machine. Before a command runs, the stage
 //! replaces the fixed addresses in the command with the real ones.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::Read as _;
+use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -20,7 +22,7 @@ use crate::chapter::header::Making;
 use crate::library::Library;
 use crate::output::colour;
 use lab::view::Observation;
-use lab::{Acting, Event, Lab, LabSpec, Lease, Next, NodeState, Output, Recorder};
+use lab::{Acting, Attachment, Event, Lab, LabSpec, Lease, Next, NodeState, Output, Recorder};
 
 /// In the book, the addresses of every cluster are shown with this prefix.
 const BOOK_SUBNET: &str = "10.91.1.";
@@ -33,8 +35,8 @@ const BOOK_PACKAGES: &str = "target/package";
 pub(crate) trait Process: Send {
     /// Waits for more output, at most for `limit`.
     fn next(&mut self, limit: Duration) -> Next;
-    /// Types Ctrl-C.
-    fn interrupt(&mut self);
+    /// Writes to its input.
+    fn type_in(&mut self, text: &str);
     /// Kills the command and its children.
     fn kill(&mut self);
 }
@@ -44,8 +46,8 @@ impl Process for lab::Process {
         lab::Process::next(self, limit)
     }
 
-    fn interrupt(&mut self) {
-        lab::Process::interrupt(self);
+    fn type_in(&mut self, text: &str) {
+        lab::Process::type_in(self, text);
     }
 
     fn kill(&mut self) {
@@ -74,7 +76,7 @@ pub(crate) trait Stage: Sync {
         node: &str,
         script: &str,
         variables: &[String],
-        has_terminal: bool,
+        attachment: Attachment<'_>,
     ) -> anyhow::Result<Box<dyn Process>>;
     /// Makes an event happen.
     fn cause(&self, event: &Event) -> anyhow::Result<()>;
@@ -112,6 +114,8 @@ pub(crate) struct Real {
     subnet: Mutex<Option<String>>,
     /// Stands in for [`BOOK_PACKAGES`], so that a chapter does not replace the user's packages.
     packages: tempfile::TempDir,
+    /// From each address in `hosts` to the book's address of its node, and back.
+    addresses: [BTreeMap<String, String>; 2],
 }
 
 impl Real {
@@ -129,18 +133,40 @@ impl Real {
         let header = &chapter.header;
         let packages = tempfile::tempdir()?;
         if let Some(settings) = &header.machines {
+            let number = |node| header.names.iter().zip(1..).find(|it| it.0 == node).map(|it| it.1);
+            let hosts = settings
+                .hosts
+                .iter()
+                .filter_map(|(host, node)| Some((host.clone(), number(node)?)));
+            let (addresses, aliases): (Vec<(String, u8)>, _) =
+                hosts.partition(|(host, _)| host.parse::<Ipv4Addr>().is_ok());
             let machines = lab::Machines {
+                aliases,
                 names: header.names.clone(),
                 image: super::requirements::image(library, chapter, lab::ui::Ui::new(false, true))?,
                 systemd: settings.systemd,
                 internet: settings.internet,
             };
-            return Real::of(Lab::of_machines(name, machines, logs)?, root, packages);
+            let mut real = Real::of(Lab::of_machines(name, machines, logs)?, root, packages)?;
+            for (address, node) in addresses {
+                let fixed = format!("{BOOK_SUBNET}{}", 10 + node);
+                real.addresses[0].insert(address.clone(), fixed.clone());
+                real.addresses[1].insert(fixed, address);
+            }
+            for path in &settings.programs {
+                let bytes = library.read_input(chapter, path)?;
+                let to = format!("/usr/local/bin/{}", path.rsplit('/').next().unwrap_or(path));
+                header
+                    .names
+                    .iter()
+                    .try_for_each(|node| real.lab.upload(node, &to, &bytes, 0o755))?;
+            }
+            return Ok(real);
         }
         if header.making != Making::Fresh {
             let lab = Lab::promised(&name, header.nodes, header.debian.as_ref())?;
-            let (recorder, subnet) = Default::default();
-            return Ok(Real { recorder, lab, root, subnet, packages });
+            let (recorder, subnet, addresses) = Default::default();
+            return Ok(Real { recorder, lab, root, subnet, packages, addresses });
         }
         let agent = header.agents.of_node();
         let (nodes, voters) = (header.nodes, header.voters);
@@ -153,7 +179,14 @@ impl Real {
     fn of(lab: Lab, root: PathBuf, packages: tempfile::TempDir) -> anyhow::Result<Real> {
         let hosts = lab.exec(&lab.nodes()[0], "cat /etc/hosts", Duration::from_secs(10))?;
         let subnet = Mutex::new(subnet_of(&hosts.lines));
-        Ok(Real { recorder: OnceLock::new(), lab, root, subnet, packages })
+        Ok(Real {
+            recorder: OnceLock::new(),
+            lab,
+            root,
+            subnet,
+            packages,
+            addresses: Default::default(),
+        })
     }
 
     /// Runs a shell script in a node, on the user's terminal.
@@ -204,9 +237,9 @@ impl Stage for Real {
         node: &str,
         script: &str,
         variables: &[String],
-        has_terminal: bool,
+        attachment: Attachment<'_>,
     ) -> anyhow::Result<Box<dyn Process>> {
-        Ok(Box::new(self.lab.spawn(node, script, variables, has_terminal)?))
+        Ok(Box::new(self.lab.spawn(node, script, variables, attachment)?))
     }
 
     fn cause(&self, event: &Event) -> anyhow::Result<()> {
@@ -253,14 +286,20 @@ impl Stage for Real {
     }
 
     fn localise(&self, text: &str) -> String {
-        self.subnet().map_or_else(|| text.to_owned(), |own| text.replace(BOOK_SUBNET, &own))
+        let text = super::addresses::replace(text, &self.addresses[0]);
+        self.subnet().map_or_else(|| text.clone(), |own| text.replace(BOOK_SUBNET, &own))
     }
 
     fn generalise(&self, text: &str) -> String {
         let text = as_usual(text, self.lab.name());
-        let text = text.replace(&*self.packages.path().to_string_lossy(), BOOK_PACKAGES);
+        let own = self.packages.path().to_string_lossy();
+        // Without `./`, apt would take the shortened path for the name of a package.
+        let text = text.replace(&format!("apt install {own}"), &format!("apt install ./{own}"));
+        let text = text.replace(&*own, BOOK_PACKAGES);
         match self.subnet() {
-            Some(own) => with_book_subnet(&text, &own),
+            Some(own) => {
+                super::addresses::replace(&with_book_subnet(&text, &own), &self.addresses[1])
+            }
             None => text,
         }
     }

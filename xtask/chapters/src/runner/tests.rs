@@ -85,7 +85,13 @@ impl Stage for Fake {
     ) -> anyhow::Result<Output> {
         self.exec(node, script, timeout)
     }
-    fn spawn(&self, _: &str, _: &str, _: &[String], _: bool) -> anyhow::Result<Box<dyn Process>> {
+    fn spawn(
+        &self,
+        _: &str,
+        _: &str,
+        _: &[String],
+        _: lab::Attachment<'_>,
+    ) -> anyhow::Result<Box<dyn Process>> {
         anyhow::bail!("version 1 starts no session")
     }
     fn cause(&self, _event: &lab::Event) -> anyhow::Result<()> {

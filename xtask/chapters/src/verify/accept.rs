@@ -15,7 +15,7 @@ use crate::library::{Files, Library, Page};
 use crate::problem::printable;
 use crate::records::{bless, compare};
 use crate::runner::{Outcome, parallel};
-use crate::{provenance, records};
+use crate::{plain, provenance, records};
 
 /// The second run of a chapter starts this much later, so that no time in seconds is the same.
 const LATER: Duration = Duration::from_secs(1);
@@ -65,10 +65,51 @@ pub fn bless(library: &Library, options: &Options, manner: Manner) -> anyhow::Re
         }
         let _alone = held(&writing);
         let played = Played { outcome, ..Played::idle(page) };
-        Ok(accept(library, played, &files, manner)?.is_some_and(|accepted| accepted.is_whole))
+        match accept(library, played, &files, manner)? {
+            Some(Accepted { page, is_whole: true }) if library.is_book() => {
+                write_plain(library, &page.chapter, manner)
+            }
+            accepted => Ok(accepted.is_some_and(|accepted| accepted.is_whole)),
+        }
     };
     let good = parallel::each(&pages, options.jobs, &one)?.into_iter().all(|good| good);
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
+}
+
+/// Writes the listings and tables into a recorded chapter. Returns false if wrong ones stay.
+fn write_plain(library: &Library, chapter: &Chapter, manner: Manner) -> anyhow::Result<bool> {
+    let texts = plain::texts(library, chapter)?;
+    let mut record = library.record(&chapter.name)?;
+    let is_valid = plain::drifts(library, chapter, &record).is_empty();
+    if texts.is_empty() || (is_valid && !manner.yes && !std::io::stdin().is_terminal()) {
+        return Ok(true);
+    }
+    show(library, &texts)?;
+    // The author may edit the chapter while the question is open.
+    if !(manner.yes || (confirmed()? && plain::texts(library, chapter)? == texts)) {
+        return Ok(is_valid);
+    }
+    texts.iter().try_for_each(|(path, text)| library.write(path, text))?;
+    // A chapter may show its own source.
+    let files = library.files(chapter).into_iter();
+    record.files.extend(files.filter(|(path, _)| texts.contains_key(path)));
+    library.write(&library.record_path(&chapter.name), &records::print(&record))?;
+    Ok(true)
+}
+
+/// Prints the changes to these files.
+fn show(library: &Library, texts: &BTreeMap<String, String>) -> anyhow::Result<()> {
+    for (path, new) in texts {
+        let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
+        println!("{}", printable(path));
+        if path.ends_with(".svg") {
+            continue;
+        }
+        for line in compare::unified(&lines(&library.read(path)?), &lines(new)) {
+            println!("{}", printable(&line));
+        }
+    }
+    Ok(())
 }
 
 /// A chapter after its output was written.
@@ -104,13 +145,7 @@ pub(crate) fn accept(
         return Ok(None);
     }
     let texts = edited_texts(library, &chapter, &outcome, &pages)?;
-    for (path, new) in &texts {
-        let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
-        println!("{path}");
-        for line in compare::unified(&lines(&library.read(path)?), &lines(new)) {
-            println!("{}", printable(&line));
-        }
-    }
+    show(library, &texts)?;
     // The author may edit the chapter while the question is open.
     let may_write =
         texts.is_empty() || manner.yes || (confirmed()? && is_unedited(&library.pages()?));
@@ -130,7 +165,9 @@ pub(crate) fn accept(
     let refusals = drop_unacceptable(library, &page.chapter, &mut outcome);
     let is_whole = refusals.is_empty();
     // A chapter may show its own source, which has just changed.
-    record(library, &page.chapter, &outcome, &library.files(&page.chapter), manner, is_whole)?;
+    if library.is_book() {
+        record(library, &page.chapter, &outcome, &library.files(&page.chapter), manner, is_whole)?;
+    }
     for refusal in refusals {
         eprintln!("cannot be accepted: {}", refusal.trim_end());
     }
@@ -148,12 +185,7 @@ fn edited_texts(
     let taken: BTreeSet<&str> = blocks.filter_map(|block| block.id.as_deref()).collect();
     let mut edits = bless::edits(chapter, &outcome.seen, &outcome.again);
     edits.extend(bless::ids(chapter, &outcome.seen, &taken));
-    let paths: BTreeSet<&str> = edits.iter().map(|edit| &*edit.at.file).collect();
-    let text = |path: &str| {
-        let own: Vec<&bless::Edit> = edits.iter().filter(|edit| *edit.at.file == *path).collect();
-        Ok((path.to_owned(), bless::apply(&library.read(path)?, &own)))
-    };
-    paths.into_iter().map(text).collect()
+    Ok(bless::texts(&edits, &|path| library.read(path))?)
 }
 
 /// Removes the blocks whose output does not match the written chapter from `outcome`. Returns a

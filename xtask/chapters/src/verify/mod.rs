@@ -81,6 +81,17 @@ pub struct Options {
     pub json: bool,
 }
 
+/// The arguments of `check` and `accept`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Selection {
+    /// Run these Markdown files and directories in place, instead of a book
+    #[arg(value_name = "PATH", conflicts_with_all = ["chapter", "skip", "block", "from_block"])]
+    pub paths: Vec<PathBuf>,
+    /// The flags.
+    #[command(flatten)]
+    pub options: Options,
+}
+
 /// The results of one chapter.
 pub struct Played {
     /// The chapter.
@@ -167,12 +178,14 @@ pub fn verify(
         let opened = fs::OpenOptions::new().create(true).append(true).open(file);
         opened.with_context(|| format!("cannot write {}", file.display()))?;
     }
+    let full = full && library.is_book();
     if full {
         library.check_listed(&library.pages()?)?;
     }
     prepare(library, pages, options)?;
-    let stamp = Mutex::new(provenance::begin(library));
-    let whole = options.block.is_none() && options.from_block.is_none();
+    let stamp = library.is_book().then(|| provenance::begin(library));
+    let stamp = Mutex::new(stamp.unwrap_or_default());
+    let whole = library.is_book() && options.block.is_none() && options.from_block.is_none();
     let remembers = options.repeat == 1 && whole;
     let memory = Mutex::new(Memory::new(library, remembers, !options.no_cache)?);
     let needy = pages.iter().any(|page| !needs(page).is_empty());
@@ -189,7 +202,7 @@ pub fn verify(
             Ok(image) => image,
             Err(failure) => {
                 let played = second_try::playable(page, &logs, options, Err(failure))?;
-                report(&played, options);
+                report(library, &played, options);
                 return Ok(played);
             }
         };
@@ -205,15 +218,16 @@ pub fn verify(
             return Ok(Played { lacking: Some(why), ..Played::idle(page) });
         }
         let key = held(&memory).key(library, page, &image);
-        let inputs = checked::inputs(library, &page.chapter);
+        let inputs = whole.then(|| checked::inputs(library, &page.chapter));
         let tried = play(library, page, options, Purpose::Check(&stamp));
         let mut played = second_try::playable(page, &logs, options, tried)?;
-        let record = library.record(&page.chapter.name)?;
-        played.drifts.extend(stored(library, &played, &record));
+        if library.is_book() {
+            played.drifts.extend(stored(library, &played, &library.record(&page.chapter.name)?));
+        }
         played.drifts.iter_mut().for_each(|drift| drift.next = library.hint(&drift.next));
-        report(&played, options);
+        report(library, &played, options);
         held(&memory).note(library, &played, key, &image);
-        if whole {
+        if let Some(inputs) = inputs {
             let software = played.software.as_deref().filter(|_| played.drifts.is_empty());
             checked::note(library, &page.chapter, inputs, software);
         }
@@ -225,7 +239,9 @@ pub fn verify(
     }
     let mut good = summary::print(&all, &second, options.json, started.elapsed());
     let memory = memory.into_inner().unwrap_or_else(PoisonError::into_inner);
-    memory.cache.save(library.work());
+    if library.is_book() {
+        memory.cache.save(library.work());
+    }
     let here = all.iter().all(|played| played.lacking.is_none());
     // In CI, a chapter that cannot run is a failure, because CI machines are meant to support every
     // chapter.
@@ -248,7 +264,17 @@ pub fn verify(
 /// Rejects what would fail later, before any node starts. Then updates the packages if asked to.
 fn prepare(library: &Library, pages: &[Page], options: &Options) -> anyhow::Result<()> {
     pages.iter().try_for_each(|page| requirements::check_allowed(library, &page.chapter))?;
-    if library.language() == Language::Two {
+    for doubt in pages.iter().flat_map(|page| chapter::doubts::of(&page.chapter)) {
+        eprintln!("warning: {doubt}");
+    }
+    let runs = |page: &Page| page.chapter.blocks.iter().any(|block| block.action.has_output());
+    if !library.is_book() && !pages.iter().any(runs) {
+        let text =
+            "nothing would run; a page needs `<!-- quorate: nodes = 1 -->` and a shell block";
+        let at = pages.first().map(|page| format!("{}:1: ", problem::printable(&page.path)));
+        return Err(Exit::error(Exit::FAILED, at.unwrap_or_default() + text));
+    }
+    if library.is_book() && library.language() == Language::Two {
         check_scopes(library)?;
     }
     let has_packages = |page: &Page| {
@@ -277,7 +303,8 @@ fn check_scopes(library: &Library) -> anyhow::Result<()> {
 }
 
 /// Prints all differences in one call, so that the output of other threads cannot split them.
-fn report(played: &Played, options: &Options) {
+fn report(library: &Library, played: &Played, options: &Options) {
+    played.drifts.iter().for_each(|drift| library.annotate(&drift.at, &drift.report()));
     let text: String = played.drifts.iter().map(Drift::report).collect();
     if !options.json && !text.is_empty() {
         eprintln!("{}", text.trim_end_matches('\n'));
@@ -391,7 +418,8 @@ impl Memory {
         }
         let around = &Around { image: image.to_owned(), ..self.around.clone()? };
         let files = library.files(&page.chapter);
-        let inputs = input_files::digests(&page.chapter, library.root());
+        let mut inputs = input_files::digests(&page.chapter, library.root());
+        inputs.extend(library.programs(&page.chapter));
         Some(cache::key(&page.chapter, &files, &inputs, around))
     }
 
@@ -508,12 +536,13 @@ fn play(
         return Ok(Played::idle(page));
     }
     let started = Instant::now();
-    note(options, &format!("chapter {}", chapter.name));
+    let what = if library.is_book() { "chapter" } else { "page" };
+    note(options, &format!("{what} {}", chapter.name));
     let rules = library.rules(chapter.header.language)?;
     let stage = Real::up(library, chapter)?;
     let mut software = None;
     match purpose {
-        Purpose::Check(stamp) => {
+        Purpose::Check(stamp) if library.is_book() => {
             if chapter.header.needs_toolkit() {
                 held(stamp).versions(&stage);
             }
@@ -524,7 +553,7 @@ fn play(
                 stage.exec(&node, SKIP_PROCESSES, Duration::from_secs(60))?;
             }
         }
-        Purpose::Accept | Purpose::AcceptAgain => {}
+        Purpose::Check(_) | Purpose::Accept | Purpose::AcceptAgain => {}
     }
     let is_check = matches!(purpose, Purpose::Check(_));
     let stop = match chapter.header.language {
@@ -573,13 +602,13 @@ fn play(
 
 fn note(options: &Options, text: &str) {
     if !options.json {
-        eprintln!("{text}");
+        eprintln!("{}", problem::printable(text));
     }
 }
 
 /// The folder where the nodes' logs are saved if the chapter `name` fails.
 pub fn failed(library: &Library, name: &str) -> PathBuf {
-    library.work().join("failed").join(name)
+    library.work().join("failed").join(name.replace('/', "-"))
 }
 
 /// Saves the logs of a failed chapter's nodes.

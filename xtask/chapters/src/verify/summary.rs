@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Played, second_try};
-use crate::chapter::block::{Action, Block};
+use crate::chapter::block::{Action, Block, Chapter, Mode};
+use crate::chapter::header::Making;
+use crate::problem::printable;
 use crate::records::compare::Drift;
 
 /// How many blocks passed and how many failed. A block that fails several checks counts once.
@@ -31,13 +33,31 @@ impl Counts {
             let differs = |block: &Block| played.drifts.iter().any(|drift| is_of(drift, block));
             counts.total += blocks.iter().filter(|block| made_by_run(block)).count();
             counts.drifted += blocks.iter().filter(|block| differs(block)).count();
-            let ran = played.outcome.seen.keys();
-            counts.matched += ran.filter(|at| !differs(&blocks[**at])).count();
+            counts.matched += matched(played).count();
             let of_none = |drift: &&Drift| !blocks.iter().any(|block| is_of(drift, block));
             counts.other += played.drifts.iter().filter(of_none).count();
         }
         counts
     }
+}
+
+/// The blocks that ran and passed all checks.
+fn matched(played: &Played) -> impl Iterator<Item = &Block> {
+    let ran = played.outcome.seen.keys().map(|at| &played.page.chapter.blocks[*at]);
+    ran.filter(|block| !played.drifts.iter().any(|drift| is_of(drift, block)))
+}
+
+/// A book has many pages without a header. Only those with commands count.
+fn lacks_header(chapter: &Chapter) -> bool {
+    chapter.header.making == Making::Nothing
+        && (chapter.header.is_page || !chapter.skipped.is_empty())
+}
+
+/// Whether a page shows the commands of a block, but none of their output.
+fn is_exit_only(block: &Block) -> bool {
+    matches!(&block.action, Action::Console(console)
+        if !block.hide && !matches!(console.mode, Mode::Stop { .. })
+            && console.steps.iter().all(|step| !step.is_checked))
 }
 
 fn made_by_run(block: &Block) -> bool {
@@ -57,7 +77,12 @@ pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duratio
     let drifted: Vec<&Drift> = all.iter().flat_map(|one| &one.drifts).collect();
     let blocks = || all.iter().flat_map(|one| &one.page.chapter.blocks);
     let hidden = blocks().filter(|block| block.hide).count();
-    let not_run = blocks().filter(|block| matches!(block.action, Action::NotRun(_))).count();
+    let chapters = || all.iter().map(|one| &one.page.chapter);
+    let (without_header, others): (Vec<_>, Vec<_>) = chapters().partition(|it| lacks_header(it));
+    let skipped = || others.iter().flat_map(|chapter| &chapter.skipped);
+    let marked = blocks().filter(|block| matches!(block.action, Action::NotRun(_)));
+    let not_run = marked.count() + skipped().count();
+    let exit_only = all.iter().flat_map(matched).filter(|block| is_exit_only(block)).count();
     let counts = Counts::of(all);
     let absent: Vec<_> = all
         .iter()
@@ -70,7 +95,8 @@ pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duratio
                 "label": drift.label, "diff": drift.diff, "next": drift.next})
         };
         let report = serde_json::json!({"v": 1, "blocks": counts.total, "ran": ran,
-            "hidden": hidden, "not_run": not_run, "lacking": BTreeMap::from_iter(absent),
+            "hidden": hidden, "not_run": not_run, "exit_only": exit_only,
+            "without_header": without_header.len(), "lacking": BTreeMap::from_iter(absent),
             "second_try": second, "drifted": drifted.iter().map(entry).collect::<Vec<_>>()});
         println!("{report}");
         return drifted.is_empty();
@@ -86,14 +112,24 @@ pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duratio
     if let Some(line) = second_try::describe(second) {
         println!("{line}");
     }
-    println!(
-        "{} of {} blocks drifted, {} matched, {hidden} hidden, {not_run} not \
-         run{other}{known}{absent}, {:.0} s",
-        counts.drifted,
-        counts.total,
-        counts.matched,
-        took.as_secs_f64(),
-    );
+    for at in skipped() {
+        println!("not run    {}", printable(&at.to_string()));
+    }
+    for chapter in without_header.iter().filter(|it| !it.skipped.is_empty()) {
+        println!("no header  {}", printable(&chapter.source.at(0).file));
+    }
+    let pages = if without_header.len() == 1 { "page" } else { "pages" };
+    let pages = some(without_header.len(), &format!("{pages} without a header"));
+    let Counts { total, drifted: wrong, matched, .. } = counts;
+    let start = format!("{wrong} of {total} blocks drifted, {matched} matched");
+    let took = took.as_secs_f64();
+    if chapters().any(|chapter| chapter.header.is_page) {
+        let rest = format!("{exit_only} only by exit code, {not_run} not run{pages}");
+        println!("{start} in {took:.0} s{other}{absent}, {rest}");
+    } else {
+        let rest = format!("{not_run} not run{pages}{other}{known}{absent}");
+        println!("{start}, {hidden} hidden, {rest}, {took:.0} s");
+    }
     drifted.is_empty()
 }
 

@@ -32,6 +32,17 @@ pub struct Terminal {
     pub typed: Pin<Box<dyn AsyncWrite + Send>>,
 }
 
+/// How a command is connected, and who runs it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Attachment<'a> {
+    /// Whether it has a terminal, and with that input.
+    pub has_terminal: bool,
+    /// Whether it gets input even without a terminal.
+    pub has_input: bool,
+    /// Another user than that of the container.
+    pub user: Option<&'a str>,
+}
+
 impl Engine {
     /// Runs a command on the user's terminal, for a node that is a local process. Returns `None` if
     /// the node is a container. Use [`Engine::terminal`] for containers.
@@ -44,23 +55,23 @@ impl Engine {
 
     /// Starts a command with a terminal in a running container.
     pub async fn terminal(&self, id: &str, request: ExecRequest) -> Answer<Terminal> {
-        self.attach(id, request, true).await
+        self.attach(id, request, Attachment { has_terminal: true, ..Attachment::default() }).await
     }
 
-    /// Starts a command in a running container, and yields its output while it runs. Only a
-    /// command with a terminal gets input.
+    /// Starts a command in a running container, and yields its output while it runs.
     pub(crate) async fn attach(
         &self,
         id: &str,
         request: ExecRequest,
-        tty: bool,
+        Attachment { has_terminal: tty, has_input, user }: Attachment<'_>,
     ) -> Answer<Terminal> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker,
             Backend::Local(_) => return Err(no_terminal()),
         };
         let options = CreateExecOptions {
-            attach_stdin: Some(tty),
+            attach_stdin: Some(tty || has_input),
+            user: user.map(str::to_owned),
             attach_stdout: Some(true),
             attach_stderr: Some(true),
             tty: Some(tty),
@@ -88,7 +99,7 @@ impl Engine {
         request: ExecRequest,
     ) -> Answer<BoxStream<'static, Answer<Vec<u8>>>> {
         match &self.backend {
-            Backend::Docker(_) => Ok(self.attach(id, request, false).await?.shown),
+            Backend::Docker(_) => Ok(self.attach(id, request, Attachment::default()).await?.shown),
             Backend::Local(local) => local.stream(id, &request),
         }
     }

@@ -31,6 +31,7 @@ mod objects;
 mod podman;
 mod workshop;
 
+pub use self::exec::Attachment;
 pub(crate) use changes::Change;
 pub use endpoint::Endpoint;
 pub(crate) use exec::{ExecRequest, OUTPUT_LIMIT, Terminal};
@@ -274,6 +275,8 @@ pub(crate) struct MachineSpec {
     /// Entries for `/etc/hosts`, each as `NAME:ADDRESS`. The engine's name server would forget a
     /// container that does not run.
     pub(crate) hosts: Vec<String>,
+    /// Whether no name server outside can answer, so that a lookup should give up soon.
+    pub(crate) is_offline: bool,
 }
 
 impl Engine {

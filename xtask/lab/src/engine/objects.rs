@@ -443,6 +443,7 @@ fn host_config(spec: &ContainerSpec) -> models::HostConfig {
         Some(machine) => models::HostConfig {
             pids_limit: Some(MACHINE_PIDS),
             extra_hosts: Some(machine.hosts.clone()),
+            dns_options: machine.is_offline.then(|| vec!["timeout:1".into(), "attempts:1".into()]),
             cap_drop: None,
             // `sudo` gains privileges.
             security_opt: None,

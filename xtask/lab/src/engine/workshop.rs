@@ -73,7 +73,8 @@ impl Workshop {
     pub(crate) async fn run(&self, words: &[&str], mut show: impl FnMut(&[u8])) -> Answer<bool> {
         let argv = words.iter().map(|word| (*word).to_owned()).collect();
         let request = ExecRequest { argv, env: Vec::new() };
-        let mut command = self.engine.attach(&self.name, request, false).await?;
+        let mut command =
+            self.engine.attach(&self.name, request, super::Attachment::default()).await?;
         while let Some(piece) = command.shown.next().await {
             show(&piece?);
         }

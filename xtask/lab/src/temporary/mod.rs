@@ -40,7 +40,7 @@ use crate::cluster::plan::objects::Wanted;
 use crate::cluster::plan::{Conflict, limits, names};
 use crate::cluster::status::Goal;
 use crate::cluster::{find, lock, plan};
-pub use crate::engine::Power;
+pub use crate::engine::{Attachment, Power};
 use crate::engine::{Container, Engine, ExecRequest};
 pub use crate::image::debian::installed::Packages;
 use crate::image::{self, Given};

@@ -1,6 +1,8 @@
 //! A command in a node whose output is read while it runs.
 
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
@@ -10,14 +12,14 @@ use tokio::task::JoinHandle;
 
 use super::{Lab, runtime};
 use crate::cluster::inside::command;
-use crate::engine::{Engine, ExecRequest, OUTPUT_LIMIT};
+use crate::engine::{Attachment, Engine, ExecRequest, OUTPUT_LIMIT};
 
 /// The result of waiting for output.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
     /// The command has printed these bytes.
     Bytes(Vec<u8>),
-    /// The command has printed more than 8 MiB. The rest is dropped.
+    /// The command has printed more than 8 MiB since its last input. The rest is dropped.
     TooMuch,
     /// The output has ended.
     Ended,
@@ -33,6 +35,8 @@ pub struct Process {
     mark: String,
     /// Holds at most [`OUTPUT_LIMIT`] bytes.
     output: Receiver<Next>,
+    /// The bytes of output since the last input.
+    printed: Arc<AtomicUsize>,
     input: Pin<Box<dyn AsyncWrite + Send>>,
     reader: JoinHandle<()>,
 }
@@ -47,7 +51,7 @@ impl Lab {
         node: &str,
         script: &str,
         variables: &[String],
-        has_terminal: bool,
+        attachment: Attachment<'_>,
     ) -> anyhow::Result<Process> {
         let container = self.container(node)?;
         let mark = command::mark();
@@ -55,23 +59,24 @@ impl Lab {
             argv: ["sh", "-c", script].map(str::to_owned).to_vec(),
             env: [variables, std::slice::from_ref(&mark)].concat(),
         };
-        let attached =
-            runtime()?.block_on(self.engine.attach(&container, request, has_terminal))?;
+        let attached = runtime()?.block_on(self.engine.attach(&container, request, attachment))?;
         let (sender, output) = mpsc::channel();
         let mut pieces = attached.shown;
+        let printed = Arc::new(AtomicUsize::new(0));
+        let count = Arc::clone(&printed);
         // Reads all the time, so that a command in the background never blocks on its output.
         let reader = runtime()?.spawn(async move {
-            let mut size = 0;
             while let Some(Ok(piece)) = pieces.next().await {
-                if size <= OUTPUT_LIMIT {
-                    size += piece.len();
+                let before = count.fetch_add(piece.len(), Ordering::Relaxed);
+                if before <= OUTPUT_LIMIT {
+                    let size = before + piece.len();
                     let next = if size > OUTPUT_LIMIT { Next::TooMuch } else { Next::Bytes(piece) };
                     drop(sender.send(next));
                 }
             }
         });
         let engine = self.engine.clone();
-        Ok(Process { engine, container, mark, output, input: attached.typed, reader })
+        Ok(Process { engine, container, mark, output, printed, input: attached.typed, reader })
     }
 }
 
@@ -84,10 +89,11 @@ impl Process {
         })
     }
 
-    /// Types Ctrl-C on the command's terminal. Has no effect if the command has ended.
-    pub fn interrupt(&mut self) {
+    /// Writes to the command's input. Has no effect if the command has ended.
+    pub fn type_in(&mut self, text: &str) {
+        self.printed.store(0, Ordering::Relaxed);
         let typed = async {
-            self.input.write_all(b"\x03").await?;
+            self.input.write_all(text.as_bytes()).await?;
             self.input.flush().await
         };
         drop(runtime().map(|runtime| runtime.block_on(typed)));

@@ -34,6 +34,8 @@ pub struct Machines {
     /// The host name of each node. Labels and messages of the toolkit still call them h1, h2 and so
     /// on.
     pub names: Vec<String>,
+    /// Further host names, each with the number of its node.
+    pub aliases: Vec<(String, u8)>,
     /// The ID of their image.
     pub image: String,
     /// Whether systemd is their first process.
@@ -150,10 +152,14 @@ impl Wanted {
         let Some(machines) = &self.machines else { return spec };
         let entry = |(name, number)| format!("{name}:{}", place.address(number));
         let others = machines.names.iter().zip(1..).filter(|(_, other)| *other != number);
+        let others = others.chain(machines.aliases.iter().map(|(name, node)| (name, *node)));
         ContainerSpec {
             host: machines.names[usize::from(number) - 1].clone(),
             publish: None,
-            machine: Some(MachineSpec { hosts: others.map(entry).collect() }),
+            machine: Some(MachineSpec {
+                hosts: others.map(entry).collect(),
+                is_offline: !machines.internet,
+            }),
             ..spec
         }
     }

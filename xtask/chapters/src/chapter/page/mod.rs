@@ -1,0 +1,379 @@
+//! Reads a page: a Markdown file outside any book, whose marks stand in comments.
+
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use regex::Regex;
+
+use super::attributes::{self, Attribute};
+use super::block::{Action, Block, Chapter, InPage, Mode, Place, Role, Step};
+use super::header::{self, Header, Language, Making};
+use super::markup::{Part, is_remark, margin, starts_commands};
+use super::pattern::{Match, Pattern};
+use super::source::Source;
+use super::syntax::{Command, Login};
+use super::{Reader, sequence};
+use crate::problem::{At, Problem};
+
+/// Each mark with its words.
+pub(super) const MARKS: [(&str, &str); 7] = [
+    ("run", "node exit eventually every timeout match stderr capture bg prompt vary user"),
+    ("output", "match vary"),
+    ("file", "to node mode owner"),
+    ("skip", "reason"),
+    ("setup", "node exit eventually every timeout stderr capture bg user"),
+    ("event", "event"),
+    ("stop", "stop signal exit timeout"),
+];
+
+/// What a page without a header lacks.
+pub(crate) const NO_HEADER: &str = "the page has no header; add `<!-- quorate: nodes = 1 -->` \
+    before its first mark and shell block";
+
+/// Reads a page. A page without a header has no blocks.
+pub(crate) fn read(path: &str, text: &str) -> Result<Chapter, Vec<Problem>> {
+    let source = Source::of(path, text);
+    let mut page = Page {
+        source: &source,
+        header: Header { is_page: true, ..header::idle(Language::Two) },
+        blocks: Vec::new(),
+        skipped: Vec::new(),
+        first_shell: None,
+        problems: Vec::new(),
+    };
+    let mut line = after_front_matter(&source.lines);
+    while line < source.lines.len() {
+        line = page.part(line)? + 1;
+    }
+    let Page { header, mut blocks, skipped, mut problems, .. } = page;
+    if problems.is_empty() {
+        problems = sequence::resolve(&header, &mut blocks);
+    }
+    for block in &mut blocks {
+        block.at = source.at(block.span.0);
+        problems.extend(finish(&source, block));
+    }
+    if !problems.is_empty() {
+        problems.sort_by(|a, b| a.at.cmp(&b.at));
+        return Err(problems);
+    }
+    Ok(Chapter { name: path.to_owned(), header, source, blocks, fences: Vec::new(), skipped })
+}
+
+fn after_front_matter(lines: &[String]) -> usize {
+    let Some(first) = lines.first().filter(|it| matches!(it.trim_end(), "---" | "+++")) else {
+        return 0;
+    };
+    lines[1..].iter().position(|line| line.trim_end() == first.trim_end()).map_or(0, |at| at + 2)
+}
+
+struct Page<'s> {
+    source: &'s Source,
+    header: Header,
+    blocks: Vec<Block>,
+    skipped: Vec<At>,
+    /// A shell block that stands before any header.
+    first_shell: Option<At>,
+    problems: Vec<Problem>,
+}
+
+/// The words of a mark.
+struct Words {
+    at: At,
+    values: BTreeMap<String, Option<String>>,
+}
+
+impl Words {
+    fn parse(text: &str, known: &str, at: &At) -> Result<Words, Vec<Problem>> {
+        let found = attributes::of_words(text, "word", &Vec::from_iter(known.split(' ')), at)?;
+        Ok(Words {
+            at: at.clone(),
+            values: found.into_iter().map(|it| (it.key, it.value)).collect(),
+        })
+    }
+
+    fn with(mut self, key: &str, value: Option<&str>) -> Words {
+        self.values.insert(key.to_owned(), value.map(str::to_owned));
+        self
+    }
+
+    fn take(&mut self, key: &str) -> Option<String> {
+        self.values.remove(key).map(Option::unwrap_or_default)
+    }
+
+    /// The regular expression of a word, after `start`, as the first group.
+    fn regex(&mut self, key: &str, start: &str) -> Result<Option<Regex>, Vec<Problem>> {
+        let Some(text) = self.take(key) else { return Ok(None) };
+        match Regex::new(&text).and_then(|_| Regex::new(&format!("{start}({text})"))) {
+            Ok(regex) if text.is_empty() || (key == "prompt" && regex.is_match("")) => {
+                Err(one(&self.at, format!("`{key}` needs a regular expression that matches text")))
+            }
+            found => found.map(Some).map_err(|error| one(&self.at, format!("`{key}`: {error}"))),
+        }
+    }
+}
+
+fn one(at: &At, message: impl Into<String>) -> Vec<Problem> {
+    vec![Problem::new(at.clone(), message)]
+}
+
+impl Page<'_> {
+    fn has_header(&self) -> bool {
+        self.header.making != Making::Nothing
+    }
+
+    /// Reads what starts at this line, and returns its last line. Fails if the header is wrong.
+    fn part(&mut self, line: usize) -> Result<usize, Vec<Problem>> {
+        let (lines, at) = (&self.source.lines, self.source.at(line));
+        if let Some(code) = Part::fence(lines, line) {
+            let read = self.unmarked(&code, &at);
+            self.problems.extend(read.err().unwrap_or_default());
+            return Ok(code.span.1);
+        }
+        let Some((comment, is_alone)) = Part::comment(lines, line) else {
+            let is_prompt = |line: &String| starts_commands(line);
+            if is_prompt(&lines[line]) && !lines[..line].last().is_some_and(is_prompt) {
+                self.skipped.push(at);
+            }
+            return Ok(line);
+        };
+        if !comment.is_closed && (self.has_header() || comment.is_meant()) {
+            return Err(one(&at, "the comment is not closed"));
+        }
+        let text = comment.text();
+        let mut last = comment.span.1;
+        let read = match text.trim_start_matches(' ').strip_prefix("quorate:").filter(|_| is_alone)
+        {
+            Some(keys) if !self.has_header() => return self.begin(keys, &at).map(|()| last),
+            Some(text) => self.mark(text.trim_start(), &comment, &mut last),
+            None if comment.is_meant()
+                || (!is_alone && lines[last].contains("> <!-- quorate:")) =>
+            {
+                Err(one(
+                    &at,
+                    "a header or a mark starts with `<!-- quorate: `, and has its lines to itself",
+                ))
+            }
+            None => Ok(()),
+        };
+        self.problems.extend(read.err().unwrap_or_default());
+        Ok(last)
+    }
+
+    fn begin(&mut self, keys: &str, at: &At) -> Result<(), Vec<Problem>> {
+        if !self.problems.is_empty() {
+            return Err(std::mem::take(&mut self.problems));
+        }
+        if MARKS.iter().any(|(mark, _)| keys.split_whitespace().next() == Some(mark)) {
+            return Err(one(at, NO_HEADER));
+        }
+        if let Some(first) = &self.first_shell {
+            return Err(one(
+                at,
+                format!("the header must stand before the shell block at {first}"),
+            ));
+        }
+        self.header = header::of_page(keys, at)?;
+        Ok(())
+    }
+
+    fn unmarked(&mut self, code: &Part, at: &At) -> Result<(), Vec<Problem>> {
+        const CHOICE: &str = "mark it with `run`, or with `skip reason=\"...\"`";
+        let words = Words::parse("", "", at)?;
+        let is_include = |line: &String| {
+            ["--8<--", "{{#include", "{% include"].iter().any(|it| line.trim().starts_with(it))
+        };
+        if self.has_header() {
+            self.check_closed(code)?;
+        }
+        if !code.is_shell() {
+            if self.has_header() && code.is_transcript() {
+                return Err(one(
+                    at,
+                    format!("the block has commands, but is no shell block; {CHOICE}"),
+                ));
+            }
+            self.skipped.extend(code.looks_runnable().then(|| at.clone()));
+        } else if !self.has_header() {
+            self.first_shell.get_or_insert_with(|| at.clone());
+            self.skipped.push(at.clone());
+        } else if code.frame.body.is_empty()
+            || code.frame.body.iter().find(|line| !is_remark(line)).is_some_and(is_include)
+        {
+            self.add(words.with("norun", None).with("reason", Some("an include")), code, None)?;
+        } else if self.header.machines.as_ref().is_some_and(|machines| machines.internet) {
+            return Err(one(
+                at,
+                format!("with `internet = true`, no block runs by itself; {CHOICE}"),
+            ));
+        } else {
+            self.run(words, code)?;
+        }
+        Ok(())
+    }
+
+    fn check_closed(&self, code: &Part) -> Result<(), Vec<Problem>> {
+        let at = self.source.at(code.span.0);
+        if code.is_closed { Ok(()) } else { Err(one(&at, "the code block is not closed")) }
+    }
+
+    /// Reads a mark. Moves `last` to the end of its block.
+    fn mark(&mut self, text: &str, comment: &Part, last: &mut usize) -> Result<(), Vec<Problem>> {
+        let (lines, at) = (&self.source.lines, self.source.at(comment.span.0));
+        let (name, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
+        let Some((_, known)) = MARKS.iter().find(|(mark, _)| *mark == name) else {
+            return Err(vec![Problem::unknown(at, "mark", name, &MARKS.map(|(mark, _)| mark))]);
+        };
+        let words = |text: &str| Words::parse(text, known, &at);
+        match name {
+            "setup" => {
+                let first = rest.lines().next().unwrap_or_default();
+                return self.run(words(first)?.with("hide", None), comment);
+            }
+            "event" => return self.add(words("")?.with("event", Some(rest.trim())), comment, None),
+            "stop" => {
+                let step = Step { is_checked: false, ..Step::new(String::new(), comment.span.0) };
+                let commands = Some((vec![step], InPage::default()));
+                return self.add(words(&format!("stop={}", rest.trim()))?, comment, commands);
+            }
+            _ => {}
+        }
+        let next = (*last + 1..lines.len()).find(|next| !margin(&lines[*next]).1.is_empty());
+        let code = next.and_then(|next| {
+            Part::fence(lines, next).or_else(|| Part::indented(lines, next, &comment.frame.prefix))
+        });
+        let text = format!("the mark `{name}` has no block; only empty lines may stand between");
+        let code = code.ok_or_else(|| one(&at, text))?;
+        *last = code.span.1;
+        self.check_closed(&code)?;
+        let words = words(rest)?;
+        let has = |key: &str| words.values.contains_key(key);
+        match name {
+            "run" => self.run(words, &code),
+            "output" => self.output(words, &code),
+            "file" if has("to") => {
+                let label = format!("at line {}", code.span.0 + 1);
+                self.add(words.with("file", Some(&label)), &code, None)
+            }
+            "file" => Err(one(&at, "`file` needs `to=/PATH`")),
+            _ if has("reason") => self.add(words.with("norun", None), &code, None),
+            _ => Err(one(&at, "`skip` needs `reason=\"...\"`")),
+        }
+    }
+
+    fn run(&mut self, mut words: Words, code: &Part) -> Result<(), Vec<Problem>> {
+        let user = words.take("user").filter(|user| user != "root");
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
+        if user.as_ref().is_some_and(|user| user.is_empty() || !user.chars().all(is_plain)) {
+            return Err(one(&words.at, "`user` needs the name of a user"));
+        }
+        let (prompt, vary) = (words.regex("prompt", "^")?, words.regex("vary", "")?);
+        let mut steps = steps::of(code, prompt.as_ref())
+            .map_err(|(line, why)| one(&self.source.at(line), why))?;
+        if prompt.is_some() && steps.iter().all(|step| step.role != Role::Typed) {
+            return Err(one(&words.at, "no line below a `$ ` command starts with this `prompt`"));
+        }
+        if prompt.is_some() && ["bg", "stderr"].iter().any(|it| words.values.contains_key(*it)) {
+            return Err(one(&words.at, "`prompt` cannot be combined with `bg` or `stderr`"));
+        }
+        let mut page = InPage { user, prompt, ..InPage::default() };
+        page.rules.vary(vary);
+        // With its `&`, the command would end at once, and nobody would notice its failure.
+        if let Some(last) = steps.last_mut().filter(|_| words.values.contains_key("bg"))
+            && let Some(command) = last.command.trim_end().strip_suffix(" &")
+        {
+            last.command = command.to_owned();
+        }
+        self.add(words, code, Some((steps, page)))
+    }
+
+    fn reader<'r>(&'r self, words: &'r Words, code: &Part) -> Reader<'r> {
+        let attribute = |(key, value)| Attribute { key, value };
+        Reader {
+            source: self.source,
+            header: &self.header,
+            at: &words.at,
+            attributes: words.values.clone().into_iter().map(attribute).collect(),
+            open: code.span.0,
+            close: code.span.1,
+            frame: code.frame.clone(),
+            in_page: None,
+            problems: Vec::new(),
+        }
+    }
+
+    fn add(
+        &mut self,
+        words: Words,
+        code: &Part,
+        in_page: Option<(Vec<Step>, InPage)>,
+    ) -> Result<(), Vec<Problem>> {
+        let block = Reader { in_page, ..self.reader(&words, code) }.read(code.language())?;
+        self.blocks.push(block);
+        Ok(())
+    }
+
+    /// Gives the last block with commands its expected output.
+    fn output(&mut self, mut words: Words, code: &Part) -> Result<(), Vec<Problem>> {
+        let vary = words.regex("vary", "")?;
+        let mut reader = self.reader(&words, code);
+        let how = reader.has("match").then(|| reader.how());
+        // After a mistake, the block of this output may be missing.
+        if !reader.problems.is_empty() || !self.problems.is_empty() {
+            return Err(reader.problems);
+        }
+        let last = self.blocks.iter_mut().rev().find_map(|block| match &mut block.action {
+            Action::Console(console) => Some(console),
+            _ => None,
+        });
+        let Some(console) = last.filter(|it| it.steps.iter().all(|step| !step.is_checked)) else {
+            return Err(one(
+                &words.at,
+                "`output` needs a block before it that runs, and shows no output",
+            ));
+        };
+        let waits = matches!(console.mode, Mode::Start(_)) && console.how == Match::Exact;
+        console.how = how.unwrap_or(if waits { Match::Subset } else { console.how });
+        if let (Mode::Run, Some(last)) = (&console.mode, console.steps.last()) {
+            console.steps.push(Step { role: Role::Output, exit: None, ..last.clone() });
+        }
+        if let (Some(step), Some(page)) = (console.steps.last_mut(), &mut console.page) {
+            (step.expected, step.first) = (code.frame.body.clone(), code.span.0 + 1);
+            step.is_checked = true;
+            steps::trim(step, false);
+            page.output = Some(code.frame.clone());
+            page.rules.vary(vary);
+        }
+        Ok(())
+    }
+}
+
+/// Masks the values in the expected output, and reports the commands that cannot work.
+fn finish(source: &Source, block: &mut Block) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let Action::Console(console) = &mut block.action else { return problems };
+    let Some(page) = &console.page else { return problems };
+    let has_one_node = matches!(&block.place, Place::Nodes(nodes) if nodes.len() == 1);
+    if !has_one_node && (page.prompt.is_some() || matches!(console.mode, Mode::Start(_))) {
+        problems.extend(one(&block.at, "`bg` and `prompt` need exactly one node"));
+    }
+    for step in &mut console.steps {
+        step.expected.iter_mut().for_each(|line| *line = page.rules.masked(line));
+        if let Err((line, why)) = Pattern::parse(&step.expected) {
+            problems.extend(one(&source.at(step.first + line), why));
+        }
+        let is_plain = step.role == Role::Command && step.exit.is_none_or(|exit| exit == 0);
+        if let Some(login) = Command::of(&step.command).login().filter(|_| is_plain) {
+            let word = if login == Login::User { "user" } else { "node" };
+            let text = format!(
+                "the next commands would not run in this new shell; put it into a block with \
+                 `skip`, and mark them with `run {word}=NAME`"
+            );
+            problems.extend(one(&source.at(step.line), text));
+        }
+    }
+    problems
+}

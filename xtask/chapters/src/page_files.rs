@@ -1,0 +1,91 @@
+//! Finds the pages that the paths of a command line mean.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Component, Path, PathBuf};
+
+use anyhow::Context as _;
+use lab::paths::Exit;
+use lab::project::CHAPTER_HEADER;
+use lab::surroundings::Hint;
+
+use crate::problem::printable;
+
+/// A Markdown file.
+#[derive(Debug)]
+pub(crate) struct PageFile {
+    pub(crate) path: String,
+    /// Whether the user has named it, and not only its directory.
+    pub(crate) is_named: bool,
+}
+
+/// The files in the order of the paths, each once.
+pub(crate) fn find(paths: &[PathBuf]) -> anyhow::Result<Vec<PageFile>> {
+    let mut named = BTreeSet::new();
+    for path in paths {
+        let absent = |_| Exit::error(Exit::ABSENT, format!("{} does not exist", path.display()));
+        named.insert(fs::canonicalize(path).map_err(absent)?);
+    }
+    let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut left: Vec<PathBuf> = paths.iter().rev().cloned().collect();
+    while let Some(path) = left.pop() {
+        let Some(full) = fs::canonicalize(&path).ok().filter(|it| seen.insert(it.clone())) else {
+            continue;
+        };
+        let short: PathBuf = path.components().filter(|it| *it != Component::CurDir).collect();
+        let (name, is_named) = (short.display().to_string(), named.contains(&full));
+        if full.ancestors().any(has_chapters) || is_included_chapter(&full) {
+            let text = printable(&format!(
+                "{} belongs to a book; run `{} --book DIR check`",
+                path.display(),
+                Hint::Book
+            ));
+            if is_named && !full.is_dir() {
+                return Err(Exit::error(Exit::USAGE, text));
+            }
+            eprintln!("left out: {text}");
+        } else if full.is_dir() {
+            left.extend(
+                entries(&path).with_context(|| format!("cannot read {name}"))?.into_iter().rev(),
+            );
+        } else {
+            found.push(PageFile { path: name, is_named });
+        }
+    }
+    Ok(found)
+}
+
+/// The pages and directories in a directory. Links to directories are left out.
+fn entries(directory: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
+    let mut found = BTreeSet::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().to_lowercase();
+        let is_wanted = match entry.file_type()?.is_dir() {
+            true => !name.starts_with('.') && name != "node_modules",
+            false => (name.ends_with(".md") || name.ends_with(".mdx")) && entry.path().is_file(),
+        };
+        found.extend(is_wanted.then(|| entry.path()));
+    }
+    Ok(found)
+}
+
+fn text_of(file: &Path) -> String {
+    if file.is_file() { fs::read_to_string(file).unwrap_or_default() } else { String::new() }
+}
+
+/// Whether this is the `src` of a book. An mdBook that does not use this program has only pages.
+fn has_chapters(directory: &Path) -> bool {
+    let is_book = |book: &Path| {
+        book.join("verified").is_dir()
+            || text_of(&book.join("book.toml")).contains("[preprocessor.quorate]")
+    };
+    directory.join("SUMMARY.md").is_file() && directory.ancestors().take(2).any(is_book)
+}
+
+/// Whether a file outside `src` has the header and the IDs of a chapter.
+fn is_included_chapter(file: &Path) -> bool {
+    let text = text_of(file);
+    text.starts_with(CHAPTER_HEADER)
+        && text.lines().any(|line| line.starts_with("```console {") && line.contains("id="))
+}

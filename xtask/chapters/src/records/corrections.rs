@@ -1,0 +1,111 @@
+//! Corrects the wrong lines of output that a page shows, with real text.
+
+use super::StepRecord;
+use super::bless::{self, Edit};
+use super::compare::{Seen, fits};
+use crate::chapter::block::{Action, Block, Chapter, Console, Step};
+use crate::chapter::pattern::{Match, Op, Pattern};
+
+const VARIES: &str = "the output differs between two runs; mask the values with `vary='REGEX'`, or \
+                      add `match=unordered` or `match=subset`";
+
+/// The edits for a block, or why it must stay. `again` is its output in a second run.
+pub(super) fn of(
+    chapter: &Chapter,
+    block: &Block,
+    seen: &Seen,
+    again: Option<&Seen>,
+) -> Result<Vec<Edit>, String> {
+    let mut edits = Vec::new();
+    let Action::Console(console @ Console { page: Some(page), .. }) = &block.action else {
+        return Ok(edits);
+    };
+    let frame = page.output.as_ref().unwrap_or(&block.frame);
+    for (number, ((step, got), real)) in
+        console.steps.iter().zip(&seen.steps).zip(&seen.real).enumerate()
+    {
+        if !step.is_checked || step.exit.is_some_and(|exit| exit != got.exit) {
+            continue;
+        }
+        let mut new = step.clone();
+        if !fits(console, step, &got.lines) {
+            bless::check_no_dialogue(chapter, step, got)?;
+            new.expected.clear();
+            let mut lines = Vec::new();
+            for op in changes(console, step, got) {
+                match op {
+                    Op::Keep(at, _) | Op::Gap(at, ..) => {
+                        new.expected.push(step.expected[at].clone());
+                        lines.push(chapter.source.lines[step.first + at].clone());
+                    }
+                    Op::Replace(_, at) | Op::Insert(at) => {
+                        let line = real[at].shown();
+                        let is_typed = line.starts_with("$ ")
+                            || page
+                                .prompt
+                                .as_ref()
+                                .is_some_and(|it| it.is_match(&format!("{line} ")));
+                        if (is_typed && page.output.is_none())
+                            || line.trim().starts_with(&frame.mark)
+                            || line.contains("{{re:")
+                        {
+                            return Err(format!(
+                                "the page cannot show `{line}` as output; write `...`"
+                            ));
+                        }
+                        new.expected.push(got.lines[at].clone());
+                        lines.push(frame.indented(&line));
+                    }
+                    Op::Drop(_) => {}
+                }
+            }
+            if lines.is_empty() {
+                return Err("none of these lines was printed; if that is right, remove them".into());
+            }
+            let mut at = chapter.source.at(0);
+            at.line += step.first;
+            edits.push(Edit { at, remove: step.expected.len(), lines });
+        }
+        let second = again.and_then(|again| again.steps.get(number));
+        if second.is_some_and(|it| it.exit == got.exit && !fits(console, &new, &it.lines)) {
+            return Err(VARIES.to_owned());
+        }
+    }
+    Ok(edits)
+}
+
+/// What happens to each line, in the order of the page.
+fn changes(console: &Console, step: &Step, got: &StepRecord) -> Vec<Op> {
+    let Some(pattern) = console.pattern(&step.expected) else { return Vec::new() };
+    match console.how {
+        Match::Unordered | Match::Subset if console.labels.is_empty() => {
+            loose_changes(&pattern, &step.expected, &got.lines, console.how)
+        }
+        _ => pattern.align(&got.lines),
+    }
+}
+
+/// Positions say little here, so a wrong line gets the most similar one that is left.
+fn loose_changes(pattern: &Pattern, expected: &[String], actual: &[String], how: Match) -> Vec<Op> {
+    let mut left: Vec<usize> = (0..actual.len()).collect();
+    let kept = |(at, text): (usize, &String)| match left
+        .iter()
+        .position(|line| pattern.fits(at, &actual[*line]))
+    {
+        Some(found) => Op::Keep(at, left.remove(found)),
+        None if text == "..." => Op::Gap(at, 0, 0),
+        None => Op::Drop(at),
+    };
+    let mut ops: Vec<Op> = expected.iter().enumerate().map(kept).collect();
+    for op in &mut ops {
+        let Op::Drop(at) = *op else { continue };
+        let distance = |it: &usize| strsim::levenshtein(&expected[at], &actual[left[*it]]);
+        if let Some(found) = (0..left.len()).min_by_key(distance) {
+            *op = Op::Replace(at, left.remove(found));
+        }
+    }
+    if how == Match::Unordered && !expected.iter().any(|line| line == "...") {
+        ops.extend(left.into_iter().map(Op::Insert));
+    }
+    ops
+}
