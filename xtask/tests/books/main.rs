@@ -6,7 +6,9 @@
 #![expect(clippy::unwrap_used, reason = "all of this is test, the helpers included")]
 
 mod blocks;
+mod honesty;
 mod nodes;
+mod pages;
 mod publishing;
 mod support;
 mod writing;
