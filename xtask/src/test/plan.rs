@@ -179,7 +179,7 @@ impl Job {
         let needs_engine = !program.is_of_agent() && function.starts_with("engine_");
         let subject = match (program.name.as_str(), modules.first()) {
             ("engine_cluster", Some(&"view")) => "view",
-            ("machines", Some(&"long")) => "machines",
+            ("machines" | "books", Some(&"long")) => "machines",
             _ if needs_engine => "containers",
             _ => group_of(program),
         };
@@ -347,6 +347,7 @@ fn book_jobs(selection: &Selection) -> Vec<Job> {
     vec![
         job(group, &format!("{command} --again{skip}"), CHAPTERS_AT_ONCE),
         job("book", "book --book book/authors verify", 1),
+        job("book", "book verify README.md book/authors/README.md", 1),
     ]
 }
 
