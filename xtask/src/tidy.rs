@@ -36,6 +36,14 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let files = tracked(root)?;
     let mut found = check_texts(&read_texts(root, &files)?, &files);
     found.extend(check_packages(root)?);
+    for book in ["book", "book/authors"] {
+        let library = chapters::library::Library::at(&root.join(book))?;
+        for problem in chapters::plain::missing(&library)? {
+            let file = library.root().join(&*problem.at.file);
+            let path = file.strip_prefix(root).unwrap_or(&file).to_string_lossy();
+            found.push(Finding::new(&path, problem.at.line, problem.message));
+        }
+    }
     found.sort();
     found.dedup();
     if args.json {
