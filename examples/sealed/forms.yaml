@@ -6,3 +6,4 @@ resources:
     content: "correct horse battery staple\n"
     hidden: true
     export: {to: ["h*"], seal: [content, mode]}
+    mode: "0600"

@@ -52,7 +52,8 @@ fn fifty_of_300_deploys_stay_and_can_be_restored() {
             let record = DeployRecord::decode(value).expect("a record");
             DeployRecord { size: 20 << 20, ..record }.encode()
         };
-        let others = found.iter().filter(|one| deploy::id_of(&one.key) != Some(9_999));
+        let others =
+            found.iter().filter(|one| deploy::id_of(&one.key).is_some_and(|id| id != 9_999));
         put(&store, others.map(|one| (one.key.clone(), large(&one.value))).collect()).await;
     });
     cluster.write("files/motd", "after");
