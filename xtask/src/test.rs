@@ -148,7 +148,7 @@ fn introduction(args: &Args) -> String {
             this takes about 9 minutes the first time, and 3 minutes later."
             .into(),
         (None, Tier::Full | Tier::Rest) => "Building the optimised agent and running the full \
-            tier of tests. On 2 processors, this takes about 35 minutes the first time."
+            tier of tests. On 2 processors, this takes about 45 minutes the first time."
             .into(),
     }
 }
