@@ -3,7 +3,7 @@
 //! [`Network`] chooses the addresses, and [`Machine`] interprets the files of the system.
 //! `agent::facts` reads the inputs for both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde_json::{Value as Json, json};
@@ -12,9 +12,11 @@ use crate::ident::{HostName, decode_segment, encode_segment};
 use crate::spec::Value;
 use crate::store::PREFIX;
 
+mod abilities;
 mod machine;
 mod network;
 
+pub use abilities::{Ability, Lack, Needs};
 pub use machine::{Limits, Machine, OsRelease};
 pub use network::{Address, DefaultRoute, Interface, Network};
 
@@ -40,7 +42,7 @@ const VERSION: u64 = 1;
 /// The size limit of an encoded [`FactsRecord`].
 const RECORD_MAX: usize = 4096;
 /// The size limit of the facts as JSON. The rest is for the other keys of the record.
-const FACTS_MAX: usize = RECORD_MAX - 64;
+const FACTS_MAX: usize = RECORD_MAX - 128;
 /// The longest text in bytes. With [`LIKE_MAX`], it ensures that all facts except `addresses` fit.
 const TEXT_MAX: usize = 128;
 /// How many items `os_like` can have.
@@ -144,10 +146,12 @@ fn to_json(value: &Value) -> Json {
 }
 
 /// What an agent stores under `f/HOST`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FactsRecord {
     /// The newest language that the agent knows.
     pub language: u32,
+    /// What the agent can do besides. Abilities that this program does not know are left out.
+    pub abilities: BTreeSet<Ability>,
     /// The facts of its host.
     pub facts: Facts,
 }
@@ -156,7 +160,11 @@ impl FactsRecord {
     /// Encodes the record. Equal records give equal bytes.
     pub fn encode(&self) -> Vec<u8> {
         let facts = self.facts.to_json();
-        json!({"facts": facts, "language": self.language, "v": VERSION}).to_string().into_bytes()
+        let mut json = json!({"facts": facts, "language": self.language, "v": VERSION});
+        if !self.abilities.is_empty() {
+            json["abilities"] = json!(self.abilities);
+        }
+        json.to_string().into_bytes()
     }
 
     /// Decodes a record. Returns `None` if it is too large, or its format is invalid or unknown.
@@ -166,7 +174,9 @@ impl FactsRecord {
         }
         let json = serde_json::from_slice(bytes).ok().filter(|json: &Json| json["v"] == VERSION)?;
         let language = json["language"].as_u64()?.try_into().ok()?;
-        Some(FactsRecord { language, facts: Facts::from_json(&json["facts"]) })
+        let abilities = json["abilities"].as_array().into_iter().flatten();
+        let abilities = abilities.flat_map(serde::Deserialize::deserialize).collect();
+        Some(FactsRecord { language, abilities, facts: Facts::from_json(&json["facts"]) })
     }
 }
 
@@ -238,7 +248,7 @@ mod tests {
             "ip": "255.255.255.255", "ip6": "ffff:ffff:ffff:ffff:ffff:ffff:255.255.255.255",
             "addresses": addresses,
         }));
-        let record = FactsRecord { language: u32::MAX, facts };
+        let record = FactsRecord { language: u32::MAX, abilities: Ability::OWN.into(), facts };
         assert_eq!(FactsRecord::decode(&record.encode()), Some(record));
     }
 

@@ -122,10 +122,10 @@ fn violations(schema: &Value, text: &str) -> Vec<String> {
 #[test]
 fn schemas_of_sites_describe_the_keys_of_the_reader() {
     let (site, role) = (printed_with(&["--of", "site"]), printed_with(&["--of", "role"]));
-    let common = ["hosts", "for_each", "if", "after", "before", "notify"];
+    let common = ["hosts", "for_each", "if", "after", "before", "notify", "gone"];
     for (schema, keys) in [
-        (&site, &expand::SITE_KEYS[..]),
-        (&role, &expand::ROLE_KEYS),
+        (&site, &[&expand::SITE_KEYS[..], &["gone", "rollback", "forget"]].concat()[..]),
+        (&role, &[&expand::ROLE_KEYS[..], &["gone"]].concat()),
         (&site["$defs"]["override"], &expand::OVERRIDE_KEYS),
         (&role["$defs"]["use"], &[&expand::USE_KEYS[..], &common].concat()),
     ] {

@@ -15,7 +15,7 @@ use super::read::{Reader, find};
 use crate::diag::{Diagnostic, Span};
 use crate::kind::{self, Kind};
 use crate::matching::{Read, Scope, SiteTemplate};
-use crate::spec::Value;
+use crate::spec::{UndoWhen, Value};
 use crate::yaml::program::resource::SITE_KEYS;
 use crate::yaml::program::{edges, export};
 use crate::yaml::rules::{rule, select};
@@ -33,6 +33,7 @@ pub(super) struct Declaration {
     pub(super) span: Span,
     pub(super) selector: Option<Selector>,
     pub(super) body: Body,
+    pub(super) gone: Option<UndoWhen>,
 }
 
 #[derive(Clone, Copy)]
@@ -107,7 +108,9 @@ fn structure(key: &str) -> Purpose {
 
 /// The purpose of a key that may be a field of `kind`.
 fn purpose_in(kind: Option<&'static Kind>, key: &str) -> Purpose {
-    let kind = kind.filter(|kind| !kind.places().contains(&key) && !INPUTS.contains(&key));
+    let kind = kind.filter(|kind| {
+        !kind.places().contains(&key) && !INPUTS.contains(&key) && key != kind::VALIDATE
+    });
     let field = kind.and_then(|kind| Some((kind, kind.fields().iter().find(|it| it.name == key)?)));
     Purpose::new(key, field.map_or(Usage::Structure, |(kind, field)| Usage::Field(kind, field)))
 }
@@ -144,7 +147,7 @@ impl Reader<'_> {
         let links = links.collect();
         let form = body(self);
         self.frame.has_item = false;
-        Declaration { what, span, selector, body: open(for_each, test, links, form) }
+        Declaration { what, span, selector, gone: None, body: open(for_each, test, links, form) }
     }
 
     /// Compiles the resources of one kind.
@@ -155,7 +158,9 @@ impl Reader<'_> {
         all.extend(
             kind.into_iter()
                 .flat_map(|kind| items.iter().map(move |item| (kind, item)))
-                .filter_map(|(kind, item)| self.resource(kind, item)),
+                .filter_map(|(kind, item)| {
+                    self.with_gone(item, |it, item| it.resource(kind, item))
+                }),
         );
     }
 
@@ -179,7 +184,13 @@ impl Reader<'_> {
             let (mut spec, is_damaged) = spec?;
             fill::build(kind, &mut spec, is_damaged, (files, folder)).for_each(|it| sink.add(it));
             let expanded = Expanded::of(vec![Item::new(Made::Resource(spec))]);
-            Declaration { what, span, selector: None, body: Body::Fixed(Arc::new(expanded)) }
+            Declaration {
+                what,
+                span,
+                selector: None,
+                gone: None,
+                body: Body::Fixed(Arc::new(expanded)),
+            }
         };
         self.frame.outputs.iter_mut().for_each(|outputs| outputs.extend(output.clone()));
         Some(declaration)
@@ -273,6 +284,7 @@ impl Reader<'_> {
         consumer: Consumer,
     ) -> Form {
         let Data::Map(entries) = &value.data else { return self.form(value, &structure("set")) };
+        self.note_undo_fields(entries);
         let gathers = consumer == Consumer::Rule(Scope::Gather);
         let form = self.map(value.span, entries, |it, Entry { key, value }| {
             let name = &*key.text;
@@ -442,7 +454,7 @@ impl Reader<'_> {
             Data::Scalar { .. } => &short,
             _ => expect::map(item, "the use of a role", "with `role`", &mut self.sink)?,
         };
-        let known = USE_KEYS.into_iter().chain(["hosts"]).chain(SITE_KEYS);
+        let known = USE_KEYS.into_iter().chain(["hosts", "gone"]).chain(SITE_KEYS);
         let unknown = own(entries).filter(|entry| !USE_KEYS.contains(&&*entry.key.text));
         for Entry { key, .. } in unknown {
             let message = format!("unknown key `{}` in the use of a role", key.text);
@@ -478,7 +490,7 @@ impl Reader<'_> {
         let links = vec![(Relation::Notify, self.form(value, &structure("refresh")))];
         let form = Form { span: value.span, shape: Shape::Map(Vec::<Field>::new()) };
         let body = open(None, None, links, form);
-        Declaration { what: What::Refresh, span: value.span, selector: None, body }
+        Declaration { what: What::Refresh, span: value.span, selector: None, gone: None, body }
     }
 }
 

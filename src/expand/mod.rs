@@ -12,6 +12,7 @@
 //! | `fill` | turns one declaration into resources, rules or uses of a role |
 //! | `walk` | visits the roles of a host, and reuses earlier results |
 //! | `assemble`, `ends` | merge equal declarations, and resolve the ends of edges |
+//! | `undo_keys` | the keys `gone`, `rollback` and `forget` |
 //! | `exposure` | warns about the ways of secrets |
 //! | `explain` | says where a value or a resource comes from |
 
@@ -25,6 +26,7 @@ mod fill;
 mod form;
 mod hosts;
 mod read;
+mod undo_keys;
 mod values;
 mod walk;
 
@@ -38,7 +40,7 @@ pub use self::explain::{ResourceStory, Step, Story, VariableStory};
 pub use self::read::{OVERRIDE_KEYS, ROLE_KEYS, SITE_KEYS};
 pub use self::walk::Memo;
 use crate::diag::{Diagnostic, Sources, Span};
-use crate::facts::Facts;
+use crate::facts::{Ability, Facts, LANGUAGE, Needs};
 use crate::graph::Program;
 use crate::ident::ResourceId;
 use crate::matching::ThisHost;
@@ -91,6 +93,7 @@ pub struct Source {
     variables: values::Variables,
     overrides: Vec<values::Override>,
     groups: hosts::Groups,
+    undo: undo_keys::SiteUndo,
     /// The first entry is the site itself.
     roles: Arc<[read::Role]>,
     /// Only edges need the index, so it is built on demand.
@@ -194,6 +197,14 @@ impl Source {
     /// The paths of the roles, templates, age files and other files that belong to the site.
     pub fn paths(&self) -> &BTreeSet<String> {
         &self.paths
+    }
+
+    /// What an agent must be able to do for this site.
+    pub(crate) fn needs(&self) -> Needs {
+        Needs {
+            language: LANGUAGE,
+            abilities: self.undo.is_used.then_some(Ability::Undo).into_iter().collect(),
+        }
     }
 
     /// The host names and patterns of each group.

@@ -8,17 +8,19 @@ use super::declaration::Declaration;
 use super::ends::Index;
 use super::form::{Frame, Purpose, Usage, known, node};
 use super::hosts::Groups;
+use super::undo_keys::{self, GONE, SiteUndo};
 use super::values::{self, Action, Change, Definition, Override, Variable, Variables};
 use super::{Files, OUTPUT, Reading, Roles, Secret, Source};
 use crate::diag::{self, Diagnostic, Sources, Span};
 use crate::facts::LANGUAGE;
 use crate::kind::file::clean;
+use crate::spec::UndoWhen;
 use crate::yaml::findings::Findings;
 use crate::yaml::program::graph_name;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::{self, TEXT_BYTES_MAX, expect, scalar};
 
-/// The keys of the graph file of a site.
+/// The keys of the graph file of a site, besides `gone`, `rollback` and `forget`.
 pub const SITE_KEYS: [&str; 10] = [
     "language",
     "graph",
@@ -31,7 +33,7 @@ pub const SITE_KEYS: [&str; 10] = [
     "edges",
     "collect",
 ];
-/// The keys of a role.
+/// The keys of a role, besides `gone`.
 pub const ROLE_KEYS: [&str; 7] =
     ["comment", "params", "resources", "edges", "collect", "roles", "refresh"];
 /// The keys of an override.
@@ -51,6 +53,7 @@ pub(super) struct Role {
     /// The outputs come first, because the other declarations read them.
     pub(super) declarations: Vec<Declaration>,
     pub(super) can_refresh: bool,
+    pub(super) gone: Option<UndoWhen>,
     /// The length of the longest chain of roles that starts here.
     depth: usize,
 }
@@ -64,6 +67,7 @@ pub(super) struct Reader<'a> {
     pub(super) variables: BTreeSet<String>,
     pub(super) read_variables: BTreeSet<String>,
     pub(super) groups: Groups,
+    pub(super) undo: SiteUndo,
     pub(super) roles: Vec<Role>,
     /// The index of each role in `roles`. `None` if its file is unusable.
     known_roles: BTreeMap<String, Option<usize>>,
@@ -86,6 +90,7 @@ impl Source {
             variables: BTreeSet::new(),
             read_variables: BTreeSet::new(),
             groups: Groups::new(),
+            undo: SiteUndo::default(),
             roles: vec![Role::default()],
             known_roles: BTreeMap::new(),
             open_roles: Vec::new(),
@@ -94,12 +99,12 @@ impl Source {
         };
         let span = reader.add(name, text);
         let site = reader.parse(span).and_then(|root| reader.site(&root, roles));
-        let Reader { sources, mut sink, groups, roles, paths, .. } = reader;
+        let Reader { sources, mut sink, groups, undo, roles, paths, .. } = reader;
         let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
         let source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
             let (sources, indexed) = (sources.clone(), roles.clone());
             let ends = LazyLock::new(Box::new(move || Index::of(&indexed)) as Box<_>);
-            Source { name, sources, files, paths, variables, overrides, groups, roles, ends }
+            Source { name, sources, files, paths, variables, overrides, groups, undo, roles, ends }
         });
         if let Some(source) = &source {
             source.check_ends(&mut sink);
@@ -259,7 +264,7 @@ impl Reader<'_> {
             let help = match &*key.text {
                 "tasks" => "did you mean `resources`?",
                 "vars" | "defaults" if keys.contains(&"params") => "a role declares `params`",
-                "language" | "graph" if keys.contains(&"params") => {
+                "language" | "graph" | "rollback" | "forget" if keys.contains(&"params") => {
                     "remove it; only the site has it"
                 }
                 _ => {
@@ -281,7 +286,8 @@ impl Reader<'_> {
             self.sink.add(Diagnostic::error(language.span, message).with_help(help));
             return None;
         }
-        self.check_keys(entries, "", &SITE_KEYS);
+        self.check_keys(entries, "", &[&SITE_KEYS[..], &undo_keys::KEYS].concat());
+        self.site_undo(entries);
         let name = find(entries, "graph").map(|name| graph_name(name, &mut self.sink));
         if name.is_none() {
             let found = Diagnostic::error(root.span, "the file has no `graph`");
@@ -434,7 +440,8 @@ impl Reader<'_> {
         let file = self.load(&path, named)?;
         let root = self.parse_optional(file)?;
         let entries = expect::map(&root, "a role", "with `resources`", &mut self.sink)?;
-        self.check_keys(entries, " in a role", &ROLE_KEYS);
+        self.check_keys(entries, " in a role", &[&ROLE_KEYS[..], &[GONE]].concat());
+        let gone = self.gone(entries);
         let folder = format!("roles/{name}/");
         let inner = Frame { folder: folder.clone(), has_vars: true, ..Frame::default() };
         let outer = std::mem::replace(&mut self.frame, inner);
@@ -449,7 +456,7 @@ impl Reader<'_> {
             self.sink.add(found.with_help("remove this parameter"));
         }
         values::cycles("params", &params, &[]).into_iter().for_each(|found| self.sink.add(found));
-        let role = Role { name: name.to_owned(), folder, params, ..Role::default() };
+        let role = Role { name: name.to_owned(), folder, params, gone, ..Role::default() };
         let role = self.body(role, entries);
         self.open_roles.pop();
         self.frame = outer;
@@ -475,7 +482,7 @@ impl Reader<'_> {
                 role.declarations.extend(match key {
                     "edges" => self.edge(item),
                     "collect" => self.rule(at, item),
-                    _ => self.use_of_role(item),
+                    _ => self.with_gone(item, Self::use_of_role),
                 });
             }
         }

@@ -9,12 +9,12 @@ use super::evaluate::{Input, Names, Scope, Taint};
 use super::fill::{self, Context, Expanded, ITEM_BYTES, Made, RESOURCES_MAX};
 use super::form::hash;
 use super::values::{HostValues, with_defaults};
-use super::{Expansion, Host, OUTPUT, Source, assemble};
+use super::{Expansion, Host, OUTPUT, Source, assemble, undo_keys};
 use crate::diag::{self, Diagnostic, Span};
 use crate::graph::ResourceSpec;
 use crate::ident::ResourceId;
 use crate::matching::Work;
-use crate::spec::Value;
+use crate::spec::{UndoPolicy, Value};
 
 /// The results of the last expansion. Use a memo with one [`Source`] only. Hosts can share it, and
 /// then share the resources that they have in common.
@@ -23,6 +23,8 @@ pub struct Memo {
     /// For each use of a role, an entry for each of its declarations.
     entries: HashMap<String, Vec<Option<Entry>>>,
     last: Option<(Vec<Arc<Expanded>>, Expansion)>,
+    /// What the last expansion says about undoing.
+    pub(crate) undo: Arc<UndoPolicy>,
 }
 
 struct Entry {
@@ -77,6 +79,9 @@ impl Source {
             before.iter().map(Arc::as_ptr).eq(results.iter().map(Arc::as_ptr))
         };
         let last = memo.last.take().filter(is_same);
+        if last.is_none() {
+            memo.undo = Arc::new(undo_keys::policy(&walk));
+        }
         let (_, expansion) =
             memo.last.insert(last.unwrap_or_else(|| (results, assemble::of(&walk))));
         let mut expansion = expansion.clone();

@@ -87,6 +87,11 @@ pub(crate) use self::systemd::end_waits_for_the_agent;
 /// The prefix of all temporary files that the agent creates next to managed files.
 pub(crate) const TEMPORARY: &str = directory::TEMPORARY;
 
+/// The fields that only an agent with the ability `undo` knows.
+pub(crate) const UNDO_FIELDS: [&str; 3] = [VALIDATE, "undocmd", "undoshell"];
+/// The field with the command that judges a change, and the kind of the resource that runs it.
+pub(crate) const VALIDATE: &str = "validate";
+
 /// The type of a field. It decides how the field's value in the graph file is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldType {

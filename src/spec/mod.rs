@@ -14,11 +14,13 @@ mod fields;
 mod lifetime;
 mod meta;
 pub mod rule;
+mod undo_policy;
 
 pub(crate) use bindings::{Bindings, Named};
 pub use fields::Fields;
 pub use meta::{Limit, Meta, Retry, Semaphore, SemaphoreError};
 pub use rule::{FullRule, HostSelector, Terms};
+pub(crate) use undo_policy::{UndoPolicy, UndoTerms, UndoWhen};
 
 /// The value of one field. The value already has the type that the resource kind declares for this
 /// field.

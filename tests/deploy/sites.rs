@@ -123,7 +123,7 @@ fn graph_of_each_host_equals_the_plan() {
 fn site_is_not_stored_for_an_older_agent() {
     let mut cluster = Cluster::new();
     cluster.kill("h3");
-    store_facts(&cluster, "h3", &FactsRecord { language: 1, facts: Facts::default() });
+    store_facts(&cluster, "h3", &FactsRecord { language: 1, ..FactsRecord::default() });
     site(&cluster, "groups: {new: [h1, h2]}\nresources: {file: [{name: 'HOME/f', content: x}]}\n");
     let (said, written) = cluster.written_during(|| cluster.deploy(&[]));
     said.exits(1).says("the agent on h3 does not know language 2");
@@ -287,7 +287,7 @@ fn facts_never_make_a_host_a_reader() {
     let mut cluster = with_secret(&age);
     cluster.kill("h3");
     let facts = Facts::from_json(&serde_json::json!({"os": "web", "ip": "10.0.0.1"}));
-    store_facts(&cluster, "h3", &FactsRecord { language: 2, facts });
+    store_facts(&cluster, "h3", &FactsRecord { language: 2, facts, ..FactsRecord::default() });
     site(&cluster, &secret_site("two"));
     cluster.deploy(&[&age.flag(), "--wait", "0"]).says("deploy 2  stored");
     let data =

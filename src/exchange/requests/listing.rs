@@ -209,7 +209,7 @@ pub fn add_facts(rows: &mut [HostRow], stored: &Snapshot) {
     });
     let records: BTreeMap<String, FactsRecord> = records.collect();
     for row in rows.iter_mut().filter(|row| !row.decommissioned) {
-        if let Some(FactsRecord { language, facts }) = records.get(&row.host) {
+        if let Some(FactsRecord { language, facts, .. }) = records.get(&row.host) {
             (row.language, row.facts) = (Some(*language), Some(facts.to_json()));
         }
     }

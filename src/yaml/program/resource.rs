@@ -279,7 +279,7 @@ fn unknown_key(kind: &Kind, key: &Key, sink: &mut Findings) -> bool {
         }
         "when" | "only_if" if sink.is_expanded => Some("did you mean `if`?".to_owned()),
         "loop" | "with_items" if sink.is_expanded => Some("did you mean `for_each`?".to_owned()),
-        "for_each" | "if" | "after" => Some(super::NEEDS_LANGUAGE.to_owned()),
+        "for_each" | "if" | "after" | "gone" => Some(super::NEEDS_LANGUAGE.to_owned()),
         _ => help_for_puppet_key(kind, name),
     };
     if let Some(help) = help {
@@ -294,7 +294,7 @@ fn unknown_key(kind: &Kind, key: &Key, sink: &mut Findings) -> bool {
         return false;
     }
     let fields = kind.fields().iter().map(|field| field.name);
-    let of_site = SITE_KEYS.into_iter().filter(|_| sink.is_expanded);
+    let of_site = SITE_KEYS.into_iter().chain(["gone"]).filter(|_| sink.is_expanded);
     let known: Vec<&str> = COMMON_KEYS.into_iter().chain(of_site).chain(fields).collect();
     let meant_name = nearest(name, known.iter().copied()) == Some("name");
     sink.add_with_hint(found, || suggest(name, known.iter().copied(), "known keys"));

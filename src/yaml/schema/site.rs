@@ -7,7 +7,7 @@ use crate::yaml::program::resource::SITE_KEYS;
 
 /// Returns the JSON Schema for the graph file of a site.
 pub fn site_schema() -> Value {
-    let keys = ["language", "graph", "vars", "overrides", "groups"];
+    let keys = ["language", "graph", "vars", "overrides", "groups", "rollback", "forget"];
     file("a quorate site", &keys, &["language", "graph"])
 }
 
@@ -19,7 +19,7 @@ pub fn role_schema() -> Value {
 /// The schema of a file that has declarations and the keys in `own`.
 fn file(title: &str, own: &[&'static str], required: &[&str]) -> Value {
     let mut graph = schema();
-    let keys = [own, &["comment", "resources", "edges", "collect", "roles"]].concat();
+    let keys = [own, &["comment", "resources", "edges", "collect", "roles", "gone"]].concat();
     let key = |key| match key {
         "graph" | "comment" | "resources" | "edges" | "collect" => graph["properties"][key].clone(),
         _ => file_key(key),
@@ -46,6 +46,9 @@ fn extend_definitions(defs: &mut Value) {
             _ if name.starts_with("resource-") => &SITE_KEYS,
             _ => continue,
         };
+        if !matches!(name.as_str(), "edge" | "rule") {
+            def["properties"]["gone"] = file_key("gone");
+        }
         for key in keys.iter().chain(&["hosts"]) {
             def["properties"][key] = declaration_key(key);
         }
@@ -106,6 +109,11 @@ fn file_key(key: &str) -> Value {
         "params" => {
             reference("values", "all parameters with their defaults, or the path of a YAML file")
         }
+        "gone" => json!({"enum": ["forget", "remove", null],
+            "description": "with `remove`, a resource is undone when it leaves the site"}),
+        "rollback" => json!({"enum": ["keep", "undo", null],
+            "description": "with `undo`, a rollback undoes the changes of this deploy"}),
+        "forget" => reference("names", "resources and roles that have left, and are not undone"),
         "refresh" => reference("names", "the resources that a `notify` to this role refreshes"),
         _ => Value::Null,
     }

@@ -168,7 +168,7 @@ fn compare(
         let me = ThisHost { labels: known.site.labels(host), ..ThisHost::new(host.clone()) };
         match parts.of_host(host) {
             Some(part) => {
-                let reviewed = parts.review(part, &me);
+                let reviewed = parts.review(part, &me, known);
                 found.add(Some(host), &part.sources, part.findings.iter().chain(&reviewed));
             }
             None => emptied.extend(part(before, host).map(|_| host.clone())),

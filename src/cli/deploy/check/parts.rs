@@ -13,17 +13,20 @@ use crate::deploy::preview::Inputs;
 use crate::deploy::{DeployedFiles, Directory, Input};
 use crate::diag::{Diagnostic, Sources, Span};
 use crate::expand::{Expansion, Files, Memo, Roles, Source, is_site};
-use crate::facts::LANGUAGE;
+use crate::facts::{Ability, Needs};
 use crate::graph::{Program, ResourceSpec};
 use crate::ident::{HostName, ResourceId};
+use crate::kind::UNDO_FIELDS;
 use crate::kind::file::template;
 use crate::matching::{Finding, Scope, Template, ThisHost, Vars};
-use crate::spec::Value;
+use crate::spec::{CollectRule, UndoPolicy, Value};
 use crate::yaml;
 
 /// During the check, this placeholder stands for the directory that holds a deploy's input files. A
 /// real host keeps the files in its state directory.
 pub(super) const PLACE: &str = "/deployed";
+
+const FIRST_LINE: Span = Span { start: 0, end: 0, line: 1, column: 1 };
 
 /// One graph file of a deploy, parsed for all hosts or expanded for one.
 pub(super) struct Part {
@@ -33,6 +36,7 @@ pub(super) struct Part {
     /// mistakes.
     pub(super) program: Option<Arc<Program>>,
     pub(super) findings: Vec<Diagnostic>,
+    pub(super) undo: Arc<UndoPolicy>,
 }
 
 /// The graph files of a directory, and the input files that they refer to.
@@ -83,19 +87,43 @@ impl Files for LocalFiles {
     }
 }
 
+/// The error for a host whose agent cannot run a graph file. A host that has never reported
+/// anything gets none.
+fn too_old(needs: &Needs, host: &HostName, known: &Known) -> Option<Diagnostic> {
+    let facts = known.facts.get(host);
+    let lack =
+        needs.lack(facts).filter(|_| facts.is_some() || known.hosts[host].record.is_some())?;
+    let found = Diagnostic::error(FIRST_LINE, format!("the agent on this host {lack}"));
+    Some(found.with_help("upgrade it and the voters, or select other hosts with --on"))
+}
+
+/// What an agent needs for the fields of a program.
+fn needs_of(program: &Program) -> Needs {
+    let is_set = |name: &str| {
+        program.collect.iter().any(|rule| match rule {
+            CollectRule::Full(rule) => {
+                rule.gather.as_ref().map_or(&rule.set, |it| &it.fields).contains_key(name)
+            }
+            CollectRule::Legacy { .. } => false,
+        })
+    };
+    let has =
+        |name| is_set(name) || program.resources.iter().any(|it| it.fields.contains_key(name));
+    let undo = UNDO_FIELDS.into_iter().any(has).then_some(Ability::Undo);
+    Needs { abilities: undo.into_iter().collect(), ..Needs::default() }
+}
+
 /// Expands a site for a host. Without facts, the result would be a guess.
 fn expand(source: &Source, memo: &mut Memo, host: &HostName, known: &Known) -> Expansion {
-    let first_line = Span { start: 0, end: 0, line: 1, column: 1 };
-    let found = match (known.facts.get(host), &known.hosts[host].record) {
-        (Some(record), _) if record.language >= LANGUAGE => {
+    let found = match too_old(&source.needs(), host, known) {
+        Some(found) => found,
+        None if known.facts.contains_key(host) => {
             return known.preview(host, |host| source.for_host(host, memo));
         }
-        (None, None) => {
+        None => {
             let message = "this host has not reported its facts, so the site is not checked for it";
-            Diagnostic::warning(first_line, message)
+            Diagnostic::warning(FIRST_LINE, message)
         }
-        _ => Diagnostic::error(first_line, "the agent on this host does not know language 2")
-            .with_help("upgrade it and the voters, or select other hosts with --on"),
     };
     Expansion { findings: vec![found], ..Expansion::default() }
 }
@@ -152,7 +180,7 @@ impl Parts {
             };
             files.insert(
                 name.to_owned(),
-                Part { name: name.to_owned(), sources, program, findings },
+                Part { name: name.to_owned(), sources, program, findings, undo: Arc::default() },
             );
         }
         let mut expanded = BTreeMap::new();
@@ -165,7 +193,7 @@ impl Parts {
                 let Expansion { program, findings, .. } = expand(source, memo, host, known);
                 let (name, sources) = (name.clone(), source.sources().clone());
                 let findings = [&files[&name].findings[..], &findings].concat();
-                (host.clone(), Part { name, sources, program, findings })
+                (host.clone(), Part { name, sources, program, findings, undo: memo.undo.clone() })
             }));
         }
         let (inputs, origins) =
@@ -196,10 +224,11 @@ impl Parts {
         all
     }
 
-    /// Finds the mistakes in the input files that a host uses.
-    pub(super) fn review(&self, part: &Part, me: &ThisHost) -> Vec<Diagnostic> {
+    /// Finds the mistakes in the input files that a host uses, and fields that are too new for it.
+    pub(super) fn review(&self, part: &Part, me: &ThisHost, known: &Known) -> Vec<Diagnostic> {
         let resources = part.program.iter().flat_map(|program| &program.resources);
-        let mut found = Vec::new();
+        let needs = part.program.as_deref().map(needs_of).unwrap_or_default();
+        let mut found = Vec::from_iter(too_old(&needs, &me.host, known));
         for resource in resources.filter(|one| one.exists_on(me)) {
             found.extend(self.wrong_type(resource));
             found.extend(export_surprises(resource, me));

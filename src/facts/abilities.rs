@@ -1,0 +1,73 @@
+//! What an agent can do beyond its language, and the comparison with what a deploy needs.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::FactsRecord;
+
+/// Something that older agents cannot do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Ability {
+    /// Validating and undoing changes.
+    Undo,
+}
+
+impl Ability {
+    /// The abilities of this program.
+    pub const OWN: [Ability; 1] = [Ability::Undo];
+
+    fn features(self) -> &'static str {
+        match self {
+            Ability::Undo => "`validate`, `undocmd`, `gone`, `rollback` and `forget`",
+        }
+    }
+}
+
+/// What a deploy or a command needs from an agent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Needs {
+    /// The language of the site, or 0 if there is no site.
+    pub language: u32,
+    /// The abilities.
+    pub abilities: BTreeSet<Ability>,
+}
+
+/// What an agent lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum Lack {
+    /// It knows only older languages.
+    #[error("does not know language {0}")]
+    Language(u32),
+    /// It has not published this ability.
+    #[error("does not know {}", .0.features())]
+    Ability(Ability),
+}
+
+impl Needs {
+    /// The first thing that an agent lacks. The oldest agents have no record.
+    pub fn lack(&self, agent: Option<&FactsRecord>) -> Option<Lack> {
+        if agent.map_or(0, |agent| agent.language) < self.language {
+            return Some(Lack::Language(self.language));
+        }
+        let has = |ability| agent.is_some_and(|agent| agent.abilities.contains(ability));
+        self.abilities.iter().find(|ability| !has(*ability)).copied().map(Lack::Ability)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn agent_lacks_what_it_has_not_published() {
+        let needs = Needs { language: 2, abilities: [Ability::Undo].into() };
+        let lack = |text: &str| needs.lack(FactsRecord::decode(text.as_bytes()).as_ref());
+        assert_eq!(lack(""), Some(Lack::Language(2)));
+        assert_eq!(lack(r#"{"language":2,"v":1}"#), Some(Lack::Ability(Ability::Undo)));
+        assert_eq!(lack(r#"{"abilities":["later",7,"undo"],"language":2,"v":1}"#), None);
+        assert_eq!(Needs::default().lack(None), None);
+    }
+}

@@ -1,0 +1,44 @@
+//! What a site says about undoing: the keys `gone`, `rollback` and `forget`, resolved for a host.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use crate::ident::ResourceId;
+
+/// When the changes of a resource are undone. A later variant undoes more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum UndoWhen {
+    Never,
+    /// After the rollback of the deploy that has made them.
+    RolledBack,
+    /// Also when the resource leaves the site.
+    Gone,
+}
+
+/// The terms of one resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UndoTerms {
+    pub(crate) when: UndoWhen,
+    /// The roles around the resource, as `role:ROLE` and `role:ROLE/NAME`.
+    pub(crate) roles: Arc<[String]>,
+}
+
+/// The terms of all resources of a host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct UndoPolicy {
+    /// A resource is missing here if no key says anything about it.
+    pub(crate) resources: HashMap<ResourceId, UndoTerms>,
+    /// The entries of `forget`.
+    pub(crate) forget: BTreeSet<String>,
+}
+
+impl UndoPolicy {
+    pub(crate) fn when(&self, id: &ResourceId) -> UndoWhen {
+        self.resources.get(id).map_or(UndoWhen::Never, |terms| terms.when)
+    }
+
+    /// Whether `forget` names this resource, or one of its roles.
+    pub(crate) fn forgets(&self, resource: &str, roles: &[String]) -> bool {
+        self.forget.contains(resource) || roles.iter().any(|role| self.forget.contains(role))
+    }
+}
