@@ -101,6 +101,12 @@ pub enum Action {
     Paused,
     /// The agent changes the host again.
     Resumed,
+    /// The changes of a resource were undone.
+    Undone,
+    /// An undo has left something in place.
+    Kept,
+    /// An undo waits for `quorate undo`.
+    Held,
 }
 
 /// Why a resource has run.
@@ -160,6 +166,7 @@ impl Event {
         match self.kind.known() {
             _ if self.is_failure() => Class::Failure,
             _ if self.is_drift() => Class::Drift,
+            _ if self.action == Action::Kept => Class::Drift,
             Some(Kind::Resource | Kind::Export) => Class::Change,
             _ => Class::Other,
         }

@@ -135,7 +135,7 @@ fn map_to_json(map: &BTreeMap<String, Value>) -> Json {
     Json::Object(map.iter().map(|(name, value)| (name.clone(), to_json(value))).collect())
 }
 
-fn to_json(value: &Value) -> Json {
+pub(crate) fn to_json(value: &Value) -> Json {
     match value {
         Value::Bool(flag) => json!(flag),
         Value::Int(number) => json!(number),

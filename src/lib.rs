@@ -77,4 +77,5 @@ pub mod spec;
 mod state_file;
 #[doc(hidden)]
 pub mod store;
+mod undo;
 pub mod yaml;

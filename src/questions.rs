@@ -57,11 +57,34 @@ pub enum Query {
     },
     /// End the pause.
     Resume,
+    /// Return the undos that wait, as a list of [`WaitingUndo`], and carry out the decision.
+    Undo(Option<Decision>),
     /// Check the host against a directory, and return a list of [`Difference`].
     DryRun {
         /// The SHA-256 of the encoded directory.
         sha256: String,
     },
+}
+
+/// What an operator decides about the undos that wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Decision {
+    /// Run them.
+    Apply,
+    /// Leave everything in place, and drop the entries of the ledger.
+    Forget,
+}
+
+/// An undo that is held, has failed or is blocked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitingUndo {
+    /// `KIND[NAME]`.
+    pub resource: String,
+    /// Why it is held. `None` if it only has not succeeded yet.
+    pub held: Option<String>,
+    /// What it would do, such as `delete` or `keep: not empty`.
+    pub plan: String,
 }
 
 /// The answer to [`Query::Copy`].

@@ -127,8 +127,8 @@ impl Agent {
             self.exchange.forget_awaited();
         }
         let completed = self.completes(view, !is_whole);
-        let running = &self.executor.running;
-        let differs = running.generation == 0 || !Arc::ptr_eq(&graph, &running.graph);
+        let differs =
+            self.executor.running.generation == 0 || !Arc::ptr_eq(&graph, self.base_graph());
         if differs {
             self.run_graph(graph).await;
         }
@@ -149,7 +149,7 @@ impl Agent {
 
     async fn run_graph(&mut self, graph: Arc<Graph>) {
         self.keep_sealed_values();
-        self.executor.run_graph(graph).await;
+        self.run_with_undos(graph).await;
         if self.desired.completeness.is_lacking {
             self.desired.completeness.has_waiting_purge = self.executor.depends_on_managed_paths();
         }
@@ -273,7 +273,7 @@ impl Agent {
         self.graph_file.log_change();
         self.report_completeness().await;
         self.exchange.forget_awaited();
-        if !Arc::ptr_eq(&graph, &self.executor.running.graph) {
+        if !Arc::ptr_eq(&graph, self.base_graph()) {
             self.run_graph(graph).await;
         }
         self.publish_own();

@@ -119,6 +119,7 @@ impl Agent {
             && self.exchange.hears_all()
             && !self.desired.planner.is_waiting()
             && !self.desired.waits_for_more(program)
+            && !self.undos_wait_for_exports()
             && self.exchange.has_published(program)
     }
 
@@ -222,6 +223,7 @@ impl Agent {
             () if self.graph_file.error.is_some() => Some(Problem::Graph),
             () if self.graph_file.source.stale().next().is_some() => Some(Problem::Stale),
             () if self.executor.engine.bad() > 0 => Some(Problem::Resources),
+            () if self.undos.message().is_some() => Some(Problem::Undo),
             () => (self.export_problems() > 0).then_some(Problem::Exports),
         }
     }
@@ -250,6 +252,7 @@ impl Agent {
             rejected: self.deploys.as_ref().and_then(|deploys| deploys.rejected.clone()),
             failed,
             failures,
+            held_undos: self.undos.held,
             problem: self.problem().map(Into::into),
             waits: self.convergence.waits.clone(),
             paused: self.pause.current.borrow().clone(),

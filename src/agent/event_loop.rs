@@ -21,6 +21,7 @@ use super::settings::Settings;
 use super::shutdown::signals::{SignalMeaning, Signals};
 use super::shutdown::stages::ShutdownStage;
 use super::shutdown::{Shutdown, TimeLimit};
+use super::undo::Undos;
 use super::{EXIT_FAILED, systemd};
 use crate::cluster::ClusterStatus;
 use crate::cluster::shell::AgentOrder;
@@ -55,6 +56,7 @@ pub(super) struct Agent {
     /// file of its own.
     pub(super) deploys: Option<DeployFollower>,
     pub(super) desired: DesiredState,
+    pub(super) undos: Undos,
     pub(super) executor: Executor,
     pub(super) convergence: Convergence,
     pub(super) shutdown: Shutdown,
@@ -110,6 +112,7 @@ impl Agent {
             };
             let only_reads = matches!(event, LoopEvent::Request(_));
             self.handle(event).await;
+            self.review_undos().await;
             self.executor.sync_at_rest();
             self.report_deploy_activity();
             self.report_completeness().await;
@@ -142,6 +145,7 @@ impl Agent {
 
     /// Reads the graph file again, and retries the resources that have failed.
     pub(super) async fn retry(&mut self) {
+        self.undos.plan_again();
         self.graph_file.read_again();
         if !self.graph_file.revives_after_read() {
             self.feed(Event::Revive).await;

@@ -26,6 +26,7 @@ mod startup;
 pub mod status;
 mod systemd;
 pub(crate) mod temporary_state;
+mod undo;
 pub mod watch;
 
 pub use settings::{

@@ -38,6 +38,7 @@ use crate::exchange::convergence::ConvergenceRecord;
 use crate::ident::HostName;
 use crate::journal;
 use crate::kind::process::environment;
+use crate::kind::undo::Ledger;
 use crate::store::follow::{self, FollowEvent};
 use crate::store::memory::MemoryStore;
 use crate::store::{self, Store};
@@ -209,6 +210,18 @@ fn listen(
     Ok((socket.map_err(failed)?, heard))
 }
 
+/// Puts back the files of an interrupted validation, and reads the ledger.
+fn ledger(settings: &Settings, state_dir: &Path) -> Result<Ledger, Refusal> {
+    if settings.noop {
+        return Ok(Ledger::empty(state_dir));
+    }
+    crate::kind::validate::recover(state_dir);
+    Ledger::read(state_dir).map_err(|why| {
+        let folder = state_dir.display();
+        Refusal::failed(format!("cannot archive the damaged ledger: {why}; remove {folder}/undo"))
+    })
+}
+
 /// The agent and the tasks that it needs.
 struct RunningAgent {
     agent: Agent,
@@ -227,8 +240,10 @@ impl RunningAgent {
     ) -> Result<RunningAgent, Refusal> {
         let (host, (folder, temporary)) = (settings.host.clone(), state_dir(&settings)?);
         let metrics = metrics_port(settings.metrics).await?;
+
         let (mut membership, store, folder) = membership(&settings, folder).await?;
         let (state_dir, (changes, changed)) = (folder.path().to_owned(), watch::channel(0));
+        let ledger = ledger(&settings, &state_dir)?;
         let trust = exchange::Trust::default();
         let granted = site::start(&store, membership.operator(), &state_dir, &trust);
         let (socket, heard) = listen(&membership, &store, &state_dir, changed, &granted)?;
@@ -265,7 +280,7 @@ impl RunningAgent {
             is_graph_whole: true,
             is_graph_sure: false,
         };
-        let executor = Executor::new(&settings, watches, sources, surroundings);
+        let executor = Executor::new(&settings, watches, sources, surroundings, ledger);
         let agent = Agent {
             state_dir,
             instance: folder.identity().instance,
@@ -278,6 +293,7 @@ impl RunningAgent {
             shutdown: Shutdown::new(&settings, executor.clock.start),
             executor,
             convergence: Convergence::default(),
+            undos: Default::default(),
             requests: Requests::new(socket, changes),
             signals,
             pause,
@@ -296,7 +312,12 @@ impl RunningAgent {
         let Agent { settings, state_dir, store, requests, .. } = &self.agent;
         journal::open(state_dir);
         if settings.answers() {
-            remote::start(store.clone(), settings.host.clone(), requests.socket.answerer.clone());
+            remote::start(
+                store.clone(),
+                settings.host.clone(),
+                requests.socket.answerer.clone(),
+                self.agent.deploys.is_some(),
+            );
         }
         // The agent's loop is a future, and a `Relay` lets any thread poll that future. So after
         // applying a resource, a thread can run the loop itself to start the next resource. This

@@ -17,9 +17,12 @@ use crate::agent::tell;
 use crate::deploy::SITE_FILE;
 use crate::diag::{self, Diagnostic, Severity, Sources};
 use crate::expand::{self, Memo, Roles};
-use crate::graph::{Program, ResourceSpec};
+use crate::facts::{Ability, Facts};
+use crate::graph::{self, Program, ResourceSpec};
 use crate::ident::{HostName, counted};
 use crate::kind::file::template::{self, Review};
+use crate::kind::validate::set_of;
+use crate::matching::ThisHost;
 use crate::spec::Value;
 use crate::yaml;
 
@@ -94,6 +97,10 @@ fn check_all(args: &Args) -> Result<Vec<(String, Findings)>, String> {
         }
         let (program, mut found) = read::locate_beside(&path, yaml::parse_strictly(&graph));
         found.extend(program.iter().flat_map(|program| templates(program, &path)));
+        found.extend(misordered_sets(
+            program.as_ref().filter(|_| !found.iter().any(Diagnostic::is_error)),
+            &any_host(),
+        ));
         diag::sort(&mut found);
         findings.add(
             None,
@@ -125,10 +132,30 @@ fn check_site<'h>(
     let reading = read_site(path, text, roles, AskedPaths::default());
     findings.add(None, &reading.sources, &reading.findings);
     let (Some(source), memo) = (reading.source, &mut Memo::default()) else { return };
+    let mut hosts = hosts.peekable();
+    if hosts.peek().is_none() && source.needs().abilities.contains(&Ability::Undo) {
+        let host = expand::Host { me: &any_host(), facts: &Facts::default(), private: None };
+        let program = source.for_host(host, memo).program;
+        findings.add(None, &reading.sources, &misordered_sets(program.as_deref(), host.me));
+    }
     for host in hosts {
-        let expansion = source.for_host(host.host(), memo);
+        let mut expansion = source.for_host(host.host(), memo);
+        expansion.findings.extend(misordered_sets(expansion.program.as_deref(), &host.me));
         findings.add(Some(&host.me.host), &reading.sources, &expansion.findings);
     }
+}
+
+/// A host that gets only what all hosts get.
+fn any_host() -> ThisHost {
+    ThisHost::new(HostName::parse("any-host").expect("the name is valid"))
+}
+
+/// Finds the resources between two members of a `validate` set. Only the whole graph shows them.
+fn misordered_sets(program: Option<&Program>, host: &ThisHost) -> Vec<Diagnostic> {
+    let has_set = |it: &&Program| it.resources.iter().any(|it| set_of(&it.fields).is_some());
+    let errors =
+        program.filter(has_set).and_then(|it| graph::compile(&it.on_host(host), &[]).err());
+    errors.unwrap_or_default()
 }
 
 /// The graph file that a host takes from a directory. Any other path is itself the graph file.

@@ -42,6 +42,7 @@ mod site;
 mod state;
 mod status;
 mod tls;
+mod undo;
 mod variables;
 mod watch;
 
@@ -122,6 +123,8 @@ enum Command {
     Copy(Box<copy::Args>),
     /// Run the failed resources again
     Retry(Box<control::Retry>),
+    /// List the undos that a host holds, and decide about them
+    Undo(Box<undo::Args>),
     /// Make the agent report drift for a while, without repairing it
     Pause(Box<control::Pause>),
     /// End a pause
@@ -177,6 +180,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Events(args) => events::run(&args),
         Command::Copy(args) => copy::run(&args),
         Command::Retry(args) => control::run(&args.common, Query::Retry),
+        Command::Undo(args) => undo::run(&args),
         Command::Pause(args) => control::pause(&args),
         Command::Resume(args) => control::run(&args.common, Query::Resume),
         Command::Cluster(args) => cluster::run(&args),

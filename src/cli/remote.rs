@@ -85,6 +85,21 @@ pub(super) fn lines<'a>(texts: impl IntoIterator<Item = (&'a HostName, String)>)
     rows.iter().map(|(hosts, text)| format!("{hosts:8}  {text}\n")).collect()
 }
 
+/// Like [`lines`], for several lines of each host.
+pub(super) fn blocks<'a>(blocks: impl IntoIterator<Item = (&'a HostName, Vec<String>)>) -> String {
+    let joined = |lines: Vec<String>| lines.iter().map(|line| plain(line) + "\n").collect();
+    let mut text = String::new();
+    for (mut hosts, block) in
+        grouped(blocks.into_iter().map(|(host, it)| (host.to_string(), joined(it))))
+    {
+        let width = hosts.len().clamp(8, 30);
+        for line in block.lines() {
+            text += &format!("{:width$}  {line}\n", std::mem::take(&mut hosts));
+        }
+    }
+    text
+}
+
 /// Lists the hosts without an answer.
 pub(super) fn unanswered<T>(answers: &Answers<T>) -> String {
     lines(answers.iter().filter_map(|(host, it)| Some((host, it.as_ref().err()?.describe().1))))
@@ -143,7 +158,10 @@ impl Hosts {
         block_on(async {
             let connected = self.connection.open().await?;
             let hosts = deploy::select(&self.on, &*connected.store).await?;
-            if matches!(query, Query::Retry | Query::Pause { .. } | Query::Resume) {
+            if matches!(
+                query,
+                Query::Retry | Query::Pause { .. } | Query::Resume | Query::Undo(Some(_))
+            ) {
                 connected.announce();
             }
             ask(&connected, &hosts, query, None, Duration::from_secs(self.wait)).await

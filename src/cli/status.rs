@@ -301,6 +301,7 @@ fn render(status: &Status) -> String {
     if status.health == Health::Degraded {
         let what = match status.held {
             0 if !graph.stale.is_empty() => "a part of the site is not updated".to_owned(),
+            0 if status.held_undos.is_some() => "an undo needs an operator".to_owned(),
             0 => "the store was replaced or went back to older data".to_owned(),
             1 => "1 export not applied or not published".to_owned(),
             n => format!("{n} exports not applied or not published"),

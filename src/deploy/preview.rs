@@ -86,6 +86,13 @@ pub enum Difference {
     Changed(Vec<(String, Option<Value>, Option<Value>)>),
     /// The host stops managing the resource, but does not remove it.
     Dropped,
+    /// The host undoes the resource, or the parts of it that it no longer declares.
+    Undone {
+        /// Whether the resource itself stays.
+        is_partial: bool,
+    },
+    /// After a rollback, the resource no longer declares a part, and the host leaves that part.
+    PartLeft,
     /// The host removes the resource, because no host exports it any more.
     Removed,
     /// The host stops managing the file, and another resource then deletes it.
@@ -347,6 +354,7 @@ fn differences(
     let mut changes: Vec<ResourceChange> = ids.into_iter().filter_map(change).collect();
     changes.extend(copied);
     changes.extend(refreshes(old, new, &changes));
+    changes.retain(|change| change.id.kind() != crate::kind::VALIDATE);
     changes.sort_by(|a, b| a.id.cmp(&b.id));
     changes
 }
@@ -380,6 +388,7 @@ fn refreshes(old: &Graph, new: &Graph, changes: &[ResourceChange]) -> Vec<Resour
             Difference::Added { .. } | Difference::Changed(_) | Difference::Removed => Some(id),
             Difference::Deleted { by, .. } => Some(by),
             Difference::Dropped | Difference::Replaced(_) => None,
+            Difference::Undone { .. } | Difference::PartLeft => None,
             Difference::Reordered | Difference::Refreshed(_) => None,
         })
         .rev()

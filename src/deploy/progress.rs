@@ -151,6 +151,11 @@ impl HostState {
         matches!(self, Failed { .. } | Rejected { .. } | WentOffline)
     }
 
+    /// Whether the host has applied its deploy, and holds undos for an operator.
+    pub fn holds_undos(&self) -> bool {
+        matches!(self, HostState::Converged(_, Some(problem)) if *problem == Problem::Undo)
+    }
+
     /// Whether the host needs the attention of a person.
     pub fn is_bad(&self) -> bool {
         self.has_failed() || matches!(self, HostState::Busy(_) | HostState::Kept(_))
@@ -243,6 +248,7 @@ pub fn describe(problem: &Lenient<Problem>) -> &'static str {
         Some(Problem::Exports) => {
             "an export is not applied or not published; see `quorate status --on all`"
         }
+        Some(Problem::Undo) => "undos are held; see `quorate undo --on all`",
         Some(Problem::Offline) => "it is offline",
         None => "it has a problem; see `quorate status --on all`",
     }

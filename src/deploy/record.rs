@@ -67,6 +67,10 @@ pub struct DeployRecord {
     /// The number of its steps; for display only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<u32>,
+    /// How many resources a host may undo for this deploy. Each site with the keys for undoing has
+    /// it, so that the check of the next deploy knows whether it must read this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allow_undo: Option<usize>,
 }
 
 /// The deploy that each host had at one moment. The number 0 stands for no deploy.
@@ -131,6 +135,7 @@ impl DeployRecord {
             failed: BTreeSet::new(),
             step: None,
             steps: None,
+            allow_undo: None,
         }
     }
 

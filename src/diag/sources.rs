@@ -38,6 +38,11 @@ impl Sources {
         (&file.name, &file.text, Span { start, end, ..span })
     }
 
+    /// The texts of all files.
+    pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|file| file.text.as_str())
+    }
+
     /// The file and the line of a span, as in `site.yaml:6`.
     pub fn place(&self, span: Span) -> String {
         format!("{}:{}", self.locate(span).0, span.line)

@@ -298,6 +298,11 @@ impl Engine {
         summary
     }
 
+    /// The resources that were removed or replaced during their run, and still run.
+    pub fn old_runs(&self) -> impl Iterator<Item = &ResourceId> {
+        self.removed_runs.keys()
+    }
+
     /// Returns all vertices that are running. This includes vertices that were removed or replaced
     /// during their run. A shutdown waits for all of them.
     pub fn running(&self) -> impl Iterator<Item = &VertexId> {

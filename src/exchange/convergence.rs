@@ -91,6 +91,9 @@ pub struct DeployStatus {
     /// How many resources differ and are left alone, because of a pause or `noop`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub drift: usize,
+    /// How many undos wait for `quorate undo`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub held_undos: usize,
 }
 
 /// Why `quorate status` fails on a host. The details stay on the host: they could contain secrets.
@@ -107,6 +110,8 @@ pub enum Problem {
     Resources,
     /// An export is not applied or not published.
     Exports,
+    /// An undo is held, or the ledger cannot be written.
+    Undo,
     /// The agent is not running. No agent reports this problem itself.
     Offline,
 }

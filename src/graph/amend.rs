@@ -55,6 +55,7 @@ fn concerns_only_itself(before: &Vertex, after: &Vertex) -> bool {
     // Compare the origins (local or collected) too, because the origin affects which automatic
     // edges a resource gets.
     before.receives == after.receives
+        && before.fields.get(kind::VALIDATE) == after.fields.get(kind::VALIDATE)
         && before.origin == after.origin
         && before.meta.autoedge == after.meta.autoedge
         && before.resource.hints() == after.resource.hints()

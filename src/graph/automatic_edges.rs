@@ -57,6 +57,26 @@ pub fn add(graph: &mut Graph) -> Vec<String> {
     left_out
 }
 
+/// Adds edges between resources of the graph. Returns those that would be part of a cycle, and
+/// leaves them out.
+pub(crate) fn add_unless_cyclic(
+    graph: &mut Graph,
+    wanted: Vec<(ResourceId, ResourceId)>,
+    notify: bool,
+) -> Vec<(ResourceId, ResourceId)> {
+    if wanted.is_empty() {
+        return wanted;
+    }
+    let tangles = Tangles::of(graph, wanted.iter().map(|(from, to)| (from, to)));
+    let (cyclic, others): (Vec<_>, Vec<_>) =
+        wanted.iter().cloned().partition(|(from, to)| from == to || tangles.share(from, to));
+    for ends in others {
+        let edge = Edge { notify, origin: EdgeOrigin::Automatic, name: None };
+        graph.edges.entry(ends).or_insert(edge).notify |= notify;
+    }
+    cyclic
+}
+
 /// A resource that has a path or relations, and can therefore get automatic edges.
 pub(super) struct Managed<'a> {
     id: &'a ResourceId,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::program::{Collected, EdgeSpec, Program, ResourceSpec};
-use super::{Edge, EdgeOrigin, Graph, Origin, Vertex, automatic_edges, cycle};
+use super::{Edge, EdgeOrigin, Graph, Origin, Vertex, automatic_edges, cycle, sets};
 use crate::diag::{self, Diagnostic};
 use crate::ident::ResourceId;
 use crate::kind::{self, FieldError, Kind, Resource};
@@ -82,7 +82,9 @@ fn compile_kinds(
     }
     compiled.graph.edges = declared_edges(&stated, &compiled.graph.vertices);
     compiled.notes = automatic_edges::add(&mut compiled.graph);
-    Ok((compiled, invalid))
+    let between = sets::add_sets(&mut compiled.graph);
+    let mistakes = sets::errors(program, &compiled.graph, &between);
+    if mistakes.is_empty() { Ok((compiled, invalid)) } else { Err(mistakes) }
 }
 
 /// Builds the vertex for a resource that the graph file declares.

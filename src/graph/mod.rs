@@ -17,14 +17,17 @@ mod inputs;
 mod program;
 mod rank;
 mod related;
+mod sets;
 
 pub use amend::{amend, amend_collected};
+pub(crate) use automatic_edges::add_unless_cyclic;
 pub(crate) use compile::compile_counting;
 pub use compile::{Compiled, compile, compile_with, stated_edges};
 pub use cycle::declared_cycles;
 pub use inputs::PathOf;
 pub use program::{Built, Collected, EdgeSpec, FieldMistake, Program, ResourceSpec};
 pub use rank::ranks;
+pub(crate) use sets::add_sets;
 
 pub use self::automatic_edges::add as add_automatic_edges;
 
@@ -135,6 +138,14 @@ impl Graph {
                 *vertex = Arc::clone(before);
             }
         }
+    }
+
+    /// Adds a resource that the agent has derived.
+    pub(crate) fn add(&mut self, id: ResourceId, fields: Fields, resource: Arc<dyn Resource>) {
+        let (meta, receives) = Default::default();
+        let vertex =
+            Vertex { id: id.clone(), fields, meta, receives, origin: Origin::Local, resource };
+        self.vertices.insert(id, Arc::new(vertex));
     }
 
     /// The paths that the resources manage.

@@ -75,7 +75,7 @@ pub(super) fn replace<'a>(
     let at = at.into();
     let old = open(at)?;
     let new = NewFile { mode, owner: None };
-    let write = |directory| replace_in(&directory, old.as_ref(), new, fill, || Ok(()));
+    let write = |directory| replace_in(&directory, old.as_ref(), new, fill, |_| Ok(()));
     OpenDirectory::to(at).and_then(write).map_err(|error| explain(at.path, &error))
 }
 
@@ -88,13 +88,13 @@ pub(super) struct NewFile {
 }
 
 /// Like [`replace`], in an open directory. The file takes its owner and mode from `old`. The
-/// closure `last` runs just before the rename. If it fails, the old file stays in place.
+/// closure `last` gets the temporary name just before the rename. If it fails, the old file stays.
 pub(super) fn replace_in(
     directory: &OpenDirectory<'_>,
     old: Option<&File>,
     NewFile { mode, owner }: NewFile,
     fill: impl FnOnce(&mut File) -> io::Result<()>,
-    last: impl FnOnce() -> io::Result<()>,
+    last: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<()> {
     let first = Mode::from_bits_truncate(if old.is_some() { 0o600 } else { mode });
     let (temporary, mut file) = Temporary::file(directory.dir(), first)?;
@@ -115,7 +115,7 @@ pub(super) fn replace_in(
         (None, None) => {}
     }
     file.sync_all()?;
-    last()?;
+    last(&temporary.name)?;
     temporary.put(directory.name())
 }
 

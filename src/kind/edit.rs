@@ -4,6 +4,7 @@
 //! file, it reads the file again. If another program has changed the file in the meantime, the edit
 //! starts over.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
@@ -11,10 +12,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use super::Outcome;
 use super::atomic_write::{NewFile, explain, open_in, reason, replace_in, unlinked};
 use super::confine::ConfinedPath;
-use super::directory::OpenDirectory;
+use super::directory::{OpenDirectory, missing};
+use super::undo::{Effect, Job, Notes, Part, Verb, digest};
+use super::{Context, Outcome, Validation, line_end, lines};
 
 /// The maximum file size, in bytes. Two copies of the content are held in memory.
 const FILE_MAX: u64 = 16 << 20;
@@ -71,6 +73,77 @@ pub(super) fn file(
     apply: bool,
     plan: impl Fn(&[u8]) -> Plan,
 ) -> Result<Outcome, String> {
+    change(at, apply, plan, |_, _| Ok(()), None)
+}
+
+/// Like [`file`], with the `validate` and the ledger of a run. `note` records the resource's part.
+/// It gets the old content, and the new one if there is a change.
+pub(super) fn part(
+    path: &Path,
+    cx: &Context,
+    plan: impl Fn(&[u8]) -> Plan,
+    note: impl Fn(&mut Notes<'_>, &[u8], Option<&[u8]>),
+) -> Result<Outcome, String> {
+    let at = ConfinedPath { path, within: cx.within.as_deref() };
+    let save = |old: Option<&[u8]>, new: Option<&[u8]>| {
+        let can_exist =
+            || old.is_some() || (new.is_some() && path.parent().is_some_and(Path::exists));
+        if let Some((recorder, object)) =
+            cx.recorder.as_ref().zip(path.to_str()).filter(|_| can_exist())
+        {
+            let mut notes = recorder.notes(object);
+            notes.first("file", &Part::Existence, old.is_some());
+            let bytes = old.unwrap_or_default();
+            if new.is_some_and(|new| new.ends_with(b"\n")) && !line_end::missing(bytes).is_empty() {
+                notes.first("line", &Part::LineBreak, lines::of(bytes).last().map(digest));
+            }
+            note(&mut notes, bytes, new);
+            notes.save(old.and(new).is_some())?;
+        }
+        let staged = cx.validation.as_ref().zip(new).filter(|_| cx.apply);
+        staged.map_or(Ok(()), |(validation, new)| validation.stage(at, Some(&digest(new))))
+    };
+    change(&at, cx.apply, plan, save, cx.validation.as_deref())
+}
+
+/// Undoes a part of the entry's file. `plan` gives the new content, or the effect without a change.
+pub(super) fn undo(
+    job: &Job,
+    plan: impl Fn(&[u8]) -> Result<(Vec<u8>, Verb), Effect>,
+) -> Result<Effect, String> {
+    let path = Path::new(&job.entry.claim.object);
+    match path.symlink_metadata() {
+        Err(error) if missing(&error) => return Ok(Effect::Nothing),
+        Ok(found) if !found.is_file() => return Ok(Effect::changed_by_others()),
+        _ => {}
+    }
+    let effect = RefCell::new(Effect::Nothing);
+    let plan = |old: &[u8]| {
+        let planned = plan(old);
+        effect.replace(
+            planned.as_ref().map_or_else(Effect::clone, |(_, verb)| Effect::Undone(*verb)),
+        );
+        Ok(planned.ok().map(|(content, [_, step])| Edit { content, step }))
+    };
+    part(path, &job.cx, plan, |_, _, _| ())?;
+    Ok(effect.into_inner())
+}
+
+/// Does `work` while no resource edits the file.
+pub(super) fn alone<T>(path: &Path, work: impl FnOnce() -> T) -> T {
+    let lock = lock_of(path);
+    let _editing = lock.lock().unwrap_or_else(PoisonError::into_inner);
+    work()
+}
+
+/// `save` gets the old and the new content before anything is written.
+fn change(
+    at: &impl Location,
+    apply: bool,
+    plan: impl Fn(&[u8]) -> Plan,
+    save: impl Fn(Option<&[u8]>, Option<&[u8]>) -> Result<(), String>,
+    validation: Option<&Validation>,
+) -> Result<Outcome, String> {
     let path = at.path();
     let lock = lock_of(path);
     let _editing = lock.lock().unwrap_or_else(PoisonError::into_inner);
@@ -78,6 +151,7 @@ pub(super) fn file(
         let old = read(at)?;
         let planned = plan(old.as_ref().map_or(&[], |old| &old.bytes));
         let planned = planned.map_err(|why| format!("cannot edit {}: {why}", path.display()))?;
+        save(old.as_ref().map(|old| &*old.bytes), planned.as_ref().map(|edit| &*edit.content))?;
         let Some(Edit { content, step }) = planned else { return Ok(Outcome::Unchanged) };
         let words = step.to_owned() + unlinked(old.as_ref().map_or(1, |old| old.found.nlink()));
         if !apply {
@@ -86,7 +160,8 @@ pub(super) fn file(
         let mut raced = false;
         // Another program may have changed the file since it was read. Read the file again as late
         // as possible, after the slow sync of the new content to disk.
-        let unchanged = || {
+        let unchanged = |name: &Path| {
+            validation.map_or(Ok(()), |validation| validation.judge(path, name))?;
             raced = read(at).map_err(io::Error::other)? != old;
             if raced { Err(io::Error::other("changed by others")) } else { Ok(()) }
         };

@@ -95,6 +95,11 @@ impl<'a> Reader<'a> {
         self.errors.push(mistake(field, message, help));
     }
 
+    /// Checks the field `validate` of a resource that edits a file.
+    pub(super) fn validate(&mut self) {
+        self.errors.extend(super::validate::check(self.fields, true));
+    }
+
     /// Returns the resource, or the mistakes if there were any.
     pub(super) fn done<T>(self, made: T) -> Result<T, Vec<FieldError>> {
         if self.errors.is_empty() { Ok(made) } else { Err(self.errors) }

@@ -19,6 +19,7 @@ use super::{
     directory,
 };
 use crate::ident::ResourceId;
+use crate::kind::undo;
 use crate::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
@@ -46,6 +47,7 @@ pub(super) static KIND: Kind = Kind {
     power: Power::Powerful,
     managed_object,
     aspects,
+    undo: Some(&undo::Stays("an archive stays")),
     ..Kind::new("gzip", FIELDS, build)
 };
 
@@ -155,6 +157,7 @@ impl Resource for Gzip {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        undo::record_lasting(cx).await?;
         let (gzip, apply, cancel) = (self.clone(), cx.apply, cx.cancel.clone());
         let within = cx.within.clone();
         blocking(move || match gzip.input_error() {

@@ -13,17 +13,21 @@ use super::confine::ConfinedPath;
 use super::edit::{self, Edit, Plan};
 use super::fields::Reader;
 use super::kernel_file::Changes;
-use super::setting::ini;
+use super::setting::{Setting, disk, ini};
+use super::undo::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
 use super::{
     Aspect, Context, FieldDef, FieldError, Kind, Outcome, Power, Resource, Source, Watch,
     needs_root,
 };
 use crate::ident::{HostName, ResourceId};
-use crate::spec::Fields;
+use crate::spec::{Fields, Value};
 
 const STATIC_FILE: &str = "/etc/hostname";
 const PRETTY_FILE: &str = "/etc/machine-info";
 
+const OBJECT: &str = "the name of the machine";
+const STATIC: &str = "static_hostname";
+const TRANSIENT: &str = "transient_hostname";
 /// The kernel's limit, in bytes.
 const NAME_MAX: usize = 64;
 
@@ -44,9 +48,10 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     power: Power::Powerful,
     subject: |_, _| Some(String::new()),
-    managed_object: |_, _| Some("the name of the machine".to_owned()),
+    managed_object: |_, _| Some(OBJECT.to_owned()),
     aspects,
     flapping_cause: |_| Some("another program, such as a DHCP client, also sets the name"),
+    undo: Some(&OldNames),
     ..Kind::new("hostname", FIELDS, build)
 };
 
@@ -93,8 +98,8 @@ impl Names {
             checked.push(field);
             Some(name)
         };
-        let stored = name("static_hostname");
-        let running = name("transient_hostname");
+        let stored = name(STATIC);
+        let running = name(TRANSIENT);
         let pretty = reader.text("pretty_hostname").map(|name| name.trim().to_owned());
         if pretty.as_ref().is_some_and(|name| name.contains(char::is_control)) {
             let message = "`pretty_hostname` contains a control character".to_owned();
@@ -132,7 +137,11 @@ impl Names {
             steps.extend(outcome.status_text());
         }
         if let Some(name) = &self.pretty {
-            let outcome = edit::file(&at(PRETTY_FILE), apply, |old| plan_pretty(old, name))?;
+            let cx = Context { apply, ..cx.clone() };
+            let plan = |old: &[u8]| plan_pretty(old, name);
+            let outcome = edit::part(Path::new(PRETTY_FILE), &cx, plan, |notes, old, new| {
+                pretty(name).note(notes, old, new)
+            })?;
             steps.extend(outcome.status_text());
         }
         Ok(Outcome::of_steps(&steps, apply))
@@ -181,6 +190,7 @@ impl Resource for Names {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        undo::record(cx, |part| Some(current(part).into())).await?;
         let names = self.clone();
         let cx = cx.clone();
         blocking(move || {
@@ -197,6 +207,48 @@ impl Resource for Names {
             if cx.apply { names.converge(&cx, true) } else { Ok(planned) }
         })
         .await
+    }
+}
+
+fn pretty(name: &str) -> Setting {
+    Setting::plain(Path::new(PRETTY_FILE), "PRETTY_HOSTNAME", Some(name))
+}
+
+/// The name that the kernel or the file has now.
+fn current(part: &Part) -> Option<String> {
+    if *part == Part::field(TRANSIENT) {
+        return gethostname().ok()?.into_string().ok();
+    }
+    let text = String::from_utf8(disk::read(Path::new(STATIC_FILE))).ok()?;
+    text.lines()
+        .map(str::trim)
+        .find(|line| !line.is_empty() && !line.starts_with('#'))
+        .map(str::to_owned)
+}
+
+/// The undo. The pretty name is undone as a setting.
+#[derive(Debug)]
+struct OldNames;
+
+#[async_trait]
+impl Undo for OldNames {
+    fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim> {
+        let names = Names::read(&mut Reader::new(fields), id);
+        let parts = [names.stored.and(Some(STATIC)), names.running.and(Some(TRANSIENT))];
+        let mut claims = Claim::all(OBJECT, parts.into_iter().flatten().map(Part::field));
+        claims.extend(names.pretty.iter().flat_map(|name| pretty(name).claims()));
+        claims
+    }
+
+    async fn undo(&self, job: &Job) -> Result<Effect, String> {
+        let Some(before) = job.entry.before::<Option<String>>()? else {
+            return Ok(Effect::kept("the machine had no name"));
+        };
+        let field = |name: &str| {
+            let value = if job.entry.claim.aspect == Part::field(name) { &before } else { "" };
+            (name.to_owned(), Value::Str(value.to_owned()))
+        };
+        job.run_with(&KIND, vec![field(STATIC), field(TRANSIENT)], PUT_BACK).await
     }
 }
 

@@ -15,6 +15,7 @@ use super::{
     str_field,
 };
 use crate::ident::{ResourceId, encode_segment};
+use crate::kind::undo;
 use crate::spec::Fields;
 use crate::spec::rule::Consent;
 use crate::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
@@ -55,6 +56,7 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause,
     consents,
+    undo: Some(&undo::Stays("a key in the store stays")),
     ..Kind::new("kv", FIELDS, build)
 };
 
@@ -290,6 +292,7 @@ impl Resource for Kv {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        undo::record_lasting(cx).await?;
         tokio::select! {
             biased;
             () = cx.cancel.cancelled() => Err("cancelled".to_owned()),

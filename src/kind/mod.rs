@@ -39,6 +39,7 @@ mod kernel_file;
 mod kv;
 mod line;
 mod line_end;
+mod lines;
 mod managed_object;
 mod mount;
 mod msg;
@@ -62,7 +63,9 @@ mod test;
 #[cfg(test)]
 pub(crate) mod test_run;
 mod timer;
+pub(crate) mod undo;
 mod unfilled;
+pub(crate) mod validate;
 mod value;
 
 pub(crate) use unfilled::{WAITS, stand_in};
@@ -77,12 +80,15 @@ pub(crate) use self::kernel_file::KernelFile;
 pub use self::managed_object::{Aspect, Conflict, conflict};
 pub(crate) use self::mount::awaited::AwaitedMounts;
 pub(crate) use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
+pub(crate) use self::noop::idle;
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configuration_of};
 pub use self::replaced::Replaced;
 pub(crate) use self::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX};
 pub use self::source::{Reporter, Source};
 pub(crate) use self::systemd::end_waits_for_the_agent;
+pub use self::undo::Recorder;
+pub use self::validate::Validation;
 
 /// The prefix of all temporary files that the agent creates next to managed files.
 pub(crate) const TEMPORARY: &str = directory::TEMPORARY;
@@ -202,6 +208,8 @@ pub struct Kind {
     pub(crate) checks_first: bool,
     /// A warning for every export of this kind, and the advice that goes with it.
     pub(crate) export_warning: Option<(&'static str, &'static str)>,
+    /// `None` if the kind leaves nothing on the host.
+    pub(crate) undo: Option<&'static dyn undo::Undo>,
     pub(crate) build: Build,
 }
 
@@ -227,6 +235,7 @@ impl Kind {
             unblocks: false,
             checks_first: true,
             export_warning: None,
+            undo: None,
             build,
         }
     }
@@ -486,6 +495,10 @@ pub struct Context {
     pub within: Option<Arc<Path>>,
     /// The place of the resource in its graph.
     pub in_graph: InGraph,
+    /// Set if the changes of the run may have to be undone.
+    pub recorder: Option<Arc<Recorder>>,
+    /// Set if a command judges the changes of the run.
+    pub validation: Option<Arc<Validation>>,
     /// If this token is cancelled, the resource kills its child processes and returns soon.
     pub cancel: CancellationToken,
 }

@@ -18,7 +18,12 @@ const FIELDS: &[FieldDef] = &[FieldDef {
 pub(super) static KIND: Kind = Kind::new("noop", FIELDS, build);
 
 fn build(id: &ResourceId, _: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
-    Ok(Arc::new(Noop { id: id.clone() }))
+    Ok(idle(id))
+}
+
+/// A resource that does nothing.
+pub(crate) fn idle(id: &ResourceId) -> Arc<dyn Resource> {
+    Arc::new(Noop { id: id.clone() })
 }
 
 #[derive(Debug)]

@@ -28,6 +28,7 @@ use super::{
     Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
 };
 use crate::ident::ResourceId;
+use crate::kind::undo;
 use crate::spec::Fields;
 
 /// The timestamp of every entry in the archive, in seconds since the Unix epoch. It is 1 because
@@ -64,6 +65,7 @@ pub(super) static KIND: Kind = Kind {
     power: Power::Powerful,
     managed_object,
     aspects,
+    undo: Some(&undo::Stays("an archive stays")),
     ..Kind::new("tar", FIELDS, build)
 };
 
@@ -251,6 +253,7 @@ impl Resource for Tar {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        undo::record_lasting(cx).await?;
         let (tar, apply, cancel) = (self.clone(), cx.apply, cx.cancel.clone());
         let within = cx.within.clone();
         blocking(move || {

@@ -72,6 +72,8 @@ pub(super) fn context_on(store: Arc<dyn Store>) -> Context {
         mover: super::MoveAnnouncer::default(),
         directories: super::OpenDirectories::default(),
         within: None,
+        recorder: None,
+        validation: None,
         in_graph: super::InGraph {
             id: ResourceId::new("test", "test"),
             graph: Arc::new(crate::graph::Graph::default()),

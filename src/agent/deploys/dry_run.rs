@@ -15,6 +15,8 @@ use crate::agent::executor::RunSurroundings;
 use crate::agent::executor::outcome::describe;
 use crate::agent::executor::received::ReceivedValues;
 use crate::agent::executor::runs::Runs;
+use crate::agent::graph_file::read::ParsedFile;
+use crate::agent::undo::{Preview, lacks, owners};
 use crate::deploy::Directory;
 use crate::diag::Diagnostic;
 use crate::engine::{RunId, State, VertexId, timeout_message};
@@ -24,12 +26,14 @@ use crate::expand::OUTPUT;
 use crate::facts::Facts;
 use crate::graph::{Graph, Vertex, ranks};
 use crate::ident::ResourceId;
-use crate::kind::{Context, InGraph, Outcome, PathsInGraph};
+use crate::kind::undo::{Fate, Ledger, UNDO};
+use crate::kind::{Context, Outcome, PathsInGraph};
 use crate::matching::ThisHost;
 use crate::planner::{Input, Overrides, Planner};
-use crate::questions::Difference;
+use crate::questions::{Difference, WaitingUndo};
 use crate::spec::{Fields, Value};
 use crate::store::read_only::ReadOnlyStore;
+use crate::undo::{self, Certainty, History, Situation};
 
 /// How often the site is expanded, at most. An output can read the value of another one.
 const EXPANSIONS: usize = 8;
@@ -44,6 +48,7 @@ pub(in crate::agent) struct DryRun {
     /// The resources of `running` that are not known to be applied.
     unsettled: BTreeSet<ResourceId>,
     around: RunSurroundings,
+    ledger: Arc<Ledger>,
 }
 
 /// The directory with the files of a dry run. It is removed even if the asker gives up.
@@ -63,12 +68,14 @@ impl Agent {
         Some(DryRun {
             reader: self.deploys.as_ref()?.reader.clone(),
             me: self.exchange.me.clone(),
+            ledger: self.executor.safeguards.ledger.clone(),
             facts: self.facts.borrow().clone(),
             site: self.exchange.site.clone(),
             running: self.executor.running.graph.clone(),
             unsettled: unsettled.map(|it| it.id.resource.clone()).collect(),
             around: RunSurroundings {
                 store: Arc::new(store),
+                labels: Some(Arc::new(self.exchange.me.labels.clone())),
                 ..self.executor.surroundings.clone()
             },
         })
@@ -126,7 +133,8 @@ impl DryRun {
             let is_changed = self.running.vertices.get(&it.id).is_none_or(|old| **old != *it);
             !outputs.contains_key(&it.id) && (is_changed || self.unsettled.contains(&it.id))
         };
-        Ok(self.run(&graph, is_new).await.0)
+        let differences = self.run(&graph, is_new).await.0;
+        Ok([differences, self.undos(graph, &source).await].concat())
     }
 
     /// Runs the chosen resources, and those that send values. Returns the differences of the
@@ -151,7 +159,8 @@ impl DryRun {
             let (result, replaced) =
                 match ReceivedValues::default().resource(&id, vertex, values.collect()).result {
                     Ok(resource) => {
-                        let context = self.context(graph, vertex, managed.clone());
+                        let context = self.around.dry_context(graph, &vertex.id, managed.clone());
+                        let context = Context { within: vertex.origin.within(), ..context };
                         let cancels = context.cancel.clone().drop_guard();
                         runs.start(id, RunId(0), resource, context, None);
                         let limit = vertex.meta.timeout.unwrap_or(Duration::MAX);
@@ -178,26 +187,27 @@ impl DryRun {
         (found, sent)
     }
 
-    fn context(&self, graph: &Arc<Graph>, vertex: &Vertex, managed: PathsInGraph) -> Context {
-        Context {
-            store: self.around.store.clone(),
-            host: self.around.host.clone(),
-            labels: Some(Arc::new(self.me.labels.clone())),
-            state_dir: self.around.state_dir.clone(),
-            apply: false,
-            refresh: false,
-            outbox: Default::default(),
-            managed,
-            mover: Default::default(),
-            directories: Default::default(),
-            within: vertex.origin.within(),
-            in_graph: InGraph {
-                id: vertex.id.clone(),
-                graph: graph.clone(),
-                notes: Default::default(),
-            },
-            cancel: Default::default(),
-        }
+    /// What the undos would do that the graph causes.
+    async fn undos(&self, graph: Arc<Graph>, source: &ParsedFile) -> Vec<Difference> {
+        let situation = Situation {
+            owners: &owners(graph.clone(), source),
+            history: &History { allowed: usize::MAX, ..History::default() },
+            certainty: if source.is_whole() { Certainty::Full } else { Certainty::None },
+            doubt: None,
+            running: &[],
+            lacks,
+        };
+        let mut entries = self.ledger.with(|all| undo::plan(all, &situation).0.changed);
+        entries.retain(|entry| matches!(entry.fate, Fate::Due(_) | Fate::Held(_)));
+        let preview =
+            Preview { entries, ledger: self.ledger.clone(), graph, around: self.around.clone() };
+        let difference = |WaitingUndo { resource, held, plan }| Difference {
+            resource: format!("{UNDO}[{resource}]"),
+            text: held.map(|why| format!("held, because {why}: ")).unwrap_or_default() + &plan,
+            failed: false,
+            overwrites: Vec::new(),
+        };
+        preview.run().await.into_iter().map(difference).collect()
     }
 }
 

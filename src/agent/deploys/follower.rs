@@ -6,6 +6,7 @@
 //! the trial fails, the host returns to the previous deploy.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt as _};
@@ -20,8 +21,10 @@ use crate::cluster::{ClusterStatus, Role};
 use crate::deploy::{self, DeployRecord, Deploys, Next, RunningDeploy};
 use crate::events::Action;
 use crate::exchange::convergence::Pause;
+use crate::kind::undo::Deploy;
 use crate::store::Change;
 use crate::store::follow::{FollowEvent, follow};
+use crate::undo::History;
 
 /// How long a starting agent waits for the store to deliver the newest deploy. After that, the
 /// agent falls back to the deploy that it saved on disk earlier.
@@ -87,6 +90,14 @@ impl FollowerState {
         let before = self.known.replace(deploys).unwrap_or_default();
         let undone = before.iter().filter(|(_, record)| record.rolled_back.is_some());
         self.undone.extend(undone.map(|(id, record)| (id, record.clone())));
+    }
+
+    /// The deploys that were rolled back, or that this host has abandoned.
+    fn rolled_back_deploys(&self) -> BTreeSet<Deploy> {
+        let stored =
+            self.known.iter().flat_map(Deploys::iter).filter(|(_, it)| it.rolled_back.is_some());
+        let abandoned = self.abandoned.iter().map(|it| Deploy::new(it.id, &it.sha256));
+        stored.map(|(id, record)| Deploy::new(id, &record.sha256)).chain(abandoned).collect()
     }
 
     /// Whether the store would give the host a deploy whose rollback it has forgotten.
@@ -208,6 +219,14 @@ impl Follower {
     async fn send(&self, state: &mut FollowerState, mut prepared: Prepared) {
         let record = prepared.deploy.as_ref().and_then(|one| state.known.as_ref()?.get(one.id));
         prepared.step = record.and_then(|record| record.step.zip(record.steps));
+        if let Ok((file, _)) = &mut prepared.loaded {
+            file.history = Arc::new(History {
+                running: prepared.deploy.as_ref().map(|it| Deploy::new(it.id, &it.sha256)),
+                rolled_back: state.rolled_back_deploys(),
+                is_fallback: state.known.is_none(),
+                allowed: record.and_then(|record| record.allow_undo).unwrap_or_default(),
+            });
+        }
         prepared.is_resumed = state.sent.is_none() && prepared.deploy == state.running;
         if !prepared.is_substitute {
             state.sent = Some(prepared.deploy.clone());

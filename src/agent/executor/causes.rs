@@ -8,6 +8,7 @@ use crate::engine::{Past, VertexId};
 use crate::events::{Action, Cause, Event, Kind};
 use crate::ident::ResourceId;
 use crate::journal;
+use crate::kind::undo::UNDO;
 use crate::kind::{Outcome, Replaced};
 
 /// How many changes of the cause are remembered. A resource that first runs even later gets the
@@ -96,6 +97,8 @@ impl Executor {
             journal::record(event(Action::Recovered, format!("{id}: works again")));
         }
         match (run.result, run.result.as_ref().ok().and_then(describe)) {
+            // An undo has its own events.
+            (Ok(Outcome::Changed(_)), _) if id.kind() == UNDO => {}
             (Ok(Outcome::Changed(_)), Some(text)) => {
                 let copy = copies.next().map(|(n, _)| n);
                 journal::record(Event { copy, ..event(Action::Changed, format!("{id}: {text}")) });
@@ -111,7 +114,8 @@ impl Executor {
             }
         }
         for (n, path) in copies {
-            let text = format!("{id}: {} written", path.display());
+            let verb = if id.kind() == UNDO { "changed" } else { "written" };
+            let text = format!("{id}: {} {verb}", path.display());
             journal::record(Event { copy: Some(n), ..event(Action::Changed, text) });
         }
     }

@@ -12,6 +12,7 @@ mod prerequisites;
 pub(crate) mod received;
 mod run_queue;
 pub(crate) mod runs;
+mod safeguards;
 pub(crate) mod threads;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -32,6 +33,7 @@ use self::prerequisites::{Obstacle, Prerequisites};
 use self::received::{ReceivedValues, ResourceForRun};
 use self::run_queue::QueuedRun;
 use self::runs::{RunEnd, Runs};
+use self::safeguards::Safeguards;
 use super::copies::Copies;
 use super::settings::Settings;
 use super::watch::vertices::{WatchNews, Watches};
@@ -41,8 +43,9 @@ use crate::events::Cause;
 use crate::exchange::{Address, Export};
 use crate::graph::{Graph, Vertex};
 use crate::ident::{HostName, ResourceId};
+use crate::kind::undo::Ledger;
 use crate::kind::{
-    Context, InGraph, KernelFile, Notes, OpenDirectories, PathsInGraph, Resource, SentValues, Watch,
+    Context, InGraph, KernelFile, Notes, OpenDirectories, PathsInGraph, SentValues, Watch,
 };
 use crate::metrics::Counters;
 use crate::spec::Fields;
@@ -70,6 +73,7 @@ pub(super) struct Executor {
     prerequisites: Prerequisites,
     pub(super) causes: Causes,
     pub(super) copies: Copies,
+    pub(super) safeguards: Safeguards,
     /// The sealed exports whose values are among the secrets of this host.
     pub(super) opened_exports: BTreeMap<Address, Arc<Export>>,
     /// Whether runs only check, because of `quorate pause`.
@@ -134,6 +138,34 @@ pub(super) struct RunSurroundings {
     /// Whether `purge` can safely remove every file that is not in the graph. False if previously
     /// collected resources might be missing from the graph.
     pub(super) is_graph_sure: bool,
+}
+
+impl RunSurroundings {
+    /// The context for a dry run of the resource `id`.
+    pub(super) fn dry_context(
+        &self,
+        graph: &Arc<Graph>,
+        id: &ResourceId,
+        managed: PathsInGraph,
+    ) -> Context {
+        Context {
+            store: self.store.clone(),
+            host: self.host.clone(),
+            labels: self.labels.clone(),
+            state_dir: self.state_dir.clone(),
+            apply: false,
+            refresh: false,
+            outbox: Default::default(),
+            managed,
+            mover: Default::default(),
+            directories: Default::default(),
+            within: None,
+            in_graph: InGraph { id: id.clone(), graph: graph.clone(), notes: Default::default() },
+            recorder: None,
+            validation: None,
+            cancel: Default::default(),
+        }
+    }
 }
 
 /// The sources of events from this machine and from the store.
@@ -203,6 +235,7 @@ impl Executor {
         watches: Watches,
         sources: EventSources,
         surroundings: RunSurroundings,
+        ledger: Ledger,
     ) -> Self {
         let converged_after = settings.converged.map(|converged| converged.after);
         let mut engine = Engine::new(Options { converged_after });
@@ -219,6 +252,7 @@ impl Executor {
             causes: Causes::default(),
             copies: Copies::new(&surroundings.state_dir),
             opened_exports: BTreeMap::new(),
+            safeguards: Safeguards::new(ledger),
             is_paused: false,
             held_refreshes: BTreeSet::new(),
             surroundings,
@@ -379,6 +413,7 @@ impl Executor {
         self.running.paths = PathsInGraph::new(move || managing.managed_paths())
             .with_copies(move || copying.copied_directories());
         self.prerequisites.mounts.expire();
+        self.safeguards.take_graph(&graph);
         self.running.generation += 1;
         self.causes.graph(self.running.generation);
         self.running.since = since_1970();
@@ -394,19 +429,20 @@ impl Executor {
     /// Reruns the resources that need to know which paths the graph manages, such as a directory
     /// with `purge`.
     pub(super) async fn managed_paths_changed(&mut self) {
-        self.touch_all(|one| one.depends_on_managed_paths()).await;
+        self.touch_all(|one| one.resource.depends_on_managed_paths()).await;
     }
 
     /// Updates the labels of this host. Resources that depend on them run again.
     pub(super) async fn take_labels(&mut self, labels: &BTreeMap<String, String>) {
         if self.surroundings.labels.as_deref() != Some(labels) {
             self.surroundings.labels = Some(Arc::new(labels.clone()));
-            self.touch_all(|one| one.depends_on_labels()).await;
+            self.touch_all(|one| one.resource.depends_on_labels()).await;
         }
     }
 
-    async fn touch_all(&mut self, chosen: impl Fn(&dyn Resource) -> bool) {
-        let in_graph = self.running.graph.vertices.values().filter(|one| chosen(&*one.resource));
+    /// Runs the chosen resources again.
+    pub(super) async fn touch_all(&mut self, chosen: impl Fn(&Vertex) -> bool) {
+        let in_graph = self.running.graph.vertices.values().filter(|one| chosen(one));
         let wanted: BTreeSet<&ResourceId> = in_graph.map(|one| &one.id).collect();
         let vertices = self.engine.vertices().map(|one| one.id);
         let all: Vec<VertexId> =
@@ -595,6 +631,8 @@ impl Executor {
                 return Some(Event::Finished { vertex, run, result, sent: Fields::new() });
             }
         };
+        let recorder = self.safeguards.recorder(found);
+        let validated = self.safeguards.validated(found, &resource);
         if is_ordered && let Some(Obstacle { why, may_pass }) = self.obstacle(&vertex, &*resource) {
             if may_pass {
                 self.notes.set(&vertex.resource, Some(why));
@@ -640,6 +678,8 @@ impl Executor {
             mover: self.watches.mover(&vertex),
             directories: OpenDirectories::default(),
             within,
+            recorder: recorder.filter(|_| apply),
+            validation: None,
             in_graph: InGraph {
                 id: vertex.resource.clone(),
                 graph: self.running.graph.clone(),
@@ -647,6 +687,7 @@ impl Executor {
             },
             cancel: tokio_util::sync::CancellationToken::new(),
         };
+        let resource = validated.unwrap_or(resource);
         self.failed_changes.run_starts(&vertex, &*resource);
         self.runs.start(vertex, run, resource, context, timeout);
         armed

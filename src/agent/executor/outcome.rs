@@ -13,6 +13,7 @@ use super::runs::RunEnd;
 use crate::engine::{self, Event, State, VertexId};
 use crate::graph::Origin;
 use crate::ident::ResourceId;
+use crate::kind::undo::UNDO;
 use crate::kind::{
     self, GraphView, Hints, Outcome, Power, Replaced, Resource, Withheld, str_field,
 };
@@ -186,7 +187,7 @@ impl Executor {
         }
         let unblocks = matches!(ended.result, Ok(Outcome::Changed(_)))
             && self.engine.count(State::Failed) > 0
-            && kind::find(id.kind()).is_some_and(|kind| kind.unblocks);
+            && (kind::find(id.kind()).is_some_and(|kind| kind.unblocks) || id.kind() == UNDO);
         if self.failed_changes.run_ended(&ended.vertex, &ended.resource, ended.result.is_err()) {
             self.feed(Event::Touched(ended.vertex.clone())).await;
         }

@@ -34,6 +34,8 @@ pub(crate) struct ParsedFile {
     seams: Seams,
     /// The deploy that the file comes from.
     pub(crate) deploy: Option<RunningDeploy>,
+    /// What the host knew about its deploys when it took the file.
+    pub(crate) history: Arc<crate::undo::History>,
     /// Set if the file is a site (`language: 2`). The program is then the site's last expansion.
     pub(crate) site: Option<LoadedSite>,
 }
@@ -77,7 +79,14 @@ impl ParsedFile {
     }
 
     fn new(text: String, program: Program, seams: Seams) -> Self {
-        ParsedFile { text, program: Arc::new(program), seams, deploy: None, site: None }
+        ParsedFile {
+            text,
+            program: Arc::new(program),
+            seams,
+            deploy: None,
+            history: Arc::default(),
+            site: None,
+        }
     }
 
     /// Returns a site that is not expanded yet.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use super::read::{Destination, FileRefused, ParsedFile, duplicate_name};
 use super::{age, warn_each};
@@ -14,19 +14,25 @@ use crate::expand::{Expansion, Host, Memo, OUTPUT, Private, Reading, SecretHolde
 use crate::facts::Facts;
 use crate::graph::Program;
 use crate::ident::ResourceId;
+use crate::kind::undo::digest;
 use crate::matching::ThisHost;
-use crate::spec::CollectRule;
+use crate::spec::{CollectRule, UndoPolicy};
 
 /// A compiled site, and the result of its last expansion. Clones share the site.
 #[derive(Clone)]
 pub(crate) struct LoadedSite {
-    pub(super) source: Arc<Source>,
+    pub(in crate::agent) source: Arc<Source>,
+    /// A digest of the files. Only a host with a ledger needs it.
+    digest: OnceLock<Arc<str>>,
     secrets: Secrets,
     /// The rules from `--collect`.
     pub(super) rules: Vec<CollectRule>,
     memo: Arc<Mutex<Memo>>,
     /// The last expansion that had a program.
     last: Option<Expansion>,
+    /// What that expansion says about undoing, and the facts that it has read.
+    undo: Arc<UndoPolicy>,
+    facts: Arc<Facts>,
     /// Why the newest expansion had no program.
     error: Option<String>,
 }
@@ -85,8 +91,18 @@ pub(crate) fn accept(reading: Reading, to: Destination) -> Result<(Source, Strin
 
 impl LoadedSite {
     pub(crate) fn new(source: Source, secrets: Secrets, rules: Vec<CollectRule>) -> Self {
-        let (memo, last, error) = Default::default();
-        LoadedSite { source: Arc::new(source), secrets, rules, memo, last, error }
+        let (digest, memo, last, undo, facts, error) = Default::default();
+        LoadedSite {
+            source: Arc::new(source),
+            secrets,
+            rules,
+            digest,
+            memo,
+            last,
+            undo,
+            facts,
+            error,
+        }
     }
 
     /// Whether a site that was just read would give the same result as this one.
@@ -135,6 +151,31 @@ impl ParsedFile {
     /// Whether the file is a site that has no program yet.
     pub(crate) fn is_unexpanded(&self) -> bool {
         self.site.as_ref().is_some_and(|site| site.last.is_none())
+    }
+
+    pub(crate) fn undo_policy(&self) -> Option<&Arc<UndoPolicy>> {
+        Some(&self.site.as_ref()?.undo)
+    }
+
+    /// The facts that the program was made of.
+    pub(crate) fn facts(&self) -> Arc<Facts> {
+        self.site.as_ref().map(|site| site.facts.clone()).unwrap_or_default()
+    }
+
+    /// Identifies the files of a deploy or of a site.
+    pub(crate) fn digest(&self) -> Arc<str> {
+        let of_site = |source: &Source| {
+            let texts = source.sources().texts().map(digest);
+            digest(
+                texts.chain(source.secrets().map(|it| digest(&it.encrypted))).collect::<String>(),
+            )
+            .into()
+        };
+        match (&self.deploy, &self.site) {
+            (Some(deploy), _) => deploy.sha256.as_str().into(),
+            (None, Some(site)) => site.digest.get_or_init(|| of_site(&site.source)).clone(),
+            (None, None) => Arc::default(),
+        }
     }
 
     /// The parts of a site that contain secrets.
@@ -196,6 +237,8 @@ impl ParsedFile {
             *outputs = own.filter_map(|spec| outputs.remove_entry(&spec.id)).collect();
         }
         site.log(&new);
+        site.undo = site.memo.lock().unwrap_or_else(PoisonError::into_inner).undo.clone();
+        site.facts = Arc::new(facts.clone());
         (site.last, site.error) = (Some(new), None);
         Ok(is_new)
     }

@@ -10,13 +10,15 @@ use super::socket::{self, Request, Topic};
 use crate::agent::deploys::DryRun;
 use crate::agent::event_loop::Agent;
 use crate::agent::executor::since_1970;
+use crate::agent::undo::Preview;
 use crate::agent::{copies, pause};
 use crate::deploy::Directory;
 use crate::engine::State;
 use crate::exchange::convergence::{Pause, WHY_MAX};
 use crate::ident::{counted, shown, shown_up_to};
 use crate::journal;
-use crate::questions::{Query, Reply};
+use crate::kind::undo::Entry;
+use crate::questions::{Decision, Query, Reply};
 
 const STOPPING: &str = "the agent is stopping";
 
@@ -27,6 +29,9 @@ pub(in crate::agent) enum Control {
     Pause(Option<Pause>, oneshot::Sender<Reply>),
     /// Asks for the inputs of a dry run. A host with its own graph file has none.
     DryRun(oneshot::Sender<Option<DryRun>>),
+    /// Asks for the undos that wait.
+    Undos(oneshot::Sender<Preview>),
+    Decide(Decision, Vec<Entry>, oneshot::Sender<Result<(), String>>),
 }
 
 /// The ways to the agent's loop and to its files.
@@ -56,6 +61,15 @@ impl Answerer {
                 let message = message.map(|text| shown_up_to(&text, WHY_MAX));
                 let pause = Pause { until, by: shown(&by), message };
                 self.control(|reply| Control::Pause(Some(pause), reply)).await?
+            }
+            Query::Undo(decision) => {
+                let preview = self.control(Control::Undos).await?;
+                let list = preview.run().await;
+                if let Some(decision) = decision.filter(|_| !list.is_empty()) {
+                    self.control(|reply| Control::Decide(decision, preview.entries, reply))
+                        .await??;
+                }
+                Ok(json!(list))
             }
             Query::DryRun { .. } => {
                 let own = "it runs its own graph file, so it makes no dry run";
@@ -93,6 +107,10 @@ impl Agent {
             }
             Control::Pause(pause, reply) => {
                 drop(reply.send(self.set_pause(pause).await.map(|text| json!(text))));
+            }
+            Control::Undos(reply) => drop(reply.send(self.waiting_undos())),
+            Control::Decide(decision, entries, reply) => {
+                drop(reply.send(self.decide_undos(decision, &entries).await));
             }
             Control::DryRun(reply) => drop(reply.send(self.dry_run())),
         }

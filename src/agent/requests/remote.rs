@@ -33,14 +33,22 @@ struct Remote {
     host: HostName,
     answerer: Answerer,
     key: Arc<PrivateKey>,
+    /// Whether the host runs deploys. Otherwise deployers decide nothing about its undos.
+    follows: bool,
     /// Allows one dry run at a time.
     dry_run: Semaphore,
 }
 
 /// Starts the task that answers questions, until the agent's loop has ended.
-pub(in crate::agent) fn start(store: Arc<dyn Store>, host: HostName, answerer: Answerer) {
+pub(in crate::agent) fn start(
+    store: Arc<dyn Store>,
+    host: HostName,
+    answerer: Answerer,
+    follows: bool,
+) {
     let Some(key) = new_key() else { return };
-    let remote = Arc::new(Remote { store, host, answerer, key, dry_run: Semaphore::new(1) });
+    let remote =
+        Arc::new(Remote { store, host, answerer, key, follows, dry_run: Semaphore::new(1) });
     tokio::spawn(async move {
         tokio::select! {
             () = remote.answerer.controls.closed() => {}
@@ -110,6 +118,9 @@ impl Remote {
     async fn reply(&self, id: &str, question: &Question) -> Reply {
         let query = Query::deserialize(&question.query);
         let query = query.map_err(|_| "its agent is too old for this question; upgrade it")?;
+        if matches!(query, Query::Undo(Some(_))) && !self.follows {
+            return Err("it runs its own graph file; run this command on that host".to_owned());
+        }
         let Query::DryRun { sha256 } = &query else {
             return self.answerer.answer(query, None).await;
         };

@@ -89,14 +89,16 @@ impl Agent {
         let published = self.exchange.tasks.published.borrow();
         let exports = self.exchange.tasks.exports.borrow();
         let lost = self.executor.disk_sync.as_ref().and_then(DiskSync::failure);
+        let undos = self.undos.message();
         let messages: Vec<&String> = (self.desired.messages)
             .iter()
             .chain(&published.messages)
             .chain(lost)
             .chain(&exports.doubt)
+            .chain(&undos)
             .collect();
         let is_stale = self.graph_file.source.stale().next().is_some();
-        let degraded = held > 0 || exports.doubt.is_some() || is_stale;
+        let degraded = held > 0 || exports.doubt.is_some() || is_stale || undos.is_some();
         let mode = if self.settings.cluster.is_some() { Mode::Cluster } else { Mode::Standalone };
         let status = Status {
             v: status::VERSION,
@@ -128,6 +130,7 @@ impl Agent {
             messages: messages.into_iter().map(|text| secrets::hide(text).into()).collect(),
             health: if degraded { Health::Degraded } else { Health::Ok }.into(),
             held,
+            held_undos: undos.as_ref().map(|_| self.undos.held),
             store: StoreStatus {
                 state: exports.state.into(),
                 revision: exports.revision,

@@ -81,6 +81,9 @@ pub struct Status {
     pub health: Lenient<Health>,
     /// The number of `messages` that degrade the health.
     pub held: usize,
+    /// How many undos wait for `quorate undo`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_undos: Option<usize>,
     /// How current the host's view of the store is.
     pub store: StoreStatus,
     /// The version of the etcd program. `Some(None)` if the host cannot run etcd. This key and the

@@ -11,6 +11,7 @@ mod show;
 mod site;
 mod source;
 mod submit;
+mod undone;
 mod wait;
 mod writer;
 
@@ -167,6 +168,9 @@ struct Submit {
     /// Deploy even if a resource uses an empty submodule, a pointer file or the like
     #[arg(long)]
     allow_incomplete: bool,
+    /// Let each host undo up to NUMBER resources that have left the site [default: 10]
+    #[arg(long, value_name = "NUMBER")]
+    allow_undo: Option<usize>,
     /// Decrypt the secrets of the site with the private key in this file; needs the program `age`
     ///
     /// The command seals each secret for the hosts that may read it. It needs the key only if an
@@ -583,6 +587,11 @@ async fn plan(
     let mut flags: String =
         on.iter().map(|on| format!(" --on {}", show::word(&on.join(",")))).collect();
     flags += if allow_incomplete { " --allow-incomplete" } else { "" };
+    if let Some((count, _)) =
+        checked.most_undone.as_ref().filter(|(count, _)| *count > crate::undo::LIMIT)
+    {
+        flags += &format!(" --allow-undo {count}");
+    }
     let secrets = Secrets::of(&source, &known, &*connected.store).await?;
     let changed = secrets.changed_keys();
     if !changed.is_empty() {
@@ -605,5 +614,5 @@ async fn plan(
 
 /// Returns the command's exit code: [`EXIT_HOSTS`] if any host had a problem, and 0 otherwise.
 fn exit_code(states: &BTreeMap<HostName, HostState>) -> u8 {
-    if states.values().any(HostState::is_bad) { EXIT_HOSTS } else { 0 }
+    if states.values().any(|state| state.is_bad() || state.holds_undos()) { EXIT_HOSTS } else { 0 }
 }

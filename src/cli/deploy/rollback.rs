@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::check::{Change, Checked, Depth, check};
 use super::site::{Known, read_deploys};
+use super::undone::Undos;
 use super::wait::wait;
 use super::writer::{Writer, note_failures};
 use super::{Answer, Output, exit_code, failed, now_seconds, secrets, show};
@@ -25,12 +26,16 @@ pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected)
     let before = read_deploys(&*connected.store).await?;
     let ids = before.roll_back(to).map_err(failed)?;
     let reason = Reason::Asked { to };
-    let (newest, states) = roll_back((&before, &ids), reason, output, connected).await?;
-    let text = match output.json {
-        true => show::document(&serde_json::json!({
-            "v": 1, "rolled_back": ids, "deploy": newest, "hosts": show::states_json(&states),
-        })),
-        false => show::states(&states, None),
+    let Finished { newest, states, undos } =
+        roll_back((&before, &ids), reason, output, connected).await?;
+    let mut document = serde_json::json!({
+        "v": 1, "rolled_back": ids, "deploy": newest, "hosts": show::states_json(&states),
+    });
+    undos.add_to(&mut document);
+    let text = if output.json {
+        show::document(&document)
+    } else {
+        undos.text() + &show::states(&states, None)
     };
     Ok((text, exit_code(&states)))
 }
@@ -44,14 +49,23 @@ pub(super) enum Reason {
     FailedStep,
 }
 
+/// The result of a rollback.
+pub(super) struct Finished {
+    /// The newest remaining deploy.
+    newest: Option<u64>,
+    pub(super) states: BTreeMap<HostName, HostState>,
+    pub(super) undos: Undos,
+}
+
 /// Rolls back the deploys `ids`. Fails if the stored deploys have changed since `before` was read.
-/// Returns the newest remaining deploy and the states of the hosts.
 pub(super) async fn roll_back(
     (before, ids): (&Deploys, &[u64]),
     reason: Reason,
     output: &Output,
     connected: &Connected,
-) -> Result<(Option<u64>, BTreeMap<HostName, HostState>), CommandError> {
+) -> Result<Finished, CommandError> {
+    let start = std::time::Instant::now();
+    let may_undo = ids.iter().filter_map(|id| before.get(*id)).any(|it| it.allow_undo.is_some());
     let writer = Writer::lock(&connected.store, &connected.by).await?;
     let marked = mark(&writer, (before, ids), reason, connected).await;
     writer.unlock().await;
@@ -71,7 +85,12 @@ pub(super) async fn roll_back(
     let (newest, hosts) = (after.newest().map(|(id, _)| id), checked.hosts.into_iter().collect());
     let states = wait(&connected.store, (&known, after), (&hosts, &[]), output.limit()).await;
     note_failures(&*connected.store, &known.deploys, &known.states()).await;
-    Ok((newest, states))
+    let undos = if may_undo && output.wait > 0 {
+        Undos::ask(&hosts, start.elapsed(), connected).await
+    } else {
+        None
+    };
+    Ok(Finished { newest, states, undos: undos.unwrap_or_default() })
 }
 
 /// Marks deploys as rolled back. Returns the cluster's state before the rollback, the deploys after

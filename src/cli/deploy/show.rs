@@ -26,6 +26,11 @@ const NAMED: usize = 3;
 /// The maximum length of the last column in the list of deploys, in characters.
 const MESSAGE_MAX: usize = 200;
 
+const LEFT_IN_PLACE: &str = "\
+to remove what is left, deploy it with `state: absent`; to restore it, deploy its old value
+`quorate events --drift` names the copies of overwritten files; `rollback: undo` does all this
+";
+
 pub(super) fn document(document: &Json) -> String {
     format!("{document}\n")
 }
@@ -211,11 +216,14 @@ fn change_lines(groups: &[(String, Vec<ChangeLine>)]) -> String {
     text
 }
 
-/// Lists the resources that a rollback removes or stops managing.
+/// Lists the resources that a rollback removes or leaves in place, and says what to do about them.
 pub(super) fn dropped(checked: &Checked) -> String {
-    use Difference::{Deleted, Dropped, Removed};
-    let gone = |what: &Difference| matches!(what, Dropped | Removed | Deleted { .. });
-    change_lines(&changes(checked, false, gone))
+    use Difference::{Deleted, Dropped, PartLeft, Removed};
+    let gone = |what: &Difference| matches!(what, Dropped | PartLeft | Removed | Deleted { .. });
+    let left =
+        checked.changes.values().flatten().filter(|it| matches!(it.what, Dropped | PartLeft));
+    let has_files = left.into_iter().any(|it| matches!(it.id.kind(), "file" | "line" | "setting"));
+    change_lines(&changes(checked, false, gone)) + if has_files { LEFT_IN_PLACE } else { "" }
 }
 
 pub(super) fn plan(

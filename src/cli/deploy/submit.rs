@@ -26,6 +26,7 @@ use crate::deploy::{self, Changes, Checkout, DeployRecord, Deploys, Submission, 
 use crate::exchange::convergence::FAILED_MAX;
 use crate::ident::{HostName, shown};
 use crate::questions::Query;
+use crate::undo;
 
 /// How long a deploy waits for the errors of its failed hosts. This delays a rollback.
 const ERRORS_LIMIT: std::time::Duration = std::time::Duration::from_secs(3);
@@ -56,7 +57,7 @@ pub(super) async fn run(
     let sealed = secrets.seal(&source.directory, identity, accepted).await;
     let unsealed = sealed.map(|directory| source.directory = directory).err();
     let git = git.await.ok().flatten();
-    let new =
+    let mut new =
         NewDeploy { source, on, step: None, testers: Vec::new(), submit, git, output, connected };
     if let Some(error) = unsealed {
         // Report the mistakes in the site first. They need no key.
@@ -74,6 +75,7 @@ pub(super) async fn run(
     };
     let checked = new.check(&known, depth).await?;
     tell(&checked.warnings);
+    new.submit.allow_undo = new.submit.allow_undo.or(checked.records.then_some(undo::LIMIT));
     if new.git.is_some() {
         warn_about_lost_work(path, &known);
     }
@@ -138,7 +140,8 @@ struct Applied {
 
 impl Applied {
     fn exit_code(&self) -> u8 {
-        if rollout::has_failed(self.id, &self.states, &[]) { EXIT_HOSTS } else { 0 }
+        let holds = self.states.values().any(HostState::holds_undos);
+        if holds || rollout::has_failed(self.id, &self.states, &[]) { EXIT_HOSTS } else { 0 }
     }
 
     fn json(&self) -> Json {
@@ -186,6 +189,16 @@ impl NewDeploy<'_> {
         let change = Change { after: &after, new: Some((id, &self.source)), depth };
         let checked = check(&*self.connected.store, known, change).await?;
         accept(&checked, &self.source.directory, self.output.json)?;
+        let limit = self.submit.allow_undo.unwrap_or(undo::LIMIT);
+        if let Some((count, host)) =
+            checked.most_undone.as_ref().filter(|(count, _)| *count > limit)
+        {
+            return Err(failed(format!(
+                "this deploy undoes {} on {host}, and the limit is {limit}; read `quorate deploy \
+                 plan`, then pass --allow-undo {count}",
+                crate::ident::counted(*count, "resource")
+            )));
+        }
         Ok(checked)
     }
 
@@ -281,6 +294,7 @@ impl NewDeploy<'_> {
                 (id, DeployRecord { message, git, ..record }, self.source.directory.data())
             }
         };
+        record.allow_undo = self.submit.allow_undo.max(record.allow_undo);
         record.return_after = self.submit.return_after.or(record.return_after);
         (record.step, record.steps) = self.step.unzip();
         Ok((id, Some(Upload { id, record, data })))
@@ -334,13 +348,14 @@ impl NewDeploy<'_> {
         }
         let ids = [stage.id];
         let reason = rollback::Reason::FailedStep;
-        let (_, states) =
+        let rollback::Finished { states, undos, .. } =
             rollback::roll_back((&before, &ids), reason, self.output, self.connected).await?;
         if !self.output.json {
-            return Ok((show::states(&states, None), EXIT_HOSTS));
+            return Ok((undos.text() + &show::states(&states, None), EXIT_HOSTS));
         }
         let mut document = stage.json();
         document["rolled_back"] = json!(ids);
+        undos.add_to(&mut document);
         document["hosts_after_rollback"] = show::states_json(&states);
         Ok((show::document(&document), EXIT_HOSTS))
     }

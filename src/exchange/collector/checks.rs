@@ -13,7 +13,7 @@ use crate::exchange::site::policy::Ruling;
 use crate::graph::Built;
 use crate::ident::{HostName, ResourceId, shown_up_to};
 use crate::kind::file::clean;
-use crate::kind::{FieldDef, FieldError, FieldType, Kind, Power};
+use crate::kind::{FieldDef, FieldError, FieldType, Kind, Power, VALIDATE};
 use crate::spec::rule::Consent;
 use crate::spec::{Fields, FullRule, Value};
 
@@ -177,6 +177,12 @@ pub(super) fn consent_to_kind(
     }
 }
 
+/// Rejects a `validate` that the exporting host can influence. No consent allows it.
+pub(super) fn no_command(given: &Fields) -> Result<(), (ReasonCode, String)> {
+    let text = "`validate` runs a command, so only the rule can set it, as a fixed text";
+    if given.contains_key(VALIDATE) { Err((ReasonCode::Xc06, text.to_owned())) } else { Ok(()) }
+}
+
 /// Checks that the rule allows the risky actions that a resource would perform. For example, a `kv`
 /// resource that has no value deletes its key. To collect such a resource, the rule needs
 /// `allow: [remove]`. The `whole` parameter holds all fields of the resource. The `given` parameter
@@ -187,6 +193,7 @@ pub(super) fn consent_to_fields(
     given: &Fields,
     whole: &Fields,
 ) -> Result<(), (ReasonCode, String)> {
+    no_command(given)?;
     for (consent, what) in (kind.consents)(given, whole) {
         if !rule.allow.contains(&consent) {
             return Err((ReasonCode::Xc06, needs_consent(&what, consent)));

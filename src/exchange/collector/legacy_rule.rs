@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::checks::{build, check_fields, fence, leaves, rights, risk_of};
+use super::checks::{build, check_fields, fence, leaves, no_command, rights, risk_of};
 use super::export::{Candidate, OfferedExport};
 use super::messages::Message;
 use super::outcome::held;
@@ -113,6 +113,7 @@ fn make(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candidate, (Reason
     }
     let fields = one.fields()?;
     check_fields(kind, fields)?;
+    no_command(fields)?;
     if let Some((word, what)) = (kind.consents)(fields, fields).into_iter().next() {
         return Err(cannot_allow(&what, word));
     }

@@ -3,10 +3,12 @@
 //! A check reads the account files and starts no process. A change runs the system's tools, such as
 //! `useradd`, one at a time.
 
+pub(super) mod administrators;
 mod database;
 pub(super) mod group;
 #[cfg(test)]
 mod tests;
+mod undo;
 pub(super) mod user;
 mod user_plan;
 

@@ -45,6 +45,7 @@ pub(in crate::kind) static KIND: Kind = Kind {
     subject: super::subject,
     consents: super::consents,
     unblocks: true,
+    undo: Some(&super::undo::Users),
     ..Kind::new("user", FIELDS, build)
 };
 
@@ -203,6 +204,7 @@ impl Resource for User {
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let hash = self.0.password.as_ref();
         hash.inspect(|hash| crate::secrets::keep(&cx.in_graph.id().to_string(), hash));
+        super::undo::record(&self.0.name, cx).await?;
         super::converge(&self.0, cx).await
     }
 }

@@ -6,6 +6,7 @@ mod key;
 mod location;
 mod modes;
 mod options;
+mod undo;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,6 +16,7 @@ pub use entry::KeyEntry;
 use key::KeyLine;
 use location::KeyFile;
 use nix::unistd::{Uid, User};
+pub(super) use undo::can_log_in;
 
 use super::atomic_write::blocking;
 use super::confine::ConfinedPath;
@@ -59,6 +61,7 @@ pub(super) static KIND: Kind = Kind {
     managed_object,
     aspects,
     flapping_cause: |_| Some(OTHER_WRITER),
+    undo: Some(&undo::Keys),
     ..Kind::new("ssh:authorized_key", FIELDS, build)
 };
 
@@ -195,6 +198,7 @@ impl Wanted {
         if cx.apply && user.uid != Uid::effective() {
             needs_root("manage the SSH keys of another user")?;
         }
+        self.record(user, cx)?;
         let path = self.path(user);
         let Some(line) = &self.line else {
             let stays = |file: &Path| file != path && self.entry.is_declared_in(file, cx);

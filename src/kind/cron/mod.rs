@@ -4,6 +4,7 @@
 
 mod crontab;
 mod fields;
+mod undo;
 mod unit_text;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -39,6 +40,7 @@ pub(super) static KIND: Kind = Kind {
     managed_object,
     aspects,
     flapping_cause: |_| Some("another program stops the timer or changes its files"),
+    undo: Some(&undo::Jobs),
     ..Kind::new("cron", FIELDS, build)
 };
 
@@ -264,6 +266,7 @@ impl Resource for Cron {
         let name = &self.tracker.name;
         // Without systemd, nothing may be written.
         status_of(name).await?;
+        self.record(cx).await?;
         let mut changes = Vec::new();
         for file in self.files() {
             if file.differs().await? {

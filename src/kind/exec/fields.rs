@@ -92,6 +92,8 @@ pub(super) const FIELDS: &[FieldDef] = &[
     ),
     text("doneshell", "like `shell`, for `donecmd`"),
     text("donecwd", "like `cwd`, for `donecmd`"),
+    text("undocmd", "a command that reverses `cmd`, for `gone: remove` and `rollback: undo`"),
+    text("undoshell", "like `shell`, for `undocmd`"),
     text(
         "watchcmd",
         "a long-running command; whenever it prints a line or exits with 0, the resource runs",
@@ -147,6 +149,9 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
     let creates = reader.absolute("creates");
     let mtimes = reader.absolutes("mtimes");
     let after = line(&DONE, &settings, &mut reader);
+    reader.need(&["undoshell"], "undocmd");
+    let undo = command(["undocmd", "undoshell"], &settings, &mut reader)
+        .map(|line| Line { cwd: main.cwd.clone(), ..line });
     let watch = line(&WATCH, &settings, &mut reader);
     let watch_files = reader.absolutes("watchfiles");
     let fallback = Fallback {
@@ -166,6 +171,7 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
         creates,
         mtimes,
         after,
+        undo,
         watch,
         watch_files,
         fallback,
@@ -221,16 +227,21 @@ fn script_line(script: &str, reader: &mut Reader) -> Line {
 fn line(part: &Part, settings: &Line, reader: &mut Reader) -> Option<Line> {
     let cwd = reader.absolute(part.cwd);
     reader.need(&[part.shell, part.cwd], part.cmd);
-    let cmd = reader.text(part.cmd)?;
-    let line = match reader.text(part.shell) {
+    Some(Line { cwd, ..command([part.cmd, part.shell], settings, reader)? })
+}
+
+/// Reads the command in the field `name`, with the shell in the field `shell`.
+fn command([name, shell]: [&'static str; 2], settings: &Line, reader: &mut Reader) -> Option<Line> {
+    let cmd = reader.text(name)?;
+    let line = match reader.text(shell) {
         Some(shell) => Line::shell(shell, cmd),
         None => Line::split(cmd),
     };
     if line.program.is_empty() {
-        let message = format!("`{}` contains no program", part.cmd);
-        reader.refuse(part.cmd, message, "write the command to run, or remove the field");
+        let message = format!("`{name}` contains no program");
+        reader.refuse(name, message, "write the command to run, or remove the field");
     }
-    Some(Line { cwd, program: line.program, args: line.args, ..settings.clone() })
+    Some(Line { program: line.program, args: line.args, ..settings.clone() })
 }
 
 fn equals(reader: &mut Reader) -> Equals {

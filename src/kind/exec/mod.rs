@@ -11,6 +11,7 @@
 mod fields;
 mod guard;
 mod stamp;
+mod undo;
 mod warnings;
 
 use std::io::ErrorKind;
@@ -35,6 +36,7 @@ pub(super) static KIND: Kind = Kind {
     power: Power::Powerful,
     warnings: warnings::all,
     checks_first: false,
+    undo: Some(&undo::Commands),
     ..Kind::new("exec", fields::FIELDS, build)
 };
 
@@ -73,6 +75,7 @@ struct Settings {
     creates: Option<PathBuf>,
     mtimes: Vec<PathBuf>,
     after: Option<Line>,
+    undo: Option<Line>,
     watch: Option<Line>,
     watch_files: Vec<PathBuf>,
     fallback: Fallback,
@@ -239,6 +242,7 @@ impl Resource for Exec {
             self.send_fallback(cx);
             return Ok(settings.would_run());
         }
+        super::undo::record_lasting(cx).await?;
         let ended = settings.perform(cx, times).await?;
         self.send(&ended, cx);
         Ok(Outcome::Changed(format!("`{}` executed", settings.command)))

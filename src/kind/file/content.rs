@@ -101,6 +101,15 @@ impl<'a> Material<'a> {
         }
     }
 
+    /// The digest of the content to write.
+    pub(super) fn digest(&mut self, job: &Job<'_>) -> io::Result<String> {
+        match self.filling(job)? {
+            Filling::Bytes(content) => Ok(crate::kind::undo::digest(content)),
+            Filling::Download(download, _) => Ok(download.sha256.clone()),
+            Filling::File { file, .. } => super::snapshot::digest_of(file),
+        }
+    }
+
     /// Returns the content to write. A source file is rewound first.
     pub(super) fn filling<'m>(&'m mut self, job: &'m Job<'_>) -> io::Result<Filling<'m>> {
         match self {

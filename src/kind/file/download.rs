@@ -40,7 +40,7 @@ const PATIENCE: Option<Duration> = Some(Duration::from_secs(60));
 pub(in crate::kind) struct Download {
     url: Uri,
     /// The digest in lower-case hexadecimal digits.
-    sha256: String,
+    pub(super) sha256: String,
 }
 
 impl fmt::Debug for Download {

@@ -21,6 +21,8 @@ use super::job::{Job, Trouble, os_reason};
 use super::mirror::{Mirror, managed_below};
 use super::plan::{Action, Body, Ids, Observed, Rights, State, Wanted, describe, in_turn, plan};
 use super::root::Root;
+use super::snapshot::{DIRECTORY, MISSING, link_token};
+use super::undo::{Intent, record_parents};
 use crate::kind::atomic_write::unlinked;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, missing};
@@ -57,6 +59,8 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
         state_dir,
         cancel,
         outbox: &cx.outbox,
+        recorder: cx.recorder.as_deref(),
+        validation: cx.validation.as_deref(),
     };
     converge(path, wanted, &job)
 }
@@ -96,6 +100,13 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         Err(problem) => return Err(Trouble::Failed(format!("{name} {problem}"))),
     };
     refuse_managed(path, &name, wanted, &actions, job)?;
+    if job.recorder.is_some() || job.validation.is_some() {
+        let new = next_token(&actions, &wanted.body, &mut material, job).map_err(cannot_look)?;
+        let place = way.as_ref().map(DirEntry::of);
+        let rights = if wanted.state == State::Absent { Rights::default() } else { rights };
+        let intent = Intent { path, place, rights, has_content: wanted.has_content(), new };
+        save_old_state(&intent, &actions, job).map_err(Trouble::Failed)?;
+    }
     let rewrites = actions.iter().any(|action| matches!(action, Action::Write { new: false, .. }));
     let seen = way.as_ref().filter(|_| rewrites).and_then(|way| DirEntry::of(way).look().ok()?);
     let unlinked = unlinked(seen.map_or(1, |seen| seen.links));
@@ -132,7 +143,8 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         });
     }
     if let Some(old) = old {
-        job.outbox.replaced(old.finish(path, false));
+        // A member of a set only checks here, but its content is about to be replaced.
+        job.outbox.replaced(old.finish(path, job.validation.is_some()));
     }
     let mut words = describe(&observed, &actions, wanted) + unlinked;
     if let Body::Tree { purge, .. } = wanted.body {
@@ -149,6 +161,34 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         (false, true) => Outcome::Changed(words),
         (false, false) => Outcome::WouldChange(words),
     })
+}
+
+/// The token of the path after these actions, if they change it.
+fn next_token(
+    actions: &[Action],
+    body: &Body,
+    material: &mut Material<'_>,
+    job: &Job<'_>,
+) -> io::Result<Option<String>> {
+    Ok(match (actions.last(), body) {
+        (Some(Action::MakeDirectory(_)), _) => Some(DIRECTORY.to_owned()),
+        (Some(Action::MakeFile(_) | Action::Write { .. }), _) => Some(material.digest(job)?),
+        (Some(Action::MakeLink { .. }), Body::Link(target)) => Some(link_token(target.as_os_str())),
+        (last, _) => last.filter(|last| last.removes()).map(|_| MISSING.to_owned()),
+    })
+}
+
+/// Saves what an undo or a failed validation needs.
+fn save_old_state(intent: &Intent<'_>, actions: &[Action], job: &Job<'_>) -> Result<(), String> {
+    let makes_parents = actions.first() == Some(&Action::MakeParents);
+    if let Some(recorder) = job.recorder.filter(|_| intent.place.is_some() || makes_parents) {
+        if makes_parents {
+            record_parents(intent.path, recorder)?;
+        }
+        intent.record(recorder, job.state_dir)?;
+    }
+    let validation = job.validation.filter(|_| job.apply && !actions.is_empty());
+    validation.map_or(Ok(()), |it| it.stage(job.at(intent.path), intent.new.as_deref()))
 }
 
 /// Fails if the change would remove a path that another resource manages. The removal would be
@@ -302,11 +342,15 @@ fn perform<'a>(
             place.make_directory(rights.ids, rights.mode)
         }
         Action::MakeFile(rights) if room.is_some() => {
-            place.replace(Filling::Bytes(&[]), rights, true, make_room, job.mover)
+            place.replace(Filling::Bytes(&[]), rights, true, |_| make_room(), job.mover)
         }
         Action::MakeFile(rights) => place.make_file(rights.ids, rights.mode),
         Action::Write { rights, new } => {
-            place.replace(material.filling(job)?, rights, new, make_room, job.mover)
+            let last = |name: &Path| {
+                job.validation.map_or(Ok(()), |it| it.judge(path, name))?;
+                make_room()
+            };
+            place.replace(material.filling(job)?, rights, new, last, job.mover)
         }
         Action::MakeLink { ids, .. } => match &wanted.body {
             Body::Link(target) => place.link(target, ids, make_room),

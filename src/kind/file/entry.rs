@@ -219,7 +219,7 @@ impl<'a> DirEntry<'a> {
 
     /// Writes a temporary file and renames it over this entry. The entry must not be a directory at
     /// the time of the rename. To remove a directory that is in the way, use the callback `room`,
-    /// which runs just before the rename.
+    /// which gets the temporary name just before the rename.
     ///
     /// Set the parameter `new` to false if a file already exists here. That file's extended
     /// attributes are then copied to the temporary file. The data is not synced to disk, because
@@ -229,7 +229,7 @@ impl<'a> DirEntry<'a> {
         filling: Filling<'_>,
         rights: Rights,
         new: bool,
-        room: impl FnOnce() -> io::Result<()>,
+        room: impl FnOnce(&Path) -> io::Result<()>,
         mover: &MoveAnnouncer,
     ) -> io::Result<()> {
         let first = first_mode(rights, new);
@@ -255,7 +255,7 @@ impl<'a> DirEntry<'a> {
         finish(&file, rights, first)?;
         let temporary = temporary.map_or_else(|| Temporary::of(self.dir, &file), Ok)?;
         drop(file);
-        room()?;
+        room(&temporary.name)?;
         let name = temporary.name.clone();
         let put = || temporary.put(self.name);
         if is_ours_alone(rights) { mover.announced(&name, put) } else { put() }

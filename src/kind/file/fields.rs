@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
 use super::super::fields::{flag, list, mistake, no_nul, text, too_long};
-use super::super::{FieldError, str_field};
+use super::super::{FieldError, VALIDATE, str_field, validate};
 use super::CONTENT_MAX;
 use super::download::Download;
 use super::path::{clean_path, declared_path};
@@ -39,6 +39,12 @@ pub(super) fn wanted(
     check_alone(fields, &mut errors);
     check_link(fields, &place, &mut errors);
     check_recurse(fields, &place, &mut errors);
+    if fields.contains_key(VALIDATE) {
+        let sources = ["content", "source", "fragments", "template", "url"];
+        let writes =
+            sources.iter().any(|name| fields.contains_key(name)) && !flag(fields, "symlink");
+        errors.extend(validate::check(fields, writes));
+    }
     if !errors.is_empty() {
         return Err(errors);
     }

@@ -12,13 +12,16 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 
 use super::super::MoveAnnouncer;
+use super::super::directory::missing;
 use super::super::replaced::OldFile;
 use super::entry::{DirEntry, EntryInfo, EntryKind, Filling, Unsteady};
 use super::job::{Job, Trouble, os_reason};
-use super::plan::Ids;
+use super::plan::{Ids, Rights};
 use super::root::{ENTRIES_MAX, Root};
+use super::snapshot::{DIRECTORY, digest_of, link_token};
 use super::spared::Spared;
 use super::tree::{self, Form, Found, Step, Terms, Thing, Want};
+use super::undo::Intent;
 
 /// A source directory and its entries.
 pub(super) struct Source {
@@ -104,6 +107,9 @@ impl Mirror<'_> {
                 terms.spared.extend(spared.paths(&steps, job.apply)?);
                 steps = plan(&terms)?;
             }
+        }
+        if let (Some(root), Some(source)) = (&mut root, &mut self.source) {
+            record(self.path, root, source, (&steps, &terms), job)?;
         }
         for step in &steps {
             job.go_on()?;
@@ -299,6 +305,41 @@ fn same(
     root.at(path)?.equals(&mut original, seen.bytes, job.cancel)
 }
 
+/// Writes the entries of the ledger for all that the source has. Purged files get none.
+fn record(
+    base: &Path,
+    root: &mut Root,
+    source: &mut Source,
+    (steps, terms): (&[Step], &Terms),
+    job: &Job<'_>,
+) -> Result<(), Trouble> {
+    let Some(recorder) = job.recorder else { return Ok(()) };
+    let steps: BTreeMap<&Path, &Step> = steps.iter().map(|step| (step.path(), step)).collect();
+    for (path, want) in source.wants.iter().filter(|(path, _)| !terms.others.contains(*path)) {
+        job.go_on()?;
+        let whole = &base.join(path);
+        let new = match steps.get(&**path) {
+            Some(Step::MakeDirectory(..)) => Some(DIRECTORY.to_owned()),
+            Some(Step::Link { target, .. }) => Some(link_token(target.as_os_str())),
+            Some(Step::Write { .. }) => {
+                let digest = source.root.at(path).and_then(|it| it.open()).and_then(digest_of);
+                Some(digest.map_err(|error| failed(&source.path.join(path), "read", &error))?)
+            }
+            _ => None,
+        };
+        let place = match root.at(path) {
+            Err(error) if missing(&error) => None,
+            place => Some(place.map_err(|error| failed(whole, "read", &error))?),
+        };
+        let mode = (!matches!(want.form, Form::Link(_))).then_some(want.mode & tree::COPIED_BITS);
+        let rights = Rights { ids: terms.ids, mode };
+        let intent =
+            Intent { path: whole, place, rights, has_content: want.form != Form::Directory, new };
+        intent.record(recorder, job.state_dir).map_err(Trouble::Failed)?;
+    }
+    Ok(())
+}
+
 /// The existing file whose content the step replaces, with its path in the directory.
 fn old_file<'s>(
     root: &mut Root,
@@ -325,7 +366,7 @@ fn perform(
             let mut original = source.root.at(path)?.open()?;
             let bytes = original.metadata()?.len();
             let filling = Filling::File { file: &mut original, bytes, cancel: job.cancel };
-            root.at(path)?.replace(filling, *rights, *new, || Ok(()), &MoveAnnouncer::default())
+            root.at(path)?.replace(filling, *rights, *new, |_| Ok(()), &MoveAnnouncer::default())
         }
         Step::Link { path, target, ids, .. } => root.at(path)?.link(target, *ids, || Ok(())),
         Step::SetOwner(path, ids) => root.at(path)?.chown(*ids),

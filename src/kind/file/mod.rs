@@ -26,9 +26,11 @@ mod path;
 mod plan;
 pub(super) mod root;
 mod route;
+pub(super) mod snapshot;
 mod spared;
 pub(crate) mod template;
 mod tree;
+mod undo;
 mod warnings;
 
 use std::path::Path;
@@ -129,6 +131,7 @@ const FIELDS: &[FieldDef] = &[
     },
     FieldDef::text("url", "an HTTP or HTTPS URL to download the content from; needs `sha256`"),
     FieldDef::text("sha256", "the digest of the download; a file with this digest stays as it is"),
+    super::validate::FIELD,
 ];
 
 /// The maximum size of the content, in bytes. The size is limited because content is held in
@@ -147,6 +150,7 @@ pub(super) static KIND: Kind = Kind {
     warnings: warnings::all,
     flapping_cause,
     consents: consents::needed,
+    undo: Some(&undo::Files),
     ..Kind::new("file", FIELDS, build)
 };
 
@@ -164,7 +168,8 @@ fn inputs(fields: &Fields) -> &'static [&'static str] {
 fn inverse(fields: &Fields) -> Option<Fields> {
     let places = ["path", "dirname", "basename"];
     let mut inverse = fields.clone();
-    inverse.retain(|name, _| places.contains(&name));
+    let is_in_set = super::validate::set_of(fields).is_some();
+    inverse.retain(|name, _| places.contains(&name) || (is_in_set && name == super::VALIDATE));
     inverse.insert("state", Value::Str("absent".to_owned()));
     Some(inverse)
 }

@@ -110,6 +110,11 @@ impl Wanted {
         filled || self.state == State::Exists
     }
 
+    /// Whether the resource decides what is at its path, and not only that something is there.
+    pub(super) fn has_content(&self) -> bool {
+        self.state == State::Absent || matches!(self.form(), Form::File | Form::Link)
+    }
+
     fn form(&self) -> Form {
         match &self.body {
             _ if self.directory => Form::Directory,
@@ -143,7 +148,7 @@ pub(in crate::kind) struct Ids {
 }
 
 /// The owner, group and mode of an existing file, link or directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(in crate::kind) struct Attributes {
     pub(in crate::kind) uid: u32,
     pub(in crate::kind) gid: u32,

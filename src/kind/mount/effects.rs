@@ -64,7 +64,10 @@ pub(super) async fn converge(mount: &Mount, cx: &Context) -> Result<Outcome, Str
 }
 
 /// Also returns the entry that the file had before.
-async fn edit_fstab(mount: &Mount, apply: bool) -> Result<(Outcome, Option<Entry>), String> {
+pub(super) async fn edit_fstab(
+    mount: &Mount,
+    apply: bool,
+) -> Result<(Outcome, Option<Entry>), String> {
     let Mount { point, entry } = mount.clone();
     blocking(move || {
         let found = Cell::new(None);
@@ -78,7 +81,7 @@ async fn edit_fstab(mount: &Mount, apply: bool) -> Result<(Outcome, Option<Entry
 }
 
 /// The file system at the mount point. Fails if an untrusted link leads there.
-async fn look(mount: &Mount, cx: &Context) -> Result<Option<Active>, String> {
+pub(super) async fn look(mount: &Mount, cx: &Context) -> Result<Option<Active>, String> {
     let point = mount.point.clone();
     let within = cx.within.clone();
     blocking(move || {

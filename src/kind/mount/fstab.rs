@@ -7,7 +7,7 @@ use crate::kind::edit::Edit;
 use crate::kind::line_end;
 
 /// One line of the file, without its escapes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct Entry {
     pub(super) device: String,
     pub(super) point: String,

@@ -8,6 +8,7 @@ mod compare;
 mod effects;
 mod fstab;
 pub(crate) mod table;
+mod undo;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
@@ -49,6 +50,7 @@ pub(super) static KIND: Kind = Kind {
     managed_object: |id, _| Some(format!("the mount at {}", clean(id.name()))),
     aspects,
     flapping_cause: |_| Some("another program unmounts this file system or writes to /etc/fstab"),
+    undo: Some(&undo::Mounts),
     ..Kind::new("mount", FIELDS, build)
 };
 
@@ -184,6 +186,7 @@ impl Resource for Mount {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        undo::record(self, cx).await?;
         effects::converge(self, cx).await
     }
 }

@@ -31,6 +31,9 @@ mod review;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod undo;
+
+pub(super) use self::undo::object;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text(
@@ -59,6 +62,7 @@ pub(super) static KIND: Kind = Kind {
     subject: |id, _| Some(id.name().to_owned()),
     flapping_cause: |_| Some("another program may be changing this package"),
     warnings,
+    undo: Some(&undo::Packages),
     ..Kind::new("pkg", FIELDS, build)
 };
 
@@ -180,6 +184,7 @@ impl Resource for Pkg {
         manager.supports(&self.goal)?;
         let database = blocking(|| manager.look()).await?;
         let name = &self.goal.name;
+        undo::record(name, &database, cx).await?;
         if self.goal.hold == Some(true)
             && database.present(name).is_none()
             && let Some(provider) = database.provider(name, "*")

@@ -42,6 +42,16 @@ pub(super) fn plan(old: &str, objects: &[String], key: &str, value: Option<&str>
     }
 }
 
+/// The place of the value of `key` in the object at the path `objects`.
+pub(super) fn value_range(text: &str, objects: &[String], key: &str) -> Option<Range<usize>> {
+    serde_json::from_str::<IgnoredAny>(text).ok()?;
+    let mut names = objects.iter().map(String::as_str).chain([key]);
+    names.try_fold(skip_space(text, 0)..text.len(), |outer, name| {
+        let object = Object::parse(text, outer.start, "").ok()?;
+        Some(object.members[object.find(name).ok()??].value.clone())
+    })
+}
+
 fn invalid(error: serde_json::Error) -> String {
     format!("it is not valid JSON ({error}); correct the file")
 }

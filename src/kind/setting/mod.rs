@@ -7,6 +7,7 @@ pub(super) mod disk;
 pub(super) mod ini;
 mod json;
 mod toml;
+mod undo;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ use async_trait::async_trait;
 
 use self::ini::{DIALECTS, Dialect, Surroundings};
 use super::atomic_write::blocking;
-use super::confine::ConfinedPath;
+
 use super::edit::{self, Edit, Plan};
 use super::fields::{Reader, text};
 use super::file::clean;
@@ -42,6 +43,7 @@ const FIELDS: &[FieldDef] = &[
          `json` or `toml` if the file has this suffix, or `ini`",
     ),
     FieldDef::text("state", "`exists` (the default) or `absent`, which removes the setting"),
+    super::validate::FIELD,
 ];
 
 /// The kind `setting`.
@@ -54,6 +56,7 @@ pub(super) static KIND: Kind = Kind {
     managed_object: |_, fields| text(fields, "file").map(clean),
     aspects,
     flapping_cause: |_| Some(OTHER_WRITER),
+    undo: Some(&undo::Settings),
     ..Kind::new("setting", FIELDS, build)
 };
 
@@ -90,7 +93,8 @@ enum Format {
 }
 
 /// The place of a setting in its file.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
 enum Address {
     Ini { section: Option<String>, key: String },
     Json { objects: Vec<String>, key: String },
@@ -99,15 +103,22 @@ enum Address {
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);
+    let setting = read(&mut reader, id);
+    reader.validate();
+    reader.done(Arc::new(setting) as Arc<dyn Resource>)
+}
+
+fn read(reader: &mut Reader<'_>, id: &ResourceId) -> Setting {
     let path = reader.absolute("file").unwrap_or_else(|| {
         let message = "a `setting` resource needs `file`".to_owned();
         reader.refuse("file", message, "add the absolute path of the file");
         PathBuf::new()
     });
-    let format = read_format(&mut reader, &path);
-    let address = read_address(&mut reader, id, format);
+    let format = read_format(reader, &path);
+    let address = read_address(reader, id, format);
     let present = reader.present();
-    let value = str_field(fields, "value").map(chomp).filter(|_| present);
+    let value = reader.raw("value");
+    let value = value.as_deref().map(chomp).filter(|_| present);
     if present && value.is_none() {
         let message = "a `setting` resource needs `value`".to_owned();
         reader.refuse("value", message, "add the value, or write `state: absent`");
@@ -117,9 +128,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
         reader.refuse("value", message, "write only one line of text");
     }
     let dialect = DIALECTS.iter().find(|dialect| reader.text("format") == Some(dialect.name));
-    let value = value.map(str::to_owned);
-    let setting = Setting { path, address, dialect, value, watched: Arc::default() };
-    reader.done(Arc::new(setting) as Arc<dyn Resource>)
+    Setting { value: value.map(str::to_owned), ..Setting::at(&path, address, dialect) }
 }
 
 fn read_format(reader: &mut Reader<'_>, path: &Path) -> Format {
@@ -175,7 +184,7 @@ fn read_address(reader: &mut Reader<'_>, id: &ResourceId, format: Format) -> Add
 }
 
 #[derive(Clone, Debug)]
-struct Setting {
+pub(super) struct Setting {
     path: PathBuf,
     address: Address,
     /// `None` if the setting must be absent.
@@ -187,6 +196,29 @@ struct Setting {
 }
 
 impl Setting {
+    /// A setting that must be absent.
+    fn at(path: &Path, address: Address, dialect: Option<&'static Dialect>) -> Setting {
+        Setting { path: path.to_owned(), address, dialect, value: None, watched: Arc::default() }
+    }
+
+    /// The setting that [`ini::plan_plain`] edits.
+    pub(super) fn plain(path: &Path, key: &str, value: Option<&str>) -> Setting {
+        let address = Address::Ini { section: None, key: key.to_owned() };
+        Setting {
+            value: value.map(str::to_owned),
+            ..Setting::at(path, address, Some(&ini::GENERAL))
+        }
+    }
+
+    /// The setting in an INI file with this content. `None` for other formats.
+    fn ini(&self, body: &[u8]) -> Option<ini::Wanted<'_>> {
+        let Address::Ini { section, key } = &self.address else { return None };
+        let path = &self.path;
+        let section = section.as_deref();
+        let dialect = self.dialect.unwrap_or_else(|| Dialect::of(path, body, (section, key)));
+        Some(ini::Wanted { path, dialect, section, key, value: self.value.as_deref() })
+    }
+
     /// The patterns of the files that can overrule the setting. This runs on the agent's loop, so
     /// it reads only the files whose path or `format` names a dialect with includes.
     fn neighbours(&self) -> Vec<PathBuf> {
@@ -198,23 +230,24 @@ impl Setting {
         if old.contains(&0) {
             return Err("it is binary or UTF-16; convert it to UTF-8".to_owned());
         }
-        let body = old.strip_prefix("\u{feff}".as_bytes()).unwrap_or(old);
-        let mark = &old[..old.len() - body.len()];
+        let (mark, body) = split_mark(old);
         let text = || str::from_utf8(body).map_err(|_| "it is not UTF-8; convert it".to_owned());
         let value = self.value.as_deref();
         let planned = match &self.address {
-            Address::Ini { section, key } => {
-                let path = &self.path;
-                let section = section.as_deref();
-                let dialect =
-                    self.dialect.unwrap_or_else(|| Dialect::of(path, body, (section, key)));
-                ini::plan(body, ini::Wanted { path, dialect, section, key, value }, around)
+            Address::Ini { .. } => {
+                self.ini(body).map_or(Ok(None), |it| ini::plan(body, it, around))
             }
             Address::Json { objects, key } => json::plan(text()?, objects, key, value),
             Address::Toml { tables, key } => toml::plan(text()?, tables, key, value),
         };
         Ok(planned?.map(|edit| Edit { content: [mark, &edit.content].concat(), ..edit }))
     }
+}
+
+/// Splits off a byte order mark.
+fn split_mark(text: &[u8]) -> (&[u8], &[u8]) {
+    let mark = "\u{feff}".as_bytes();
+    text.split_at(if text.starts_with(mark) { mark.len() } else { 0 })
 }
 
 /// The edit that replaces a range of `old` with `new`.
@@ -279,9 +312,9 @@ impl Resource for Setting {
         let setting = self.clone();
         let cx = cx.clone();
         blocking(move || {
-            let at = ConfinedPath { path: &setting.path, within: cx.within.as_deref() };
             let around = disk::Disk { cx: &cx, own: &setting.path };
-            edit::file(&at, cx.apply, |old| setting.plan(old, &around))
+            let plan = |old: &[u8]| setting.plan(old, &around);
+            edit::part(&setting.path, &cx, plan, |notes, old, new| setting.note(notes, old, new))
         })
         .await
     }

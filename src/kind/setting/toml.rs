@@ -61,6 +61,13 @@ fn edit(old: &str, tables: &[String], key: &str, value: Option<&str>) -> Plan {
     Ok((!same).then(|| splice(old.as_bytes(), range, new.as_bytes(), CHANGED)))
 }
 
+/// The place of the value of `key` in the table at the path `tables`.
+pub(super) fn value_range(text: &str, tables: &[String], key: &str) -> Option<Range<usize>> {
+    let document = Document::parse(text).ok()?;
+    let table = tables.iter().try_fold(document.as_item(), |item, name| item.get(name))?;
+    table.get(key)?.as_value()?.span()
+}
+
 fn is_dotted(item: &Item) -> bool {
     item.as_table_like().is_some_and(TableLike::is_dotted)
 }

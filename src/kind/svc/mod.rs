@@ -9,6 +9,7 @@ mod init_script;
 mod jobs;
 mod plan;
 mod related;
+mod undo;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -53,6 +54,7 @@ pub(super) static KIND: Kind = Kind {
     managed_object,
     aspects,
     flapping_cause: |_| Some("the service keeps ending, or another program starts or stops it"),
+    undo: Some(&undo::Units),
     ..Kind::new("svc", FIELDS, build)
 };
 
@@ -161,6 +163,7 @@ impl Resource for Svc {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        self.record(cx).await?;
         let start = SystemTime::now();
         let mut wanted = self.wanted;
         let is_refresh = wanted.refresh.is_some()

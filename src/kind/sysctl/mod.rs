@@ -3,6 +3,7 @@
 //! The kernel comes first. So a value that it rejects never reaches the file.
 
 mod boot;
+mod undo;
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -13,9 +14,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::atomic_write::{blocking, reason};
-use super::confine::ConfinedPath;
+
 use super::fields::{Reader, text, with_state_absent};
-use super::setting::ini;
+use super::setting::{Setting, ini};
 use super::{
     Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Resource, Watch, edit,
     needs_root, str_field,
@@ -43,6 +44,7 @@ pub(super) static KIND: Kind = Kind {
     managed_object: |id, _| Some(format!("the kernel parameter {}", dotted(id.name()))),
     aspects,
     flapping_cause: |_| Some("another program also sets this parameter or writes to its file"),
+    undo: Some(&undo::Parameters),
     ..Kind::new("sysctl", FIELDS, build)
 };
 
@@ -74,6 +76,10 @@ fn folded(value: &str) -> String {
 }
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+    Ok(Arc::new(read(id, fields)?))
+}
+
+fn read(id: &ResourceId, fields: &Fields) -> Result<Sysctl, Vec<FieldError>> {
     let name = dotted(id.name());
     let relative = swapped(&name);
     let is_part = |part: &str| {
@@ -106,7 +112,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
         value: value.map(str::to_owned),
         name,
     };
-    reader.done(Arc::new(sysctl) as Arc<dyn Resource>)
+    reader.done(sysctl)
 }
 
 #[derive(Clone, Debug)]
@@ -200,9 +206,13 @@ impl Sysctl {
     fn edit_file(&self, cx: &Context, apply: bool) -> Result<Outcome, String> {
         let Some(path) = &self.file else { return Ok(Outcome::Unchanged) };
         let step = if self.value.is_some() { "file written" } else { "line removed" };
-        edit::file(&ConfinedPath { path, within: cx.within.as_deref() }, apply, |old| {
+        let plan = |old: &[u8]| {
             let planned = ini::plan_plain(old, &self.name, self.value.as_deref())?;
             Ok(planned.map(|planned| edit::Edit { step, ..planned }))
+        };
+        let setting = Setting::plain(path, &self.name, self.value.as_deref());
+        edit::part(path, &Context { apply, ..cx.clone() }, plan, |notes, old, new| {
+            setting.note(notes, old, new)
         })
     }
 
@@ -270,6 +280,7 @@ impl Resource for Sysctl {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        self.record(cx).await?;
         let sysctl = self.clone();
         let cx = cx.clone();
         blocking(move || sysctl.converge(&cx)).await

@@ -117,12 +117,14 @@ fn unknown_key(kind: &Kind, key: &str, span: Span, sink: &mut Findings) {
 /// it, cannot use `recv`: the agent needs all paths before any resource runs. For such a field,
 /// reports an error and returns false.
 fn stays(kind: &Kind, field: &FieldDef, key: &Key, sink: &mut Findings) -> bool {
-    if !kind.places().contains(&field.name) {
+    let is_command = crate::kind::UNDO_FIELDS.contains(&field.name);
+    if !is_command && !kind.places().contains(&field.name) {
         return true;
     }
     let message =
         format!("field `{}` of kind `{}` cannot be set with `recv`", field.name, kind.name());
     let help = "set the path directly: quorate needs all paths in advance to order the resources";
+    let help = if is_command { "write the command out" } else { help };
     sink.add(Diagnostic::error(key.span, message).with_help(help));
     false
 }

@@ -8,7 +8,7 @@ use super::{export, meta, received, unsupported};
 use crate::diag::{Diagnostic, Span, nearest, suggest};
 use crate::graph::{Built, ResourceSpec};
 use crate::ident::{NAME_BYTES_MAX, ResourceId};
-use crate::kind::Kind;
+use crate::kind::{Kind, VALIDATE};
 use crate::spec::{Export, Fields, HostSelector, Meta, ReceiveSpec, Terms};
 use crate::yaml::findings::Findings;
 use crate::yaml::rules::select;
@@ -102,6 +102,9 @@ pub(crate) fn read(
     let export = draft.export(marked, span, sink);
     let id = ResourceId::new(shelf.share_kind(kind.name()), name);
     draft.check_receives(&id, export.as_ref(), sink);
+    if let Some(export) = &export {
+        draft.check_validate(&id, export, span, sink);
+    }
     check_name(id.name(), export.is_some(), span, sink);
     if damaged {
         shelf.damaged.insert(specs.len());
@@ -213,6 +216,15 @@ impl Draft {
                 let found = Diagnostic::error(one.span, message);
                 sink.add(found.with_help("remove `recv`, or do not export the resource"));
             }
+        }
+    }
+
+    /// With `validate`, an exported file could run commands on other hosts.
+    fn check_validate(&self, id: &ResourceId, export: &Export, span: Span, sink: &mut Findings) {
+        if self.fields.contains_key(VALIDATE) || export.terms.set.contains_key(VALIDATE) {
+            let found =
+                Diagnostic::error(span, format!("{id} is exported, so it cannot have `validate`"));
+            sink.add(found.with_help("write `validate` under `set` in the collect rule"));
         }
     }
 

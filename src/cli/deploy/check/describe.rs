@@ -40,6 +40,11 @@ impl Checked {
             Difference::Replaced(by) => ("-", format!("now managed as {}", id(by))),
             Difference::Refreshed(by) => ("~", format!("refreshed by {}", id(by))),
             Difference::Dropped => ("-", "no longer managed, but left in place".to_owned()),
+            Difference::Undone { is_partial: false } => ("-", "will be undone".to_owned()),
+            Difference::Undone { is_partial: true } => {
+                ("-", "what it no longer declares will be undone".to_owned())
+            }
+            Difference::PartLeft => ("-", "what it no longer declares is left in place".to_owned()),
             Difference::Removed => ("-", "removed, because no host exports it".to_owned()),
             Difference::Changed(fields) if fields.is_empty() => {
                 ("~", "meta parameters differ".to_owned())

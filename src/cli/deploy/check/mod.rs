@@ -5,6 +5,7 @@ mod describe;
 mod gather;
 mod parallel;
 mod parts;
+mod undos;
 mod warnings;
 
 use std::cell::LazyCell;
@@ -23,6 +24,7 @@ use crate::deploy::preview::{
 use crate::deploy::progress::grouped;
 use crate::deploy::{Changes, Deploys};
 use crate::diag::Diagnostic;
+use crate::facts::Ability;
 use crate::ident::{HostName, ResourceId, shown_up_to};
 use crate::matching::ThisHost;
 use crate::spec::Fields;
@@ -49,6 +51,10 @@ pub(super) struct Checked {
     pub(super) tries: BTreeMap<HostName, Changes>,
     /// The deploys whose files are damaged.
     pub(super) damaged: BTreeSet<u64>,
+    /// The host that undoes the most resources, and their number.
+    pub(super) most_undone: Option<(usize, HostName)>,
+    /// Whether a host gets a site with the keys for undoing.
+    pub(super) records: bool,
     inputs: Inputs,
 }
 
@@ -95,7 +101,11 @@ pub(super) async fn check(
     let switches: BTreeMap<&HostName, Switch> = switches.collect();
     let needed = |(host, switch): (&&HostName, &Switch)| {
         let gets_none = change.new.is_some_and(|(_, new)| new.directory.graph_file(host).is_none());
-        [switch.before.filter(|_| gets_none || change.depth != Depth::Mistakes), switch.after]
+        let records = |id: &u64| known.deploys.get(*id).is_some_and(|it| it.allow_undo.is_some());
+        [
+            switch.before.filter(|id| records(id) || gets_none || change.depth != Depth::Mistakes),
+            switch.after,
+        ]
     };
     let parts = |id: u64, directory, local| {
         let users = switches.iter().filter(|switch| needed(*switch).contains(&Some(id)));
@@ -177,9 +187,17 @@ fn compare(
     let (mut problems, mut today) = (Vec::new(), None);
     let with_placeholders = LazyCell::new(|| gather::kinds_with_placeholders(&scene));
     for (host, result) in previews(&scene, change.depth) {
-        let Switch { after, is_target, .. } = switches[&host];
-        match (result, deploys.get(&after.unwrap_or_default()).and_then(|it| it.of_host(&host))) {
-            (Ok(HostPreview { changes, problems: texts, added }), part) => {
+        let Switch { before, after, is_target } = switches[&host];
+        let [old, new] = [before, after].map(|id| deploys.get(&id?)?.of_host(&host));
+        let fates = old
+            .filter(|_| is_target)
+            .map(|old| undos::of(old, new, change.new.is_none()))
+            .unwrap_or_default();
+        if fates.len() > checked.most_undone.as_ref().map_or(0, |(count, _)| *count) {
+            checked.most_undone = Some((fates.len(), host.clone()));
+        }
+        match (result, new) {
+            (Ok(HostPreview { mut changes, problems: texts, added }), part) => {
                 let part = part.filter(|_| is_target && change.new.is_some());
                 let program = &scene.hosts[&host].after;
                 for text in texts {
@@ -189,6 +207,7 @@ fn compare(
                     }
                 }
                 checked.added.insert(host.clone(), added);
+                undos::merge(&mut changes, fates);
                 checked.changes.insert(host, changes);
             }
             // Another host's errors count only if the new exports cause them.
@@ -210,6 +229,8 @@ fn compare(
     }
     (checked.mistakes, checked.report) = found.report(Diagnostic::is_error);
     if let Some((id, source)) = change.new {
+        checked.records =
+            deploys[&id].sites.values().any(|it| it.needs().abilities.contains(&Ability::Undo));
         checked.warnings = found.report(|one| !one.is_error()).1;
         checked.warnings += &warnings::of(&deploys[&id], &source.private, known);
         if !emptied.is_empty() {

@@ -13,8 +13,8 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
-pub(super) use self::dialect::{DIALECTS, Dialect};
-use self::dialect::{GENERAL, Patterns, Sections, Winner, assignment};
+pub(super) use self::dialect::{DIALECTS, Dialect, GENERAL};
+use self::dialect::{Patterns, Sections, Winner, assignment};
 use self::document::{
     Document, Entry, Found, Line, Separator, blanks, disabled, is_comment, is_plain, settings,
     starts_block, unquote,
@@ -103,21 +103,13 @@ pub(in crate::kind) fn plan_plain(old: &[u8], key: &str, value: Option<&str>) ->
 
 /// Sets or removes the setting, and makes sure that no other line overrules it.
 pub(in crate::kind) fn plan(old: &[u8], wanted: Wanted<'_>, around: &dyn Surroundings) -> Plan {
-    let exported = wanted.key.strip_prefix("export ");
-    let exported = exported.filter(|_| wanted.dialect.quoting == Quoting::Shell);
-    let wanted = Wanted { key: exported.unwrap_or(wanted.key), ..wanted };
-    let editor = |bytes| Editor {
-        file: Document::parse(bytes, wanted.dialect),
-        wanted,
-        is_exported: exported.is_some(),
-        around,
-    };
-    let edit = editor(old).edit()?;
+    let edit = Editor::new(old, wanted, around).edit()?;
     // Elsewhere, a line is often removed so that another file can decide.
     if wanted.value.is_none() && wanted.dialect.quoting != Quoting::Ssh {
         return Ok(edit);
     }
-    let new = editor(edit.as_ref().map_or(old, |edit| &edit.content));
+    let new = Editor::new(edit.as_ref().map_or(old, |edit| &edit.content), wanted, around);
+    let wanted = new.wanted;
     let key = wanted.key;
     // Otherwise each run would edit the file again.
     if wanted.value.is_some() && !new.counting().into_iter().any(|found| wanted.is_value_of(found))
@@ -137,6 +129,14 @@ pub(in crate::kind) fn plan(old: &[u8], wanted: Wanted<'_>, around: &dyn Surroun
     Ok(edit)
 }
 
+/// The place of the value that counts, together with its separator.
+pub(super) fn value_range(text: &[u8], wanted: Wanted<'_>) -> Option<std::ops::Range<usize>> {
+    let editor = Editor::new(text, wanted, &());
+    let (line, entry) = *editor.counting().first()?;
+    let value = entry.value_range();
+    Some(line.range.start + value.start - entry.gap.len()..line.range.start + value.end)
+}
+
 /// Edits one file.
 struct Editor<'a> {
     file: Document<'a>,
@@ -146,7 +146,19 @@ struct Editor<'a> {
     around: &'a dyn Surroundings,
 }
 
-impl Editor<'_> {
+impl<'a> Editor<'a> {
+    fn new(text: &'a [u8], wanted: Wanted<'a>, around: &'a dyn Surroundings) -> Self {
+        let exported = wanted.key.strip_prefix("export ");
+        let exported = exported.filter(|_| wanted.dialect.quoting == Quoting::Shell);
+        let wanted = Wanted { key: exported.unwrap_or(wanted.key), ..wanted };
+        Editor {
+            file: Document::parse(text, wanted.dialect),
+            wanted,
+            is_exported: exported.is_some(),
+            around,
+        }
+    }
+
     /// The lines of the wanted section.
     fn lines(&self) -> Vec<&Line<'_>> {
         let Wanted { dialect, section, key, .. } = self.wanted;

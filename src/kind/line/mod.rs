@@ -2,13 +2,15 @@
 //!
 //! The resource watches the file. It does not create missing directories.
 
+mod undo;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 
 use super::atomic_write::blocking;
-use super::confine::ConfinedPath;
+
 use super::edit::{self, Edit};
 use super::fields::{Reader, flag, text, with_state_absent};
 use super::file::clean;
@@ -41,6 +43,7 @@ const FIELDS: &[FieldDef] = &[
         ty: FieldType::Bool,
         doc: "ignore white space at the start and end of lines",
     },
+    super::validate::FIELD,
 ];
 
 /// The kind `line`.
@@ -54,6 +57,7 @@ pub(super) static KIND: Kind = Kind {
     managed_object,
     aspects,
     flapping_cause,
+    undo: Some(&undo::Lines),
     ..Kind::new("line", FIELDS, build)
 };
 
@@ -83,6 +87,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     let mut reader = Reader::new(fields);
     let path = reader.path_or_name("file", id.name());
     let present = reader.present();
+    reader.validate();
     let mut content = reader.raw("content").unwrap_or_default();
     // The content may be the output of a command, which usually ends with a line break. Ignore that
     // line break.
@@ -151,12 +156,13 @@ impl Resource for Line {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        let (path, wanted, apply) = (self.path.clone(), self.wanted.clone(), cx.apply);
-        let within = cx.within.clone();
+        let path = self.path.clone();
+        let wanted = self.wanted.clone();
+        let cx = cx.clone();
         blocking(move || {
-            let at = ConfinedPath { path: &path, within: within.as_deref() };
             let step = if wanted.present { "line added" } else { "line removed" };
-            edit::file(&at, apply, |old| Ok(wanted.plan(old).map(|content| Edit { content, step })))
+            let plan = |old: &[u8]| Ok(wanted.plan(old).map(|content| Edit { content, step }));
+            edit::part(&path, &cx, plan, |notes, old, new| wanted.note(notes, old, new))
         })
         .await
     }

@@ -1,0 +1,61 @@
+//! Gives a run what makes its change reversible: the ledger, and the command of `validate`.
+
+use std::sync::Arc;
+
+use crate::graph::{Graph, Origin, Vertex};
+use crate::kind::undo::{Deploy, Ledger, SECRET};
+use crate::kind::validate::Sets;
+use crate::kind::{Recorder, Resource, VALIDATE};
+use crate::undo::Owners;
+
+pub(in crate::agent) struct Safeguards {
+    pub(in crate::agent) ledger: Arc<Ledger>,
+    pub(in crate::agent) owners: Arc<Owners>,
+    pub(in crate::agent) deploy: Option<Deploy>,
+    /// Whether a collected resource may have a secret.
+    pub(in crate::agent) collects_secrets: bool,
+    sets: Sets,
+}
+
+impl Safeguards {
+    pub(super) fn new(ledger: Ledger) -> Self {
+        Safeguards {
+            ledger: Arc::new(ledger),
+            owners: Arc::default(),
+            deploy: None,
+            collects_secrets: false,
+            sets: Sets::default(),
+        }
+    }
+
+    pub(super) fn take_graph(&mut self, graph: &Graph) {
+        self.sets.retain(|id| graph.vertices.contains_key(id));
+    }
+
+    pub(super) fn recorder(&self, vertex: &Arc<Vertex>) -> Option<Arc<Recorder>> {
+        self.owners.records(vertex, self.deploy.is_some()).then(|| {
+            let owners = self.owners.clone();
+            let vertex = vertex.clone();
+            Arc::new(Recorder {
+                ledger: self.ledger.clone(),
+                deploy: self.deploy.clone(),
+                fields: vertex.fields.clone(),
+                owner: Box::new(move |part| owners.of(&vertex, part)),
+            })
+        })
+    }
+
+    /// What runs in the place of `resource`, if `validate` concerns it.
+    pub(super) fn validated(
+        &mut self,
+        vertex: &Vertex,
+        resource: &Arc<dyn Resource>,
+    ) -> Option<Arc<dyn Resource>> {
+        (vertex.fields.contains_key(VALIDATE) || vertex.id.kind() == VALIDATE).then_some(())?;
+        let is_secret = match vertex.origin {
+            Origin::Local => self.owners.has_secret(vertex) || vertex.fields.contains_key(SECRET),
+            Origin::Collected { .. } => self.collects_secrets,
+        };
+        self.sets.wrap((&vertex.id, &vertex.fields), resource, is_secret)
+    }
+}

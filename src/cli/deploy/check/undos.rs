@@ -1,0 +1,60 @@
+//! Finds the resources that a deploy or a rollback undoes on a host, and those that it leaves.
+
+use super::parts::Part;
+use crate::deploy::preview::{Difference, ResourceChange};
+use crate::graph::Program;
+use crate::kind::undo;
+use crate::spec::UndoWhen;
+use crate::undo::Coverage;
+
+/// The resources of `before` with a part that `after` does not claim, each with its fate.
+pub(super) fn of(before: &Part, after: Option<&Part>, is_rollback: bool) -> Vec<ResourceChange> {
+    let Some(old) =
+        before.program.as_ref().filter(|_| is_rollback || !before.undo.resources.is_empty())
+    else {
+        return Vec::new();
+    };
+    let nothing = Program::default();
+    let Some(new) = after.map_or(Some(&nothing), |part| part.program.as_deref()) else {
+        return Vec::new();
+    };
+    let leaving = Coverage::of_program(new).left_of(old).into_iter();
+    let fates = leaving
+        .filter(|it| undo::of(it.id.kind()).is_some_and(|undo| undo.acts(&it.fields)))
+        .filter_map(|spec| {
+            let is_undone = before.undo.resources.get(&spec.id).is_some_and(|terms| {
+                let is_due = match terms.when {
+                    UndoWhen::Never => false,
+                    UndoWhen::RolledBack => is_rollback,
+                    UndoWhen::Gone => is_rollback || !undo::removes(&spec.fields),
+                };
+                is_due
+                    && !after.is_some_and(|it| it.undo.forgets(&spec.id.to_string(), &terms.roles))
+            });
+            let what = if is_undone {
+                Difference::Undone { is_partial: true }
+            } else {
+                Difference::PartLeft
+            };
+            (is_undone || is_rollback).then(|| ResourceChange { id: spec.id.clone(), what })
+        });
+    fates.collect()
+}
+
+/// Adds the result of [`of`] to the sorted changes of a host.
+pub(super) fn merge(changes: &mut Vec<ResourceChange>, fates: Vec<ResourceChange>) {
+    let mut more = Vec::new();
+    for fate in fates {
+        let at = changes.partition_point(|change| change.id < fate.id);
+        let Some(own) = changes.get_mut(at).filter(|change| change.id == fate.id) else { continue };
+        match (&own.what, &fate.what) {
+            (Difference::Dropped, Difference::Undone { .. }) => {
+                own.what = Difference::Undone { is_partial: false }
+            }
+            (Difference::Changed(_) | Difference::Replaced(_), _) => more.push(fate),
+            _ => {}
+        }
+    }
+    changes.extend(more);
+    changes.sort_by(|left, right| left.id.cmp(&right.id));
+}

@@ -1,0 +1,96 @@
+//! `quorate undo` lists the undos that wait on a host, and decides about them.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use serde_json::json;
+
+use super::remote::{self, Hosts, plain};
+use super::site::finish;
+use crate::questions::{Decision, Query, WaitingUndo};
+
+const HELP: &str = "\
+Examples:
+  quorate undo                    list the undos that wait on this host
+  quorate undo --on all           list those of all hosts
+  quorate undo --on db1 --apply   run them
+  quorate undo --on db1 --forget  leave everything in place, and stop asking
+
+With `gone: remove`, a host undoes the resources that leave its site. It holds these undos if there \
+are more than 10, if anything but a changed site is the cause, or if they would lock out the \
+administrators. The list also has the undos that have failed. --apply does not wait for the \
+results; `quorate events` shows them.
+
+Exit codes:
+  0  all hosts have answered
+  1  a host has not answered, or another error occurred
+  2  invalid command line";
+
+/// Arguments of `undo`.
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub(super) struct Args {
+    /// Run the listed undos
+    #[arg(long, conflicts_with = "forget")]
+    apply: bool,
+    /// Drop the listed undos, and leave the host as it is
+    #[arg(long)]
+    forget: bool,
+    /// Print one JSON document
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    hosts: Hosts,
+}
+
+/// The lines for one host: a heading for each state, and its resources below.
+fn lines(undos: &[WaitingUndo], decision: Option<Decision>) -> Vec<String> {
+    if undos.is_empty() {
+        return vec!["no undo waits".to_owned()];
+    }
+    let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for WaitingUndo { resource, held, plan } in undos {
+        let (heading, plan) = match (decision, held) {
+            (Some(Decision::Apply), _) => ("undoing:".to_owned(), plan.as_str()),
+            (Some(Decision::Forget), _) => ("forgotten:".to_owned(), "stays"),
+            (None, Some(why)) => (format!("held, because {why}:"), plan.as_str()),
+            (None, None) => ("not done yet; `quorate status` says why:".to_owned(), plan.as_str()),
+        };
+        groups.entry(heading).or_default().push(format!("  {resource}: {plan}"));
+    }
+    let lines = groups.into_iter().flat_map(|(heading, rest)| [heading].into_iter().chain(rest));
+    lines.map(|line| plain(&line)).collect()
+}
+
+/// Runs `undo`.
+pub(super) fn run(args: &Args) -> ExitCode {
+    let decision =
+        args.apply.then_some(Decision::Apply).or(args.forget.then_some(Decision::Forget));
+    let query = Query::Undo(decision);
+    let next = |has_any: bool| {
+        if has_any && decision.is_none() { "to decide, add --apply or --forget\n" } else { "" }
+    };
+    if args.hosts.on.is_empty() {
+        return finish(args.hosts.ask_local(query).map(|undos: Vec<WaitingUndo>| {
+            if args.json {
+                return format!("{}\n", json!({"v": 1, "undos": undos}));
+            }
+            lines(&undos, decision).join("\n") + "\n" + next(!undos.is_empty())
+        }));
+    }
+    let answers = match args.hosts.ask::<Vec<WaitingUndo>>(&query) {
+        Ok(answers) => answers,
+        Err(error) => return finish(Err(error)),
+    };
+    let text = if args.json {
+        format!("{}\n", json!({"v": 1, "hosts": remote::entries(&answers, "undos")}))
+    } else {
+        let lists = answers
+            .iter()
+            .filter_map(|(host, it)| Some((host, lines(it.as_ref().ok()?, decision))));
+        let has_any = answers.values().flatten().any(|undos| !undos.is_empty());
+        remote::blocks(lists) + &remote::unanswered(&answers) + next(has_any)
+    };
+    let code = finish(Ok(text));
+    if answers.values().all(Result::is_ok) { code } else { ExitCode::from(super::EXIT_FAILED) }
+}

@@ -1,0 +1,66 @@
+//! Removes a job and keeps a copy of its units. A rollback puts back the old units instead.
+
+use async_trait::async_trait;
+
+use super::{Cron, KIND, UnitFile, fields, own_text};
+use crate::ident::ResourceId;
+use crate::kind::svc::{Control, Startup, State, Wanted};
+use crate::kind::undo::{self, Claim, Effect, Job, PUT_BACK, Part, REMOVE, Undo};
+use crate::kind::{Context, Resource};
+use crate::spec::Fields;
+
+impl Cron {
+    /// The texts of the service and of the timer.
+    fn texts(&self) -> [Option<String>; 2] {
+        self.paths().map(|path| own_text(&path))
+    }
+
+    pub(super) async fn record(&self, cx: &Context) -> Result<(), String> {
+        undo::record(cx, |_| Some(self.texts().into())).await
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Jobs;
+
+#[async_trait]
+impl Undo for Jobs {
+    fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim> {
+        Claim::all(&KIND.managed_object(id, fields).unwrap_or_default(), [Part::field("job")])
+    }
+
+    fn fields(&self) -> &'static [&'static str] {
+        &["session"]
+    }
+
+    async fn undo(&self, job: &Job) -> Result<Effect, String> {
+        let owner = &job.entry.owner;
+        let absent =
+            KIND.inverse(&owner.fields()).and_then(|it| fields::read(&owner.id(), &it).ok());
+        let Some(cron) = absent else { return Ok(Effect::kept("its name is not that of a timer")) };
+        let before: [Option<String>; 2] = job.entry.before()?;
+        let now = cron.texts();
+        if job.is_rollback() && now == before {
+            return Ok(Effect::Nothing);
+        }
+        for (path, text) in cron.paths().into_iter().zip(now) {
+            job.keep_copy(path, text.unwrap_or_default().into_bytes());
+        }
+        let effect = job.effect(cron.run(&job.cx).await?, REMOVE)?;
+        let Some(timer) = before[1].clone().filter(|_| job.is_rollback()) else {
+            return Ok(effect);
+        };
+        let name = &cron.tracker.name;
+        let mut control =
+            Control::new(&job.cx, &cron.tracker, [name.files(), name.service().files()].concat());
+        for (file, text) in cron.files().into_iter().zip(before).filter(|(_, text)| text.is_some())
+        {
+            UnitFile { text, ..file }.apply(&mut control).await?;
+        }
+        // Such a timer would run its job at once.
+        let is_for_boot = ["\nOnBootSec=", "\nOnStartupSec="].iter().any(|key| timer.contains(key));
+        let state = (!is_for_boot).then_some(State::Running);
+        control.converge(Wanted { state, startup: Some(Startup::Enabled), refresh: None }).await?;
+        job.effect(control.outcome(), PUT_BACK)
+    }
+}

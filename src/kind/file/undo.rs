@@ -1,0 +1,268 @@
+//! Records how a path was found, and undoes its changes.
+//!
+//! A file that the agent has created with its content has only an entry for its existence. So the
+//! content stays for as long as any resource needs the file.
+
+use std::io;
+use std::path::Path;
+
+use async_trait::async_trait;
+
+use super::entry::{DirEntry, EntryInfo, EntryKind};
+use super::plan::{Attributes, Ids, Rights};
+use super::snapshot::{MISSING, Snapshot};
+use crate::ident::ResourceId;
+use crate::kind::atomic_write::{explain, reason};
+use crate::kind::directory::{OpenDirectory, missing};
+use crate::kind::fields::{flag, text};
+use crate::kind::undo::{
+    self, Claim, DELETE, Effect, Job, Ledger, Notes, PUT_BACK, Part, Undo, digest,
+};
+use crate::kind::{Recorder, VALIDATE, edit};
+use crate::spec::Fields;
+use crate::state_file::{self, Survives};
+
+const KIND: &str = "file";
+
+/// What a run is about to do with a path.
+pub(super) struct Intent<'a> {
+    pub(super) path: &'a Path,
+    /// `None` if the directory is missing.
+    pub(super) place: Option<DirEntry<'a>>,
+    pub(super) rights: Rights,
+    /// Whether the resource decides the content.
+    pub(super) has_content: bool,
+    /// The next token of the path, if that changes.
+    pub(super) new: Option<String>,
+}
+
+fn attribute(part: &Part, of: Attributes) -> u32 {
+    match part {
+        Part::Owner => of.uid,
+        Part::Group => of.gid,
+        _ => of.mode,
+    }
+}
+
+impl Intent<'_> {
+    /// Writes the entries that the path lacks.
+    pub(super) fn record(&self, recorder: &Recorder, state_dir: &Path) -> Result<(), String> {
+        let Some(object) = self.path.to_str() else { return Ok(()) };
+        let seen =
+            self.place.map_or(Ok(None), |it| it.look()).map_err(|it| self.unreadable(&it))?;
+        if seen.is_none() && self.new.is_none() {
+            return Ok(());
+        }
+        let mut notes = recorder.notes(object);
+        let is_first = notes.first(KIND, &Part::Existence, seen.is_some());
+        let changes_rights = self.note_rights(&mut notes, seen);
+        let is_ours = is_first && seen.is_none()
+            || notes.get(&Part::Existence).is_some_and(|entry| !entry.written.is_empty());
+        // A new directory has no content, unless it takes the place of a file.
+        if !self.has_content && (seen.is_none() || self.new.is_none()) {
+            return notes.save(changes_rights);
+        }
+        let part = if is_ours { Part::Existence } else { Part::Content };
+        let is_known = notes.get(&part).is_some_and(|entry| {
+            let before = entry.before::<Snapshot>().ok();
+            let needs_copy = matches!(before, Some(Snapshot::File { .. }))
+                && self.new.is_some()
+                && !Ledger::original(state_dir, entry.n).exists();
+            self.new.as_ref().is_none_or(|new| {
+                before.is_some_and(|it| it.token() == *new)
+                    || entry.written.contains(new) && !needs_copy
+            })
+        });
+        if is_known {
+            return notes.save(changes_rights);
+        }
+        let place = self.place.filter(|_| seen.is_some());
+        let (now, content) = Snapshot::at(place).map_err(|error| self.unreadable(&error))?;
+        notes.first(KIND, &part, &now);
+        let Some(new) = &self.new else { return notes.save(changes_rights) };
+        notes.writes(&part, Some(&now.token()), new);
+        notes.save(changes_rights || !is_ours)?;
+        if let (false, Snapshot::File { sha256, .. }, Some(content)) = (is_ours, &now, content)
+            && let Some(entry) = notes.get(&part)
+            && entry.before::<Snapshot>()?.token() == *sha256
+        {
+            let copy = Ledger::original(state_dir, entry.n);
+            state_file::write(&copy, &content, Survives::PowerFailure)
+                .map_err(|it| explain(&copy, &it))?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the owner, group or mode of an existing path changes.
+    fn note_rights(&self, notes: &mut Notes<'_>, seen: Option<EntryInfo>) -> bool {
+        let Rights { ids, mode } = self.rights;
+        let mut changes = false;
+        for (part, wanted) in [(Part::Mode, mode), (Part::Owner, ids.uid), (Part::Group, ids.gid)] {
+            let Some(wanted) = wanted else { continue };
+            let is_replaced = |it: &EntryInfo| {
+                self.new.is_some() && (it.sort != EntryKind::File || !self.has_content)
+            };
+            let now = seen.filter(|it| !is_replaced(it)).map(|it| attribute(&part, it.attributes));
+            notes.first(KIND, &part, now);
+            notes.writes(&part, now.map(|now| now.to_string()).as_deref(), &wanted.to_string());
+            changes |= now.is_some_and(|now| now != wanted);
+        }
+        changes
+    }
+
+    fn unreadable(&self, error: &io::Error) -> String {
+        format!("cannot read {} for the ledger: {}", self.path.display(), reason(error))
+    }
+}
+
+/// Records the missing directories above a path, which the run is about to create.
+pub(super) fn record_parents(path: &Path, recorder: &Recorder) -> Result<(), String> {
+    let parents = path.ancestors().skip(1).take_while(|parent| parent.symlink_metadata().is_err());
+    parents.filter_map(Path::to_str).try_for_each(|parent| {
+        let mut notes = recorder.notes(parent);
+        notes.first(KIND, &Part::Existence, false);
+        notes.save(false)
+    })
+}
+
+#[derive(Debug)]
+pub(super) struct Files;
+
+#[async_trait]
+impl Undo for Files {
+    fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim> {
+        let path = super::path::declared_path(id.name(), fields);
+        let has = |name| undo::removes(fields) || fields.contains_key(name);
+        let copies = ["source", "template", "fragments"].into_iter().any(has);
+        let replaces = flag(fields, "force") && path.ends_with('/');
+        let parts = [
+            Some(Part::Existence),
+            (copies || replaces || has("content") || has("url")).then_some(Part::Content),
+            (copies || has("mode")).then_some(Part::Mode),
+            has("owner").then_some(Part::Owner),
+            has("group").then_some(Part::Group),
+            text(fields, "source")
+                .filter(|_| path.ends_with('/'))
+                .map(|it| Part::Tree(it.to_owned())),
+        ];
+        Claim::all(&super::clean(&path), parts.into_iter().flatten())
+    }
+
+    fn fields(&self) -> &'static [&'static str] {
+        &[VALIDATE]
+    }
+
+    async fn undo(&self, job: &Job) -> Result<Effect, String> {
+        job.blocking(|job| {
+            let path = Path::new(&job.entry.claim.object);
+            let undo = match &job.entry.claim.aspect {
+                Part::Existence => undo_creation,
+                Part::Content => undo_content,
+                _ => undo_attribute,
+            };
+            edit::alone(path, || undo(path, job)).or_else(|error| match error.kind() {
+                _ if missing(&error) => Ok(Effect::kept("its directory is gone")),
+                io::ErrorKind::DirectoryNotEmpty => Ok(Effect::kept("not empty")),
+                io::ErrorKind::ResourceBusy => Ok(Effect::kept("it is a mount point")),
+                _ => Err(explain(path, &error)),
+            })
+        })
+        .await
+    }
+}
+
+fn stage(path: &Path, new: Option<&str>, job: &Job) -> io::Result<()> {
+    job.cx
+        .validation
+        .as_ref()
+        .map_or(Ok(()), |it| it.stage(path.into(), new))
+        .map_err(io::Error::other)
+}
+
+fn undo_creation(path: &Path, job: &Job) -> io::Result<Effect> {
+    if !job.entry.is_creation() {
+        return Ok(Effect::Nothing);
+    }
+    let written = &job.entry.written;
+    let (now, _) = Snapshot::of(path.into())?;
+    // In a dry run, the earlier undos have not emptied the directory or the file.
+    let is_leaving = |it: std::fs::DirEntry| job.leaving.contains(&*it.path().to_string_lossy());
+    match &now {
+        Snapshot::Missing => return Ok(Effect::Nothing),
+        Snapshot::Directory { empty: true, .. } if written.is_empty() => {}
+        Snapshot::Directory { .. }
+            if !job.cx.apply && path.read_dir()?.flatten().all(is_leaving) => {}
+        Snapshot::Directory { empty: false, .. } => return Ok(Effect::kept("not empty")),
+        Snapshot::File { sha256, .. } if written.is_empty() && *sha256 == digest("") => {}
+        _ if written.contains(&now.token()) => {}
+        _ if !written.is_empty() => return Ok(Effect::changed_by_others()),
+        _ if !job.cx.apply && job.entry.owner.id().kind() != KIND => {
+            return Ok(Effect::Undone(["delete the file if it is empty", ""]));
+        }
+        _ => return Ok(Effect::kept("not empty")),
+    }
+    if job.cx.apply {
+        stage(path, Some(MISSING), job)?;
+        Snapshot::Missing.restore(path.into(), &[], None)?;
+    }
+    Ok(Effect::Undone(DELETE))
+}
+
+fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
+    let mut before: Snapshot = job.entry.before().map_err(io::Error::other)?;
+    let (now, _) = Snapshot::of(path.into())?;
+    if now.token() == before.token() {
+        return Ok(Effect::Nothing);
+    }
+    if !job.entry.written.contains(&now.token()) {
+        return Ok(Effect::changed_by_others());
+    }
+    let content =
+        std::fs::read(Ledger::original(&job.cx.state_dir, job.entry.n)).unwrap_or_default();
+    match (&mut before, &now) {
+        (Snapshot::Special | Snapshot::Directory { empty: false, .. }, _) => {
+            return Ok(Effect::kept("only a file, a link or an empty directory can come back"));
+        }
+        (Snapshot::File { sha256, .. }, _) if *sha256 != digest(&content) => {
+            return Ok(Effect::kept(
+                "the original had more than 16 MiB, or others had replaced it",
+            ));
+        }
+        // The owner and the mode have their own entries.
+        (Snapshot::File { attributes, .. }, Snapshot::File { attributes: current, .. }) => {
+            *attributes = *current;
+        }
+        _ => {}
+    }
+    if job.cx.apply {
+        stage(path, Some(&before.token()), job)?;
+        before.restore(path.into(), &content, job.cx.validation.as_deref())?;
+    }
+    Ok(Effect::Undone(if before == Snapshot::Missing { DELETE } else { PUT_BACK }))
+}
+
+fn undo_attribute(path: &Path, job: &Job) -> io::Result<Effect> {
+    let part = &job.entry.claim.aspect;
+    let Some(before) = job.entry.before().map_err(io::Error::other)? else {
+        return Ok(Effect::Nothing);
+    };
+    let directory = match OpenDirectory::to(path) {
+        Err(error) if missing(&error) => return Ok(Effect::Nothing),
+        opened => opened?,
+    };
+    let place = DirEntry::of(&directory);
+    let now = place.look()?.map(|seen| attribute(part, seen.attributes));
+    let Some(now) = now.filter(|now| *now != before) else { return Ok(Effect::Nothing) };
+    if !job.entry.written.contains(&now.to_string()) {
+        return Ok(Effect::kept("others have changed its owner or mode"));
+    }
+    if job.cx.apply {
+        stage(path, None, job)?;
+        match part {
+            Part::Owner => place.chown(Ids { uid: Some(before), gid: None })?,
+            Part::Group => place.chown(Ids { uid: None, gid: Some(before) })?,
+            _ => place.set_mode(before)?,
+        }
+    }
+    Ok(Effect::Undone(PUT_BACK))
+}

@@ -1,0 +1,66 @@
+//! Remembers the lines that an edit has removed, and puts them back in their places.
+
+use serde::{Deserialize, Serialize};
+
+use super::line_end;
+use super::undo::{Bytes, digest};
+
+/// The lines of a text, with their endings.
+pub(super) fn of(text: &[u8]) -> Vec<&[u8]> {
+    text.split_inclusive(|byte| *byte == b'\n').collect()
+}
+
+/// A line that a file no longer has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Removed {
+    pub(super) text: Bytes,
+    /// How many lines were above it.
+    pub(super) at: usize,
+    /// The digest of the line above.
+    below: Option<String>,
+}
+
+/// The lines of `old` that `new` lacks. `new` must have no further lines.
+pub(super) fn removed(old: &[u8], new: &[u8]) -> Vec<Removed> {
+    let old = of(old);
+    let mut rest = of(new).into_iter().map(line_end::without).peekable();
+    let gone = old
+        .iter()
+        .enumerate()
+        .filter(|(_, line)| rest.next_if_eq(&line_end::without(line)).is_none());
+    let above = |at: usize| old[..at].last().map(|line| digest(line_end::without(line)));
+    gone.map(|(at, line)| Removed { text: Bytes(line.to_vec()), at, below: above(at) }).collect()
+}
+
+/// Inserts each line below the line that was above it, or else at its old number.
+pub(super) fn put_back(text: &[u8], removed: &[Removed]) -> Vec<u8> {
+    let mut lines = of(text);
+    for Removed { text, at, below } in removed {
+        let fits = |place: &usize| {
+            lines
+                .get(..*place)
+                .is_some_and(|it| it.last().map(|it| digest(line_end::without(it))) == *below)
+        };
+        let at = lines.len().min(*at);
+        let mut nearest = (0..=lines.len()).flat_map(|far| [at + far, at.saturating_sub(far)]);
+        lines.insert(nearest.find(fits).unwrap_or(at), &text.0);
+    }
+    lines.into_iter().fold(Vec::new(), |mut all, line| {
+        all.extend(line_end::missing(&all));
+        all.extend(line);
+        all
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_return_below_their_old_neighbours() {
+        let gone = removed(b"x\na\nx\nb\nx", b"a\nb\n");
+        assert_eq!(put_back(b"a\nb\n", &gone), b"x\na\nx\nb\nx");
+        assert_eq!(put_back(b"new\na\nb\nlast", &gone), b"x\nnew\na\nx\nb\nx\nlast");
+        assert_eq!(put_back(b"", &gone), b"x\nx\nx");
+    }
+}

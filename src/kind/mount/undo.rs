@@ -1,0 +1,90 @@
+//! Records the line in `/etc/fstab` and what was mounted, and brings both back.
+
+use std::path::Path;
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+
+use super::effects::{converge, edit_fstab, look};
+use super::fstab::Entry;
+use super::{KIND, Mount, is_bind};
+use crate::ident::ResourceId;
+use crate::kind::file::clean;
+use crate::kind::undo::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
+use crate::kind::{Context, Outcome};
+use crate::spec::Fields;
+
+#[derive(Serialize, Deserialize)]
+struct Before {
+    entry: Option<Entry>,
+    /// The options of the mounted file system. `None` if nothing was mounted.
+    mounted: Option<Vec<String>>,
+}
+
+async fn state(mount: &Mount, cx: &Context) -> Result<Before, String> {
+    let mounted = look(mount, cx).await?.map(|active| active.flags);
+    Ok(Before { entry: edit_fstab(mount, false).await?.1, mounted })
+}
+
+pub(super) async fn record(mount: &Mount, cx: &Context) -> Result<(), String> {
+    if cx.recorder.is_none() {
+        return Ok(());
+    }
+    let before = serde_json::json!(state(mount, cx).await?);
+    undo::record(cx, |_| Some(before.clone())).await
+}
+
+#[derive(Debug)]
+pub(super) struct Mounts;
+
+#[async_trait]
+impl Undo for Mounts {
+    fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim> {
+        Claim::all(&KIND.managed_object(id, fields).unwrap_or_default(), [Part::field("mount")])
+    }
+
+    async fn undo(&self, job: &Job) -> Result<Effect, String> {
+        let cx = &job.cx;
+        let point = clean(job.entry.owner.id().name());
+        let with = |entry| Mount { point: point.clone().into(), entry };
+        let before: Before = job.entry.before()?;
+        let now = state(&with(None), cx).await?;
+        if now.entry == before.entry && now.mounted.is_some() == before.mounted.is_some() {
+            return Ok(Effect::Nothing);
+        }
+        let (goal, verb) = match (before.mounted, &before.entry, now.entry) {
+            (None, _, ours) => {
+                let is_own = !ours.is_some_and(|it| is_bind(&it.options));
+                let active = look(&with(None), cx).await?.filter(|_| is_own);
+                let is_in_memory =
+                    active.is_some_and(|it| ["tmpfs", "ramfs"].contains(&&*it.fs_type));
+                if let Some(why) = obstacle(Path::new(&point), is_in_memory, job) {
+                    return Ok(Effect::kept(why));
+                }
+                (None, ["unmount", "unmounted"])
+            }
+            (Some(_), Some(old), _) => (Some(old.clone()), PUT_BACK),
+            (Some(options), None, Some(ours)) => (Some(Entry { options, ..ours }), PUT_BACK),
+            (Some(_), None, None) => {
+                return Ok(Effect::kept("/etc/fstab had no entry to mount it again"));
+            }
+        };
+        if let Outcome::NotYet(why) = converge(&with(goal), cx).await? {
+            return Err(why);
+        }
+        edit_fstab(&with(before.entry), cx.apply).await?;
+        Ok(Effect::Undone(verb))
+    }
+}
+
+/// Why a file system must stay mounted.
+fn obstacle(point: &Path, is_in_memory: bool, job: &Job) -> Option<&'static str> {
+    if job.cx.managed.paths().iter().any(|path| path != point && path.starts_with(point)) {
+        return Some("other resources manage files on it");
+    }
+    let stays = |it: std::fs::DirEntry| {
+        job.cx.apply || !job.leaving.contains(&*it.path().to_string_lossy())
+    };
+    let has_files = is_in_memory && point.read_dir().map_or(true, |all| all.flatten().any(stays));
+    has_files.then_some("a tmpfs with files")
+}

@@ -1,0 +1,241 @@
+//! The lines of the ledger, in format version 1.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use crate::ident::ResourceId;
+use crate::spec::{Fields, Value};
+
+/// A part of an object that a resource can manage by itself.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Part {
+    /// The old value says whether the object was there.
+    Existence,
+    Content,
+    Owner,
+    Group,
+    Mode,
+    /// The line break that an edit has added to the last line of a file.
+    LineBreak,
+    /// The heading that an edit has added for a setting.
+    Section(String),
+    /// The line with this digest.
+    Line(String),
+    Setting(String),
+    /// The copy of this directory. It is only claimed; each of its files has its own entries.
+    Tree(String),
+    /// A property of something other than a file.
+    Field(String),
+    /// Whatever a run has done. The entry also stays with a resource of the same name and `undocmd`.
+    Result,
+}
+
+impl Part {
+    pub(crate) fn field(name: &str) -> Part {
+        Part::Field(name.to_owned())
+    }
+
+    /// Whether the part is there for the sake of other parts, and must outlast them.
+    pub(crate) fn is_frame(&self) -> bool {
+        matches!(self, Part::Existence | Part::LineBreak | Part::Section(_))
+    }
+
+    pub(crate) fn is_in_content(&self) -> bool {
+        matches!(self, Part::LineBreak | Part::Section(_) | Part::Line(_) | Part::Setting(_))
+    }
+
+    pub(crate) fn is_attribute(&self) -> bool {
+        matches!(self, Part::Owner | Part::Group | Part::Mode)
+    }
+}
+
+/// One part of one object.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Claim {
+    /// An absolute path, or words such as `the package nginx`.
+    pub(crate) object: String,
+    pub(crate) aspect: Part,
+}
+
+impl Claim {
+    pub(crate) fn new(object: impl Into<String>, aspect: Part) -> Claim {
+        Claim { object: object.into(), aspect }
+    }
+
+    pub(crate) fn all(object: &str, parts: impl IntoIterator<Item = Part>) -> Vec<Claim> {
+        parts.into_iter().map(|part| Claim::new(object, part)).collect()
+    }
+
+    pub(crate) fn path(&self) -> Option<&Path> {
+        self.object.starts_with('/').then(|| Path::new(&self.object))
+    }
+}
+
+/// How a part was before the agent managed it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    /// A later entry has a higher number. A later line with the same number replaces this one.
+    pub(crate) n: u64,
+    /// The kind that undoes the entry.
+    pub(crate) kind: String,
+    #[serde(flatten)]
+    pub(crate) claim: Claim,
+    /// The old state, in a form that the kind defines.
+    pub(crate) before: Json,
+    /// What the agent has put there, or was about to. Anything else comes from others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) written: Vec<String>,
+    /// The deploy that has made the entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) deploy: Option<Deploy>,
+    pub(crate) fate: Fate,
+    #[serde(flatten)]
+    pub(crate) owner: Owner,
+}
+
+impl Entry {
+    pub(crate) fn before<T: DeserializeOwned>(&self) -> Result<T, String> {
+        T::deserialize(&self.before).map_err(|_| {
+            "its entry in the ledger is damaged; drop it with `quorate undo --forget`".to_owned()
+        })
+    }
+
+    /// Whether the entry says that the agent has created its object.
+    pub(crate) fn is_creation(&self) -> bool {
+        self.claim.aspect == Part::Existence && self.before == false
+    }
+
+    /// Whether a resource that claims the part goes on with this entry.
+    pub(crate) fn is_open(&self) -> bool {
+        !matches!(self.fate, Fate::Left | Fate::Done { .. })
+    }
+}
+
+/// A deploy. A restored store can use a number again, so the digest belongs to it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Deploy {
+    pub(crate) id: u64,
+    /// The first digits of its SHA-256.
+    pub(crate) digest: String,
+}
+
+impl Deploy {
+    pub(crate) fn new(id: u64, sha256: &str) -> Deploy {
+        Deploy { id, digest: sha256.chars().take(12).collect() }
+    }
+}
+
+/// Where an entry stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Fate {
+    /// A resource claims the part.
+    Managed,
+    /// The resource has left, and the part stays. A rollback can still undo it.
+    Left,
+    Held(Hold),
+    Due(Reason),
+    /// The entry stays until the services have had their refresh.
+    Done {
+        changed: bool,
+    },
+}
+
+/// Why an entry is undone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Reason {
+    Gone,
+    /// An operator has run `quorate undo --apply`.
+    Confirmed,
+    Rollback,
+}
+
+/// Why an undo waits for an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Hold {
+    #[error("too many resources have left at once")]
+    TooMany,
+    #[error("a label has changed")]
+    Label,
+    #[error("a fact, an export or an output has changed")]
+    Input,
+    #[error("the graph has another name")]
+    OtherGraph,
+    #[error("the host has lost its deploy")]
+    LostDeploy,
+    #[error("it would lock out root or the only administrator")]
+    Lockout,
+}
+
+/// The resource that has claimed a part last.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Owner {
+    /// `KIND[NAME]`.
+    pub(crate) resource: String,
+    pub(crate) graph: String,
+    /// Whether the part is undone when the resource leaves. Otherwise only a rollback undoes it.
+    pub(crate) gone: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) roles: Vec<String>,
+    /// Resources that run before it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) after: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) notifies: Vec<String>,
+    /// The fields that the undo needs, such as `validate` and `undocmd`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) fields: BTreeMap<String, Json>,
+    /// Whether the resource may have a secret.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) secret: bool,
+}
+
+impl Owner {
+    pub(crate) fn id(&self) -> ResourceId {
+        Owner::parse(&self.resource)
+    }
+
+    /// Reads `KIND[NAME]`.
+    pub(crate) fn parse(resource: &str) -> ResourceId {
+        let parts = resource.strip_suffix(']').and_then(|text| text.split_once('['));
+        let (kind, name) = parts.unwrap_or_default();
+        ResourceId::new(kind, name)
+    }
+
+    pub(crate) fn fields(&self) -> Fields {
+        map_of(&self.fields).into()
+    }
+}
+
+fn map_of<'a>(map: impl IntoIterator<Item = (&'a String, &'a Json)>) -> BTreeMap<String, Value> {
+    map.into_iter().filter_map(|(name, json)| Some((name.clone(), value_of(json)?))).collect()
+}
+
+fn value_of(json: &Json) -> Option<Value> {
+    Some(match json {
+        Json::Null => return None,
+        Json::Bool(flag) => Value::Bool(*flag),
+        Json::Number(number) => Value::Int(number.as_i64()?),
+        Json::String(text) => Value::Str(text.clone()),
+        Json::Array(items) => Value::List(items.iter().filter_map(value_of).collect()),
+        Json::Object(map) => Value::Map(map_of(map)),
+    })
+}
+
+/// What the graph was made of when the ledger was last compared with it. This tells why a resource
+/// has left, also after a restart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Basis {
+    /// A digest of the site's files.
+    pub(crate) site: String,
+    pub(crate) deploy: Option<Deploy>,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) facts: Json,
+}

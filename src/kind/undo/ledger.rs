@@ -1,0 +1,299 @@
+//! The ledger of a host: `undo/ledger.jsonl` in the state directory, and the original content of
+//! entry N in `undo/content/N`.
+//!
+//! Lines are appended. The file is written anew when entries end, so that no old value lingers.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use thiserror::Error;
+
+use super::{Basis, Claim, Entry, Fate, Report};
+use crate::kind::atomic_write::reason;
+use crate::state_file::{self, Survives};
+
+const VERSION: u32 = 1;
+const FOLDER: &str = "undo";
+const FILE: &str = "ledger.jsonl";
+const CONTENT: &str = "content";
+/// How many replaced lines the file may have, besides one for each entry.
+const SLACK: usize = 100;
+
+/// The entries by their numbers.
+pub(crate) type Entries = BTreeMap<u64, Entry>;
+
+/// Changes to a ledger.
+#[derive(Debug, Default)]
+pub(crate) struct Revision {
+    pub(crate) changed: Vec<Entry>,
+    pub(crate) ended: Vec<u64>,
+    pub(crate) basis: Option<Basis>,
+}
+
+#[derive(Debug, Error)]
+#[error("cannot write the ledger {}: {}; free some space, and run `quorate retry`",
+    path.display(), reason(error))]
+pub(crate) struct Unwritable {
+    path: PathBuf,
+    error: io::Error,
+}
+
+impl From<Unwritable> for String {
+    fn from(error: Unwritable) -> String {
+        error.to_string()
+    }
+}
+
+/// The ledger. All runs share it.
+pub(crate) struct Ledger {
+    folder: PathBuf,
+    book: Mutex<Book>,
+    reports: Mutex<Vec<Report>>,
+}
+
+#[derive(Default)]
+struct Book {
+    entries: Entries,
+    /// The number of the open entry of each part.
+    open: HashMap<Claim, u64>,
+    newest: u64,
+    basis: Option<Basis>,
+    /// `None` if the file must be written anew: it is missing, or a write has failed.
+    file: Option<Arc<File>>,
+    lines: usize,
+}
+
+#[derive(Serialize)]
+struct Line<T> {
+    v: u32,
+    #[serde(flatten)]
+    body: T,
+}
+
+fn push_line(bytes: &mut Vec<u8>, body: impl Serialize) {
+    serde_json::to_writer(&mut *bytes, &Line { v: VERSION, body }).expect("all keys are text");
+    bytes.push(b'\n');
+}
+
+fn lines_of<'a>(basis: Option<&Basis>, entries: impl IntoIterator<Item = &'a Entry>) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(1024);
+    entries.into_iter().for_each(|entry| push_line(&mut bytes, entry));
+    basis.into_iter().for_each(|basis| push_line(&mut bytes, basis));
+    bytes
+}
+
+impl Book {
+    /// Returns `None` if the text is damaged. A crash can cut the last line short.
+    fn parse(bytes: &[u8]) -> Option<Book> {
+        let mut book = Book::default();
+        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
+            if !line.ends_with(b"\n") {
+                return (book.lines > 0 && matches!(line[0], b'{' | 0)).then_some(book);
+            }
+            let json = serde_json::from_slice(line).ok().filter(|it: &Json| it["v"] == VERSION)?;
+            match json.get("site") {
+                Some(_) => book.basis = Some(Basis::deserialize(json).ok()?),
+                None => book.put(Entry::deserialize(json).ok()?),
+            }
+            book.lines += 1;
+        }
+        Some(book)
+    }
+
+    fn put(&mut self, entry: Entry) {
+        self.take(entry.n);
+        self.newest = self.newest.max(entry.n);
+        if entry.is_open() {
+            self.open.insert(entry.claim.clone(), entry.n);
+        }
+        self.entries.insert(entry.n, entry);
+    }
+
+    fn take(&mut self, n: u64) {
+        if let Some(old) = self.entries.remove(&n)
+            && self.open.get(&old.claim) == Some(&n)
+        {
+            self.open.remove(&old.claim);
+        }
+    }
+
+    /// Brings the file up to date. `lines` has the `count` changes since the last call.
+    fn write(&mut self, folder: &Path, lines: &[u8], count: usize) -> io::Result<Arc<File>> {
+        self.lines += count;
+        let file = match self.file.take() {
+            Some(file) if self.lines <= 2 * self.entries.len() + SLACK => {
+                (&*file).write_all(lines)?;
+                file
+            }
+            _ => {
+                DirBuilder::new().recursive(true).mode(0o700).create(folder.join(CONTENT))?;
+                let all = lines_of(self.basis.as_ref(), self.entries.values());
+                state_file::write(&folder.join(FILE), &all, Survives::PowerFailure)?;
+                self.lines = self.entries.len() + 1;
+                Arc::new(File::options().append(true).open(folder.join(FILE))?)
+            }
+        };
+        Ok(self.file.insert(file).clone())
+    }
+}
+
+impl Ledger {
+    /// A ledger that has not read its file.
+    pub(crate) fn empty(state_dir: &Path) -> Ledger {
+        Ledger { folder: state_dir.join(FOLDER), book: Mutex::default(), reports: Mutex::default() }
+    }
+
+    /// Reads the ledger. A damaged one moves to `archive/` with its originals.
+    pub(crate) fn read(state_dir: &Path) -> io::Result<Ledger> {
+        let ledger = Ledger::empty(state_dir);
+        let path = ledger.folder.join(FILE);
+        let bytes = match fs::read(&path) {
+            Err(error) if crate::kind::directory::missing(&error) => return Ok(ledger),
+            read => read.ok(),
+        };
+        let Some(mut book) = bytes.as_deref().and_then(Book::parse) else {
+            let archive = ledger.archive(state_dir)?;
+            tracing::warn!(
+                archive = %archive.display(),
+                "the ledger is damaged, so earlier changes will not be undone"
+            );
+            return Ok(ledger);
+        };
+        if bytes.is_some_and(|bytes| bytes.ends_with(b"\n")) {
+            book.file = File::options().append(true).open(path).ok().map(Arc::new);
+        }
+        for found in fs::read_dir(ledger.folder.join(CONTENT)).into_iter().flatten().flatten() {
+            let n = found.file_name().to_str().and_then(|name| name.parse().ok());
+            if n.is_none_or(|n| !book.entries.contains_key(&n)) {
+                drop(fs::remove_file(found.path()));
+            }
+        }
+        *ledger.lock() = book;
+        Ok(ledger)
+    }
+
+    fn archive(&self, state_dir: &Path) -> io::Result<PathBuf> {
+        let mut names = (1..u32::MAX).map(|n| state_dir.join(format!("archive/undo-{n}")));
+        let archive = names.find(|path| !path.exists()).unwrap_or_default();
+        DirBuilder::new().recursive(true).mode(0o700).create(&archive)?;
+        for name in [CONTENT, FILE] {
+            match fs::rename(self.folder.join(name), archive.join(name)) {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(archive)
+    }
+
+    /// The file with the original content of an entry.
+    pub(in crate::kind) fn original(state_dir: &Path, n: u64) -> PathBuf {
+        state_dir.join(FOLDER).join(CONTENT).join(n.to_string())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Book> {
+        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn unwritable(&self, error: io::Error) -> Unwritable {
+        Unwritable { path: self.folder.join(FILE), error }
+    }
+
+    /// Lets `read` see all entries.
+    pub(crate) fn with<T>(&self, read: impl FnOnce(&Entries) -> T) -> T {
+        read(&self.lock().entries)
+    }
+
+    pub(crate) fn basis(&self) -> Option<Basis> {
+        self.lock().basis.clone()
+    }
+
+    /// The open entry of a part.
+    pub(super) fn open(&self, claim: &Claim) -> Option<Entry> {
+        let book = self.lock();
+        book.entries.get(book.open.get(claim)?).cloned()
+    }
+
+    /// Applies the changes that `decide` makes of the entries. They hold in memory even if the file
+    /// cannot be written. A ledger that has never had an entry gets no file.
+    pub(crate) fn revise(
+        &self,
+        decide: impl FnOnce(&Entries) -> Revision,
+    ) -> Result<(), Unwritable> {
+        let mut book = self.lock();
+        let Revision { changed, ended, basis } = decide(&book.entries);
+        let basis = basis.filter(|basis| book.basis.as_ref() != Some(basis));
+        let lines = lines_of(basis.as_ref(), &changed);
+        let count = changed.len() + usize::from(basis.is_some());
+        let needs_sync = !changed.is_empty();
+        book.basis = basis.or(book.basis.take());
+        changed.into_iter().for_each(|entry| book.put(entry));
+        for n in &ended {
+            book.take(*n);
+            book.file = None;
+        }
+        if book.newest == 0 {
+            book.file = None;
+            return Ok(());
+        }
+        let file = book.write(&self.folder, &lines, count).map_err(|it| self.unwritable(it))?;
+        drop(book);
+        for n in ended {
+            drop(fs::remove_file(self.folder.join(CONTENT).join(n.to_string())));
+        }
+        if needs_sync { file.sync_data().map_err(|it| self.unwritable(it)) } else { Ok(()) }
+    }
+
+    /// Adds the entries of a run. Of a part that has an open entry, only `written` changes.
+    pub(super) fn add(&self, entries: Vec<Entry>, survives: Survives) -> Result<(), Unwritable> {
+        let mut book = self.lock();
+        let mut lines = Vec::with_capacity(1024);
+        let mut replaced = Vec::new();
+        for new in entries {
+            let old = book.open.get(&new.claim).and_then(|n| book.entries.get(n)).cloned();
+            let entry = match &old {
+                // Another resource has seen the part first.
+                Some(_) if new.written.is_empty() => continue,
+                Some(old) => Entry { written: new.written, ..old.clone() },
+                None => Entry { n: book.newest + 1, ..new },
+            };
+            push_line(&mut lines, &entry);
+            replaced.push((entry.n, old));
+            book.put(entry);
+        }
+        let written = book.write(&self.folder, &lines, replaced.len());
+        for (n, old) in replaced.into_iter().filter(|_| written.is_err()) {
+            book.take(n);
+            old.into_iter().for_each(|old| book.put(old));
+        }
+        // Without the lock, parallel runs share one sync.
+        drop(book);
+        let sync = |file: Arc<File>| match survives {
+            Survives::PowerFailure => file.sync_data(),
+            Survives::Restart => Ok(()),
+        };
+        written.and_then(sync).map_err(|error| self.unwritable(error))
+    }
+
+    /// Notes what a step has done. If the write fails, the next revision repeats it.
+    pub(super) fn settle(&self, fates: Vec<(u64, Fate)>, reports: Vec<Report>) {
+        let mut book = self.lock();
+        let with_fate = |(n, fate)| Some(Entry { fate, ..book.entries.get(&n)?.clone() });
+        let entries: Vec<Entry> = fates.into_iter().filter_map(with_fate).collect();
+        let lines = lines_of(None, &entries);
+        let count = entries.len();
+        entries.into_iter().for_each(|entry| book.put(entry));
+        drop(book.write(&self.folder, &lines, count));
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner).extend(reports);
+    }
+
+    /// What the steps have reported since the last call.
+    pub(crate) fn take_reports(&self) -> Vec<Report> {
+        std::mem::take(&mut self.reports.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}

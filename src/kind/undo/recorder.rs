@@ -1,0 +1,134 @@
+//! Lets a run write to the ledger.
+//!
+//! A resource records each part at its first run, even if it changes nothing. Otherwise the repair
+//! of a deleted file would count as its creation.
+
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde_json::Value as Json;
+
+use super::{Claim, Deploy, Entry, Fate, Ledger, Owner, Part};
+use crate::kind::Context;
+use crate::kind::atomic_write::blocking;
+use crate::spec::Fields;
+use crate::state_file::Survives;
+
+/// The way of one run to the ledger. Only a resource that may have to be undone gets one.
+pub struct Recorder {
+    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) deploy: Option<Deploy>,
+    /// The fields of the resource, as declared.
+    pub(crate) fields: Fields,
+    /// Describes the resource for a new entry.
+    pub(crate) owner: Box<dyn Fn(&Part) -> Owner + Send + Sync>,
+}
+
+impl Recorder {
+    pub(in crate::kind) fn notes<'a>(&'a self, object: &'a str) -> Notes<'a> {
+        Notes { recorder: self, object, entries: Vec::new() }
+    }
+
+    /// Whether the agent has created this object.
+    pub(in crate::kind) fn has_created(&self, object: &str) -> bool {
+        self.ledger.open(&Claim::new(object, Part::Existence)).is_some_and(|it| it.is_creation())
+    }
+}
+
+/// The entries of one object that a run has looked at, and whether it has changed each.
+pub(in crate::kind) struct Notes<'a> {
+    recorder: &'a Recorder,
+    object: &'a str,
+    entries: Vec<(Entry, bool)>,
+}
+
+impl Notes<'_> {
+    fn find(&mut self, part: &Part) -> Option<&mut (Entry, bool)> {
+        if !self.entries.iter().any(|(entry, _)| entry.claim.aspect == *part) {
+            let entry = self.recorder.ledger.open(&Claim::new(self.object, part.clone()))?;
+            self.entries.push((entry, false));
+        }
+        self.entries.iter_mut().find(|(entry, _)| entry.claim.aspect == *part)
+    }
+
+    pub(in crate::kind) fn get(&mut self, part: &Part) -> Option<&Entry> {
+        self.find(part).map(|(entry, _)| &*entry)
+    }
+
+    /// Makes the entry of a part, unless it has one. Returns whether the entry is new.
+    pub(in crate::kind) fn first(
+        &mut self,
+        kind: &str,
+        part: &Part,
+        before: impl Serialize,
+    ) -> bool {
+        if self.find(part).is_some() {
+            return false;
+        }
+        let entry = Entry {
+            n: 0,
+            kind: kind.to_owned(),
+            claim: Claim::new(self.object, part.clone()),
+            before: serde_json::json!(before),
+            written: Vec::new(),
+            deploy: self.recorder.deploy.clone(),
+            fate: Fate::Managed,
+            owner: (self.recorder.owner)(part),
+        };
+        self.entries.push((entry, true));
+        true
+    }
+
+    /// Notes that the run replaces the value `now` with `new`. The change may still fail, so `now`
+    /// goes on counting if the agent has written it.
+    pub(in crate::kind) fn writes(&mut self, part: &Part, now: Option<&str>, new: &str) {
+        if let Some((entry, is_changed)) = self.find(part)
+            && !entry.written.iter().any(|old| old == new)
+        {
+            entry.written.retain(|old| Some(&**old) == now);
+            entry.written.push(new.to_owned());
+            *is_changed = true;
+        }
+    }
+
+    /// Writes the changed entries. It waits for the disk only if the run `destroys` an old state.
+    /// A creation whose entry is lost in a power failure just counts as there before.
+    pub(in crate::kind) fn save(&mut self, destroys: bool) -> Result<(), String> {
+        let changed = self.entries.drain(..).filter(|(_, is_changed)| *is_changed);
+        let changed: Vec<Entry> = changed.map(|(entry, _)| entry).collect();
+        if changed.is_empty() {
+            return Ok(());
+        }
+        let survives = if destroys { Survives::PowerFailure } else { Survives::Restart };
+        Ok(self.recorder.ledger.add(changed, survives)?)
+    }
+}
+
+/// Makes an entry for each claim of the running resource that has none, apart from those on files.
+/// `before` gives the present state of a part, or `None` if it needs no entry.
+pub(in crate::kind) async fn record(
+    cx: &Context,
+    before: impl Fn(&Part) -> Option<Json>,
+) -> Result<(), String> {
+    let id = cx.in_graph.id().clone();
+    let Some((recorder, undo)) = cx.recorder.clone().zip(super::of(id.kind())) else {
+        return Ok(());
+    };
+    let mut claims = undo.claims(&id, &recorder.fields);
+    claims.retain(|claim| claim.path().is_none() && recorder.ledger.open(claim).is_none());
+    let new: Vec<_> = claims.into_iter().filter_map(|it| Some((before(&it.aspect)?, it))).collect();
+    let Some(object) = new.first().map(|(_, claim)| claim.object.clone()) else { return Ok(()) };
+    blocking(move || {
+        let mut notes = recorder.notes(&object);
+        for (before, claim) in new {
+            notes.first(id.kind(), &claim.aspect, before);
+        }
+        notes.save(true)
+    })
+    .await
+}
+
+/// Notes that a resource has run whose result has no old state.
+pub(in crate::kind) async fn record_lasting(cx: &Context) -> Result<(), String> {
+    record(cx, |_| Some(Json::Null)).await
+}

@@ -1,0 +1,160 @@
+//! The resource `undo[KIND[NAME]]`: undoes the due entries of one resource, once.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+
+use super::{Effect, Entry, Fate, Hold, Job, Ledger, Reason, Verb};
+use crate::kind::{Context, Outcome, Resource, Watch};
+
+/// The kind of a [`Step`]. No file can declare it.
+pub(crate) const UNDO: &str = "undo";
+/// The field that marks the step of a resource with a secret.
+pub(crate) const SECRET: &str = "(secret)";
+
+/// What has become of a resource, for the events.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Report {
+    pub(crate) resource: String,
+    pub(crate) verdict: Verdict,
+    pub(crate) text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Undone,
+    Kept,
+    Held,
+}
+
+pub(crate) struct Step {
+    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) resource: String,
+    /// The numbers of its entries, in the order of their undos.
+    pub(crate) entries: Vec<u64>,
+    /// See [`Job::leaving`].
+    pub(crate) leaving: Arc<BTreeSet<String>>,
+}
+
+impl std::fmt::Debug for Step {
+    /// Omits the entries, because old values may be secret.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Step").field(&self.resource).finish()
+    }
+}
+
+/// The effects of the entries of one step.
+#[derive(Default)]
+struct Effects {
+    fates: Vec<(u64, Fate)>,
+    verbs: Vec<Verb>,
+    kept: Vec<String>,
+    is_held: bool,
+    error: Option<String>,
+}
+
+impl Step {
+    async fn undo_all(&self, entries: Vec<Entry>, cx: &Context) -> Effects {
+        let mut all = Effects::default();
+        let mut kept = BTreeSet::new();
+        let cx = Context { refresh: false, recorder: None, ..cx.clone() };
+        for entry in entries {
+            let job = Job { entry, cx: cx.clone(), leaving: self.leaving.clone() };
+            let claim = &job.entry.claim;
+            // The old mode could open content that stays to other users.
+            let follows = claim.aspect.is_attribute() || claim.aspect.is_frame();
+            let effect = match super::of(&job.entry.kind) {
+                _ if all.is_held => Ok(Effect::Held),
+                _ if follows && claim.path().is_some() && kept.contains(&claim.object) => {
+                    Ok(Effect::Nothing)
+                }
+                Some(undo) => undo.undo(&job).await,
+                None => Ok(Effect::kept("this version of quorate does not know its kind")),
+            };
+            let fate = match effect {
+                Err(why) => return Effects { error: Some(why), ..all },
+                Ok(Effect::Nothing) => Fate::Done { changed: false },
+                Ok(Effect::Undone(verb)) => {
+                    all.verbs.extend(Some(verb).filter(|verb| !all.verbs.contains(verb)));
+                    Fate::Done { changed: true }
+                }
+                Ok(Effect::Kept(why)) => {
+                    kept.insert(claim.object.clone());
+                    let is_named =
+                        claim.path().is_none_or(|it| it == Path::new(job.entry.owner.id().name()));
+                    all.kept.push(if is_named { why } else { format!("{}: {why}", claim.object) });
+                    Fate::Done { changed: false }
+                }
+                Ok(Effect::Held) => {
+                    all.is_held = true;
+                    Fate::Held(Hold::Lockout)
+                }
+            };
+            all.fates.push((job.entry.n, fate));
+        }
+        all
+    }
+
+    /// Says what the undo of these entries would do, such as `delete` or `keep: not empty`.
+    pub(crate) async fn preview(&self, entries: Vec<Entry>, cx: &Context) -> String {
+        let all = self.undo_all(entries, &Context { apply: false, ..cx.clone() }).await;
+        let mut words: Vec<String> = all.verbs.iter().map(|[plan, _]| (*plan).to_owned()).collect();
+        words.extend(all.kept.iter().map(|why| format!("keep: {why}")));
+        words.extend(all.is_held.then(|| format!("hold: {}", Hold::Lockout)));
+        words.extend(all.error.map(|why| format!("fail: {why}")));
+        if words.is_empty() { "nothing to undo".to_owned() } else { words.join(", ") }
+    }
+
+    fn current(&self) -> Vec<Entry> {
+        self.ledger.with(|all| self.entries.iter().filter_map(|n| all.get(n)).cloned().collect())
+    }
+}
+
+#[async_trait]
+impl Resource for Step {
+    fn watches(&self) -> Vec<Watch> {
+        Vec::new()
+    }
+
+    /// Below a missing mount, a file would only seem to be gone.
+    fn writes_at(&self) -> Option<PathBuf> {
+        self.ledger.with(|all| {
+            self.entries.iter().find_map(|n| Some(all.get(n)?.claim.path()?.to_owned()))
+        })
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        if !cx.apply {
+            return Ok(Outcome::WouldChange("reverted".to_owned()));
+        }
+        let mut entries = self.current();
+        // An agent that was killed has not refreshed the services.
+        let had_changed = entries.iter().any(|it| it.fate == Fate::Done { changed: true });
+        entries.retain(|entry| matches!(entry.fate, Fate::Due(_)));
+        let is_gone = entries.iter().any(|entry| entry.fate != Fate::Due(Reason::Rollback));
+        let all = self.undo_all(entries, cx).await;
+        let done = all.verbs.iter().map(|[_, done]| *done).collect::<Vec<_>>().join(", ");
+        let report = |verdict, text| Report { resource: self.resource.clone(), verdict, text };
+        let mut reports =
+            Vec::from_iter((!done.is_empty()).then(|| report(Verdict::Undone, done.clone())));
+        reports.extend(all.kept.into_iter().map(|why| report(Verdict::Kept, why)));
+        reports.extend(all.is_held.then(|| report(Verdict::Held, Hold::Lockout.to_string())));
+        if reports.is_empty() && is_gone && !had_changed && all.error.is_none() {
+            reports.push(report(Verdict::Kept, "it is as it was before".to_owned()));
+        }
+        let ledger = self.ledger.clone();
+        let settle = move || ledger.settle(all.fates, reports);
+        match &cx.validation {
+            Some(validation) => validation.on_accept(settle),
+            None => settle(),
+        }
+        match all.error {
+            Some(why) => Err(why),
+            None if !done.is_empty() => Ok(Outcome::Changed(done)),
+            None if had_changed => Ok(Outcome::Changed("reverted".to_owned())),
+            None => Ok(Outcome::Unchanged),
+        }
+    }
+}

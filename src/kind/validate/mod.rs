@@ -1,0 +1,215 @@
+//! The field `validate` of `file`, `line` and `setting`: a command judges each change.
+//!
+//! With `%s`, it judges the temporary file before the rename. Without `%s`, it judges the files in
+//! place: see `set`, and `pending` for the way back.
+
+mod pending;
+mod set;
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::FutureExt;
+use nix::sys::signal::Signal;
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::pending::recover;
+pub(crate) use self::set::{MEMBERS, Sets};
+use super::atomic_write::blocking;
+use super::confine::ConfinedPath;
+use super::fields::{flag, mistake, text};
+use super::process::{self, Limits, Line};
+use super::{Context, FieldDef, FieldError, Hints, Outcome, Resource, TEMPORARY, VALIDATE, Watch};
+use crate::spec::Fields;
+
+/// Stands for the file to judge.
+const PLACE: &str = "%s";
+const LIMITS: Limits = Limits { time: Some(Duration::from_secs(60)), signal: Signal::SIGTERM };
+
+pub(super) const FIELD: FieldDef = FieldDef::text(
+    VALIDATE,
+    "a command that must accept each change; `%s` is the new file; without `%s`, the command \
+     judges the files in place",
+);
+
+/// The command of a resource that belongs to a set.
+pub(crate) fn set_of(fields: &Fields) -> Option<&str> {
+    text(fields, VALIDATE).filter(|command| !command.contains(PLACE)).map(str::trim)
+}
+
+/// Splits a command into words. Quotes keep a word together, as in Ansible's `validate`.
+fn words(command: &str) -> Option<Vec<String>> {
+    shlex::split(command).filter(|words| !words.is_empty() && !command.contains('\0'))
+}
+
+/// Finds the mistake in the field. `has_content` says whether the resource writes a file.
+pub(super) fn check(fields: &Fields, has_content: bool) -> Option<FieldError> {
+    let command = text(fields, VALIDATE)?;
+    let is_operator = |word: &String| {
+        ["|", "||", "&&", ";", "<"].contains(&&**word)
+            || word.trim_start_matches('2').starts_with('>')
+    };
+    let (problem, help) = match words(command) {
+        None => ("has no program, or an open quote", "write a command such as `nginx -t`"),
+        Some(words) if words.iter().any(is_operator) => {
+            ("runs without a shell", "write `sh -c 'COMMANDS'`, or name a script")
+        }
+        _ if flag(fields, "recurse") || flag(fields, "purge") => {
+            ("cannot be used with `recurse` or `purge`", "declare the files with `for_each`")
+        }
+        _ if command.contains(PLACE) && !has_content => {
+            ("has `%s`, but the resource writes no content", "name the file instead of `%s`")
+        }
+        _ => return None,
+    };
+    Some(mistake(VALIDATE, format!("`validate` {problem}"), help))
+}
+
+type Callback = Box<dyn FnOnce() + Send>;
+
+/// The `validate` of a running resource.
+pub struct Validation {
+    command: String,
+    /// Whether the output of the command could quote a secret.
+    is_secret: bool,
+    state_dir: Arc<Path>,
+    cancel: CancellationToken,
+    runtime: tokio::runtime::Handle,
+    callbacks: Mutex<Vec<Callback>>,
+}
+
+impl Validation {
+    fn new(command: &str, is_secret: bool, cx: &Context) -> Arc<Validation> {
+        Arc::new(Validation {
+            command: command.to_owned(),
+            is_secret,
+            state_dir: cx.state_dir.clone(),
+            cancel: cx.cancel.clone(),
+            runtime: tokio::runtime::Handle::current(),
+            callbacks: Mutex::default(),
+        })
+    }
+
+    fn is_in_place(&self) -> bool {
+        !self.command.contains(PLACE)
+    }
+
+    /// Runs the command. The error says why it has not accepted.
+    async fn run(&self, file: &str) -> Result<(), String> {
+        let mut words =
+            words(&self.command).into_iter().flatten().map(|it| it.replace(PLACE, file));
+        let name = Line { program: words.next().unwrap_or_default(), ..Line::default() };
+        let line = process::tool(&name.program, words);
+        let hidden = || format!("`{name}` has failed; its output is hidden, because of a secret");
+        match process::run(&line, LIMITS, &self.cancel).await {
+            Ok(ended) if ended.code == Some(0) => Ok(()),
+            _ if self.is_secret && Path::new(&line.program).is_file() => Err(hidden()),
+            Ok(ended) => Err(ended.describe(&name)),
+            Err(why) => Err(why),
+        }
+    }
+
+    /// With `%s`, judges the file `temporary` that is about to replace `target`. This blocks.
+    pub(super) fn judge(&self, target: &Path, temporary: &Path) -> io::Result<()> {
+        if self.is_in_place() {
+            return Ok(());
+        }
+        let file = target.with_file_name(temporary);
+        let _note = pending::note_temporary(&self.state_dir, &file);
+        let file = file.to_string_lossy();
+        self.runtime.block_on(self.run(&file)).map_err(|why| {
+            let why = why.replace(&*file, &target.to_string_lossy());
+            io::Error::other(format!("`validate` rejects the new content: {why}"))
+        })
+    }
+
+    /// Without `%s`, saves the state of a path before it changes. `new` is its next token, if the
+    /// content changes.
+    pub(super) fn stage(&self, at: ConfinedPath<'_>, new: Option<&str>) -> Result<(), String> {
+        if self.is_in_place() { pending::stage(&self.state_dir, at, new) } else { Ok(()) }
+    }
+
+    /// Calls `then` as soon as the changes so far are sure to stay.
+    pub(super) fn on_accept(&self, then: impl FnOnce() + Send + 'static) {
+        if !self.is_in_place() {
+            return then();
+        }
+        self.callbacks.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(then));
+    }
+}
+
+/// Runs a resource outside the small pool that all files share, because a command can take long.
+async fn run_apart(resource: Arc<dyn Resource>, cx: Context) -> Result<Outcome, String> {
+    if !resource.blocks() {
+        return resource.run(&cx).await;
+    }
+    let no_result = || Err("internal error: the resource returned no result".to_owned());
+    blocking(move || resource.run(&cx).now_or_never().unwrap_or_else(no_result)).await
+}
+
+/// A digest that changes with the files that a resource writes and reads.
+fn inputs(resource: &dyn Resource) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for watch in resource.watches() {
+        let Watch::Path { path, children } = watch else { continue };
+        let below =
+            children.then(|| path.read_dir().ok()).flatten().into_iter().flatten().flatten();
+        let below = below.filter(|it| !it.file_name().to_string_lossy().starts_with(TEMPORARY));
+        for path in below.map(|entry| entry.path()).chain([path.to_path_buf()]) {
+            let stamp = |it: std::fs::Metadata| {
+                (
+                    it.ino(),
+                    it.mode(),
+                    (!it.is_dir()).then(|| (it.len(), it.ctime(), it.ctime_nsec())),
+                )
+            };
+            path.symlink_metadata().ok().map(stamp).hash(&mut hasher);
+        }
+        path.parent().map(Path::exists).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
+/// A resource with the field `validate`.
+#[derive(Debug)]
+struct Validated {
+    resource: Arc<dyn Resource>,
+    command: String,
+    is_secret: bool,
+    /// `None` with `%s`.
+    set: Option<Arc<set::Set>>,
+}
+
+#[async_trait]
+impl Resource for Validated {
+    fn watches(&self) -> Vec<Watch> {
+        self.resource.watches()
+    }
+
+    fn hints(&self) -> Hints {
+        self.resource.hints()
+    }
+
+    fn adds_to(&self) -> Option<&Path> {
+        self.resource.adds_to()
+    }
+
+    /// A rejected temporary file causes events in its directory.
+    fn observe(&self) -> Option<u64> {
+        self.set.is_none().then(|| inputs(&*self.resource))
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        let validation = cx.apply.then(|| Validation::new(&self.command, self.is_secret, cx));
+        let cx = Context { validation, ..cx.clone() };
+        match &self.set {
+            Some(set) => set.offer(self, cx).await,
+            None => run_apart(self.resource.clone(), cx).await,
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Describes the resources of a graph for the ledger.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::{Arc, OnceLock};
+
+use crate::facts::to_json;
+use crate::graph::{Graph, Origin, Vertex};
+use crate::ident::ResourceId;
+use crate::kind::undo::{self, Owner, Part};
+use crate::kind::{VALIDATE, WAITS};
+use crate::spec::{UndoPolicy, UndoWhen};
+
+/// How many indirect predecessors an entry names. They keep the order if a resource in between
+/// stays, or has nothing to undo.
+const INDIRECT_MAX: usize = 32;
+
+/// A graph without undos, and what its site says about each resource.
+#[derive(Default)]
+pub(crate) struct Owners {
+    pub(crate) graph: Arc<Graph>,
+    pub(crate) policy: Arc<UndoPolicy>,
+    /// The resources that read a secret.
+    secret: BTreeSet<ResourceId>,
+    neighbours: OnceLock<HashMap<ResourceId, Neighbours>>,
+}
+
+#[derive(Default)]
+struct Neighbours {
+    after: Vec<ResourceId>,
+    notifies: Vec<String>,
+}
+
+impl Owners {
+    pub(crate) fn new(
+        graph: Arc<Graph>,
+        policy: Arc<UndoPolicy>,
+        secret: BTreeSet<ResourceId>,
+    ) -> Self {
+        Owners { graph, policy, secret, neighbours: OnceLock::new() }
+    }
+
+    pub(crate) fn has_secret(&self, vertex: &Vertex) -> bool {
+        !vertex.receives.is_empty() || self.secret.contains(&vertex.id)
+    }
+
+    /// Whether the runs of a resource write to the ledger.
+    pub(crate) fn records(&self, vertex: &Vertex, is_deployed: bool) -> bool {
+        let least = if is_deployed { UndoWhen::RolledBack } else { UndoWhen::Gone };
+        self.policy.when(&vertex.id) >= least
+            && vertex.origin == Origin::Local
+            && !vertex.fields.contains_key(WAITS)
+    }
+
+    fn neighbours(&self, id: &ResourceId) -> Option<&Neighbours> {
+        let index = || {
+            let mut all: HashMap<ResourceId, Neighbours> = HashMap::new();
+            for ((from, to), edge) in
+                self.graph.edges.iter().filter(|((_, to), _)| to.kind() != VALIDATE)
+            {
+                all.entry(to.clone()).or_default().after.push(from.clone());
+                if edge.notify {
+                    all.entry(from.clone()).or_default().notifies.push(to.to_string());
+                }
+            }
+            all
+        };
+        self.neighbours.get_or_init(index).get(id)
+    }
+
+    /// The predecessors, the nearest first.
+    fn after(&self, id: &ResourceId) -> Vec<String> {
+        let direct = |id| self.neighbours(id).into_iter().flat_map(|it| &it.after);
+        let mut found: Vec<&ResourceId> = direct(id).collect();
+        let limit = found.len() + INDIRECT_MAX;
+        let mut seen = HashSet::new();
+        for at in 0..INDIRECT_MAX {
+            let Some(next) = found.get(at) else { break };
+            let more = direct(next).take(limit - found.len()).filter(|id| seen.insert(*id));
+            let more: Vec<_> = more.filter(|id| !found.contains(id)).collect();
+            found.extend(more);
+        }
+        found
+            .into_iter()
+            .filter(|id| undo::of(id.kind()).is_some())
+            .map(ToString::to_string)
+            .collect()
+    }
+
+    pub(crate) fn of(&self, vertex: &Vertex, part: &Part) -> Owner {
+        let Vertex { id, fields, .. } = vertex;
+        let terms = self.policy.resources.get(id);
+        let names =
+            undo::of(id.kind()).filter(|undo| undo.acts(fields)).map_or(&[][..], |it| it.fields());
+        let needed = fields.iter().filter(|(name, _)| names.contains(name));
+        // The frame of an edit may have come with an earlier declaration.
+        let is_shared = part.is_frame() && matches!(id.kind(), "line" | "setting" | "sysctl");
+        Owner {
+            resource: id.to_string(),
+            graph: self.graph.name.clone(),
+            gone: terms.is_some_and(|it| it.when == UndoWhen::Gone)
+                && (is_shared || !undo::removes(fields)),
+            roles: terms.map(|terms| terms.roles.to_vec()).unwrap_or_default(),
+            after: self.after(id),
+            notifies: self.neighbours(id).map(|it| it.notifies.clone()).unwrap_or_default(),
+            fields: needed.map(|(name, value)| (name.to_owned(), to_json(value))).collect(),
+            secret: self.has_secret(vertex),
+        }
+    }
+}
