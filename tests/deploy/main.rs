@@ -15,3 +15,5 @@ mod sites;
 mod sizes;
 mod steps;
 mod telling;
+mod undo_histories;
+mod undoing;

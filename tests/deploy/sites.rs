@@ -22,7 +22,7 @@ use crate::cluster::{Cluster, put};
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 
 /// Writes a site. Each host gets its own folder, for which `HOME` stands in all files.
-fn site(cluster: &Cluster, text: &str) {
+pub(crate) fn site(cluster: &Cluster, text: &str) {
     for host in &cluster.hosts {
         fs::create_dir_all(cluster.path(&host.name, "")).expect("a folder");
     }
@@ -37,7 +37,7 @@ fn name(host: &str) -> HostName {
     HostName::parse(host).expect("a host name")
 }
 
-fn store_facts(cluster: &Cluster, host: &str, record: &FactsRecord) {
+pub(crate) fn store_facts(cluster: &Cluster, host: &str, record: &FactsRecord) {
     let entry = (facts::key(&name(host)), record.encode());
     cluster.with_store(|store| async move { put(&store, vec![entry]).await });
 }

@@ -21,7 +21,7 @@ pub use quorate::agent::status::{Role, State, Status};
 
 pub use self::agent::{Agent, StatusExt};
 pub use self::program::{PROGRAM, Said, WITH_FAULTS, quorate};
-pub use self::site::Site;
+pub use self::site::{Site, Tree, tree};
 pub use self::wait::{
     DEADLINE, assert_before_lease_ends, assert_within, timed, wait_for, wait_with,
 };

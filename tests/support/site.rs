@@ -87,3 +87,23 @@ impl Site {
         Said::run(PROGRAM.command().args(words).arg("--prefix").arg(self.state()))
     }
 }
+
+/// The mode, and the content or the link target, of each relative path.
+pub type Tree = std::collections::BTreeMap<String, (u32, String)>;
+
+/// Reads everything below a directory.
+pub fn tree(root: &Path) -> Tree {
+    let mut all = Tree::new();
+    let mut open = vec![root.to_owned()];
+    while let Some(directory) = open.pop() {
+        for path in directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()) {
+            let Ok(found) = path.symlink_metadata() else { continue };
+            let target = path.read_link().map(|target| target.display().to_string());
+            let text = target.or_else(|_| std::fs::read_to_string(&path)).unwrap_or_default();
+            let name = path.strip_prefix(root).expect("a path below").display().to_string();
+            all.insert(name, (std::os::unix::fs::MetadataExt::mode(&found), text));
+            open.extend(found.is_dir().then_some(path));
+        }
+    }
+    all
+}

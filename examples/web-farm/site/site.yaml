@@ -1,5 +1,6 @@
 language: 2
 graph: web-farm
+gone: remove
 groups:
   lb: [h1]
   web: [h2, h3, h4]

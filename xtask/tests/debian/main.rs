@@ -14,6 +14,7 @@ mod pkg;
 mod support;
 mod svc;
 mod system;
+mod undo;
 mod web_farm;
 
 // Reading this variable makes cargo rebuild the program when the checkout's path changes; see

@@ -3,7 +3,7 @@
 use crate::support::Nodes;
 
 /// The functions that all scripts use. `apply` and `fails` take the lines below `resources`.
-const PRELUDE: &str = r#"cd /root
+pub(crate) const PRELUDE: &str = r#"cd /root
 graph() { printf 'graph: g\nresources:\n'; printf '  %s\n' "$@"; }
 apply() {
     graph "$@" >site.yaml
@@ -215,13 +215,5 @@ const SYSTEM: &[(&str, &str)] = &[
 #[test]
 fn engine_converged_server_works_despite_its_past() {
     let node = Nodes::with_packages(&["openssh-server"]);
-    let mut failed = Vec::new();
-    for (name, script) in [ACCESS, PACKAGES, SERVICES, SYSTEM].concat() {
-        let ended = node.try_sh(&format!("{PRELUDE}{script}"));
-        if ended.status != 0 {
-            eprintln!("--- {name}\n{}", ended.output);
-            failed.push(name);
-        }
-    }
-    assert!(failed.is_empty(), "{failed:#?}");
+    node.run_all(PRELUDE, &[ACCESS, PACKAGES, SERVICES, SYSTEM].concat());
 }

@@ -74,6 +74,20 @@ impl Nodes {
         self.try_cluster(&["exec", "h1", "--timeout", &deadline(), "--", "sh", "-ec", script])
     }
 
+    /// Runs named scripts, each after `prelude`, and fails with the names of those that have failed.
+    #[track_caller]
+    pub(crate) fn run_all(&self, prelude: &str, scripts: &[(&str, &str)]) {
+        let mut failed = Vec::new();
+        for (name, script) in scripts {
+            let ended = self.try_sh(&format!("{prelude}{script}"));
+            if ended.status != 0 {
+                eprintln!("--- {name}\n{}", ended.output);
+                failed.push(name);
+            }
+        }
+        assert!(failed.is_empty(), "{failed:#?}");
+    }
+
     /// Repeats a script until it succeeds, and returns its output.
     #[track_caller]
     pub(crate) fn until(&self, script: &str) -> String {

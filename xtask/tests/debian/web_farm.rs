@@ -1,6 +1,6 @@
 //! Tests the example `web-farm` under a client that asks all the time.
 
-use crate::support::Nodes;
+use crate::support::{Nodes, Output};
 
 /// Creates the secret, and deploys the site for the first time.
 const SET_UP: &str = "cd /root
@@ -16,6 +16,24 @@ const CLIENT: &str = "while [ ! -e /root/stop ]; do
     curl --fail --silent --show-error --max-time 60 h1 || echo FAILED
 done >/root/answers 2>&1
 ";
+
+const TYPO: &str = "resources:
+  file: [{name: /etc/nginx/conf.d/new.conf, content: 'server { lisen 81; }', validate: nginx -t}]
+";
+
+/// A role whose health check fails.
+const SICK: &str = "resources:
+  pkg: [{name: openssh-server, before: 'svc[ssh]'}]
+  svc: [{name: ssh, state: running, startup: enabled, before: 'exec[sick]'}]
+  file:
+  - {name: /etc/nginx/conf.d/new.conf, content: 'server { listen 81; }', validate: nginx -t}
+  - {name: /srv/sick/index.html, content: x, parents: true}
+  exec: [{name: sick, cmd: curl -fsS 127.0.0.1:82}]
+";
+
+/// Prints what is left of both roles, and restarts nginx.
+const LEFT: &str = "ls -d /etc/nginx/conf.d/new.conf /srv/sick /usr/sbin/sshd 2>/dev/null
+pgrep sshd; curl -s 127.0.0.1:81; systemctl restart nginx";
 
 const DEPLOY: &str = "quorate deploy --steps 1,2,all /root/site";
 
@@ -33,17 +51,24 @@ fn engine_steps_lose_no_request_and_stop_at_a_failure() {
         let log = farm.sh(&format!("{edit}; {DEPLOY}"));
         assert_eq!(steps(&log), ["1/3  h2", "2/3  h2, h3", "3/3  all hosts"], "{log}");
     }
-    let mistake = "sed -i s/listen/lisen/ /root/site/roles/web/site.conf";
-    let broken = farm.try_sh(&format!("{mistake}; {DEPLOY}"));
-    assert_eq!((broken.status, steps(&broken.output)), (6, vec!["1/3  h2"]), "{}", broken.output);
-    for (host, failures) in [("h2", "1"), ("h3", "0"), ("h4", "0")] {
-        let count = "journalctl --sync; journalctl -u nginx | grep -c 'Reload failed' || true";
-        assert_eq!(farm.cluster(&["exec", host, "--", count]), failures, "{host}");
+    farm.write("/root/site/roles/typo/role.yaml", TYPO);
+    farm.write("/root/site/roles/sick/role.yaml", SICK);
+    for (role, sign) in [("typo", "1 file put back"), ("sick", "pkg[openssh-server], svc[ssh]")] {
+        farm.sh(&format!(
+            "echo '- {{role: {role}, hosts: {{groups: web}}}}' >>/root/site/site.yaml"
+        ));
+        let Output { status, output } = farm.try_sh(&format!("{DEPLOY} --wait 200"));
+        assert_eq!((status, steps(&output)), (6, vec!["1/3  h2"]), "{output}");
+        assert!(output.contains(sign) && output.ends_with("converged on deploy 21"), "{output}");
+        farm.sh("sed -i '$d' /root/site/site.yaml");
     }
 
     farm.until("[ $(tail -n 3 /root/answers | sort -u | grep -c 'release 21') = 3 ]");
     farm.until("touch /root/stop; ! systemctl is-active client");
     assert_eq!(farm.sh("grep -v '^h[234], release' /root/answers || true"), "");
+    for host in ["h2", "h3", "h4"] {
+        assert_eq!(farm.cluster(&["exec", host, "--", "sh", "-c", LEFT]), "", "{host}");
+    }
     eprintln!("requests: {}", farm.sh("wc -l </root/answers"));
 }
 

@@ -1,6 +1,8 @@
 # yaml-language-server: $schema=schema/site.json
 language: 2                       # must be the first key; every string is now a template
 graph: site
+gone: remove                      # undo a resource when it leaves the site
+rollback: undo                    # a rollback undoes the changes of its deploy
 
 # Host names and patterns. A host can be in several groups.
 groups:

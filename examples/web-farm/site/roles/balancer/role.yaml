@@ -7,4 +7,10 @@ collect:
   where: {name: backend, host_groups: web}
   expect: {min: 1}
   notify: svc[haproxy]
-  gather: {kind: file, name: haproxy, path: /etc/haproxy/haproxy.cfg, mode: "0600", template: haproxy.cfg}
+  gather:
+    kind: file
+    name: haproxy
+    path: /etc/haproxy/haproxy.cfg
+    mode: "0600"
+    template: haproxy.cfg
+    validate: haproxy -c -f %s

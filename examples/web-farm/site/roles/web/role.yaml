@@ -3,7 +3,7 @@ params:
 resources:
   pkg: [{name: nginx}]
   user: [{name: deploy, groups: [www-data]}]
-  file: [{name: /etc/nginx/conf.d/site.conf, template: site.conf}]
+  file: [{name: /etc/nginx/conf.d/site.conf, template: site.conf, validate: nginx -t}]
   svc: [{name: nginx, state: running, startup: enabled, notify: "exec[health]"}]
   exec:
   - name: health

@@ -1,0 +1,148 @@
+//! Tests what deploys and rollbacks undo, and when a host holds that.
+
+use std::fs;
+
+use quorate::facts::FactsRecord;
+use support::{Said, StatusExt, quorate, tree, wait_for};
+
+use crate::cluster::Cluster;
+use crate::sites::{site, store_facts};
+
+pub(crate) fn pair() -> Cluster {
+    let mut cluster = Cluster::of(&["h1", "h2"]);
+    cluster.start(&["h1", "h2"]);
+    cluster.all_converge();
+    cluster
+}
+
+/// Runs `quorate WORDS` on h1.
+pub(crate) fn on_h1(cluster: &Cluster, words: &[&str]) -> Said {
+    quorate(&[words, &["--prefix", cluster.host("h1").state().to_str().expect("text")]].concat())
+}
+
+fn deploy(cluster: &Cluster, key: &str, resources: &str, flags: &[&str]) -> Said {
+    site(cluster, &format!("{key}\nresources: {{{resources}}}\n"));
+    cluster.deploy(flags)
+}
+
+fn count(cluster: &Cluster, host: &str) -> usize {
+    tree(&cluster.path(host, "")).len()
+}
+
+#[test]
+fn rollback_undoes_only_what_its_deploy_has_done() {
+    let mut cluster = pair();
+    let base = "{name: 'HOME/base', content: x}, {name: 'HOME/d/', source: d/, recurse: true}";
+    cluster.write("d/good", "x");
+    let left = "{name: 'HOME/left', content: x}, {name: 'HOME/f', content: \"a = 1\\nb\\nc\\n\"}";
+    deploy(&cluster, "rollback: undo", &format!("file: [{base}, {left}]"), &[]).exits(0);
+    deploy(&cluster, "rollback: undo", &format!("file: [{base}]"), &[]).exits(0);
+    let before = tree(&cluster.path("", ""));
+    cluster.write("d/bad", "x");
+    let resources = format!(
+        "file: [{}, {{name: 'HOME/left', state: absent}}, \
+         {{name: 'HOME/own', content: x, gone: forget}}], exec: [{{name: 'true'}}], \
+         line: [{{name: 'HOME/f', content: b, state: absent}}], \
+         setting: [{{name: a, file: 'HOME/f', state: absent}}]",
+        base.replace("content: x", "content: y, mode: '0600'")
+    );
+    deploy(&cluster, "rollback: undo", &resources, &[]).exits(0);
+    cluster.all_have("f", "c\n");
+    // h2 misses the rollback, and returns after the next deploy.
+    cluster.kill("h2");
+    let said = cluster.ask(&["rollback"]).says("not undone: exec[true] kept: no `undocmd`");
+    said.says(", setting[a]\n").says("/h1/own]  no longer managed, but left in place");
+    fs::remove_file(cluster.directory().join("d/bad")).unwrap();
+    deploy(&cluster, "", &format!("file: [{base}]"), &[]);
+    cluster.start(&["h2"]);
+    cluster.all_converge();
+    ["h1", "h2"].into_iter().for_each(|host| fs::remove_file(cluster.path(host, "own")).unwrap());
+    assert_eq!(tree(&cluster.path("", "")), before);
+}
+
+#[test]
+fn plain_rollback_names_what_it_leaves() {
+    let cluster = pair();
+    deploy(&cluster, "", "line: [{name: l, file: 'HOME/f', content: a}]", &[]).exits(0);
+    deploy(&cluster, "", "line: [{name: l, file: 'HOME/f', content: b}]", &[]).exits(0);
+    let said = cluster.ask(&["rollback"]).exits(0);
+    said.says("line[l]  what it no longer declares is left in place").says("`state: absent`");
+    cluster.all_have("f", "a\nb\n");
+    assert!(!cluster.host("h1").state().join("undo").exists());
+}
+
+#[test]
+fn many_undos_need_a_permission() {
+    let cluster = pair();
+    let files = "file: [{name: 'HOME/{{ item }}', content: x, for_each: [a,b,c,d,e,f,g,h,i,j,k]}]";
+    deploy(&cluster, "gone: remove", files, &[]).exits(0);
+    let refused = deploy(&cluster, "gone: remove", "", &[]).exits(1);
+    refused.says("this deploy undoes 11 resources on h1, and the limit is 10");
+    assert_eq!(cluster.stored()[0], [1]);
+    let plan = cluster.deploy(&["plan", "--live"]).exits(0).says("--allow-undo 11");
+    plan.says("/h2/k]  will be undone").says("/h2/k]]: delete");
+    assert_eq!(count(&cluster, "h2"), 11);
+    cluster.deploy(&["--allow-undo", "11"]).exits(0);
+    assert_eq!(count(&cluster, "h2"), 0);
+}
+
+#[test]
+fn removed_label_is_held_also_on_a_host_that_was_off() {
+    let mut cluster = pair();
+    let label = |cluster: &Cluster, word| {
+        ["h1", "h2"].map(|host| on_h1(cluster, &["host", "label", host, word]).exits(0))
+    };
+    label(&cluster, "db=yes");
+    let file = "file: [{name: 'HOME/f', content: x, hosts: {labels: {db: 'yes'}}}]";
+    deploy(&cluster, "gone: remove", file, &[]).exits(0);
+    cluster.gets("h2", "f", "x");
+    cluster.kill("h2");
+    label(&cluster, "db-");
+    cluster.agent("h1").until(|status| status.held_undos == Some(1));
+    deploy(&cluster, "gone: remove # new", file, &[]).exits(6).says("undos are held");
+    cluster.start(&["h2"]);
+    cluster.agent("h2").until(|status| status.held_undos == Some(1));
+    cluster.all_converge();
+    on_h1(&cluster, &["undo", "--on", "h2"]).exits(0).says("held, because a label has changed");
+    cluster.all_have("f", "x");
+    on_h1(&cluster, &["undo", "--on", "all", "--apply"]).exits(0);
+    cluster.all_converge();
+    assert_eq!([count(&cluster, "h1"), count(&cluster, "h2")], [0, 0]);
+}
+
+#[test]
+fn collecting_host_undoes_before_it_converges() {
+    let cluster = pair();
+    let key = "gone: remove\ncollect: [{kind: file, into: 'HOME/'}]";
+    let files = "file: [{name: 'HOME/own', content: x}, {name: '@@/shared', content: x}]";
+    deploy(&cluster, key, files, &[]).exits(0);
+    cluster.gets("h2", "shared", "x");
+    deploy(&cluster, key, "", &[]).exits(0);
+    assert_eq!(Vec::from_iter(tree(&cluster.path("h2", "")).into_keys()), ["shared"]);
+}
+
+#[test]
+fn host_that_is_cut_off_runs_undocmd() {
+    let mut cluster = pair();
+    deploy(&cluster, "", "", &[]).exits(0);
+    let exec = "exec: [{name: wall, shell: /bin/sh, undocmd: 'rm HOME/wall', \
+                cmd: 'touch HOME/wall; until test -e HOME/go; do sleep 0.05; done'}]";
+    deploy(&cluster, "rollback: undo", exec, &["--on", "h2", "--return-after", "2", "--wait", "0"]);
+    cluster.gets("h2", "wall", "");
+    cluster.kill("h1");
+    cluster.agent("h2").until(|status| status.deploy_id() == Some(1));
+    fs::write(cluster.path("h2", "go"), "").unwrap();
+    wait_for("the undo", || cluster.file("h2", "wall").is_none().then_some(()));
+}
+
+#[test]
+fn new_keys_are_not_stored_for_an_older_agent() {
+    let mut cluster = pair();
+    cluster.kill("h2");
+    store_facts(&cluster, "h2", &FactsRecord { language: 2, ..FactsRecord::default() });
+    let error = "the agent on h2 does not know `validate`";
+    deploy(&cluster, "rollback: undo", "", &[]).exits(1).says(error);
+    cluster.write("site.yaml", "graph: g\nresources: {exec: [{name: 'true', undocmd: 'true'}]}");
+    cluster.deploy(&[]).exits(1).says(error);
+    assert_eq!(cluster.stored()[0], [0; 0]);
+}

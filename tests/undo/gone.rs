@@ -1,0 +1,208 @@
+//! What `gone: remove` takes back, and what it keeps.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use support::{quorate, wait_for};
+
+use crate::{apply, disk, edit, has, names, once, put, removing, start, with};
+
+#[test]
+fn files_links_modes_and_trees_come_back() {
+    let site = with(&[("conf", "vendor"), ("open", "x"), ("plain", "y"), ("tree/a", "old")]);
+    symlink("conf", site.path("o/link")).unwrap();
+    put(&site, "tree/a", "new");
+    put(&site, "tree/sub/b", "b");
+    let before = disk(&site);
+    apply(
+        &site,
+        "file: [{name: DIR/o/conf, content: ours, mode: '0600'}, {name: DIR/o/open, mode: '0700'}, \
+         {name: DIR/o/link, content: file}, {name: DIR/o/plain, symlink: true, source: conf}, \
+         {name: DIR/o/a/b/c, content: x, parents: true}, \
+         {name: DIR/o/tree/, source: tree/, recurse: true}]",
+    );
+    assert_eq!(site.read("o/tree/sub/b").unwrap(), "b");
+    apply(&site, "");
+    assert_eq!(disk(&site), before);
+    let state = support::tree(&site.path("state/undo"));
+    assert_eq!(Vec::from_iter(state.keys()), ["content", "ledger.jsonl"]);
+    assert_eq!(state["ledger.jsonl"].1.lines().count(), 1);
+}
+
+#[test]
+fn settings_come_back_in_their_old_spelling() {
+    for (file, text, setting) in [
+        ("a.ini", "port   =  \"1\"  # ours\r\n", "key: port"),
+        ("a.ini", "\u{feff}[a]\nx=1", "key: port, section: b"),
+        ("a.ini", "[a]\n;port = 1\nx = 1\n", "key: port, section: a"),
+        ("my.cnf", "[mysqld]\nflag\n", "key: flag, section: mysqld"),
+        ("env", "export PORT='1 0'\n", "key: PORT, format: shell"),
+        ("sshd_config", "Port 22\n", "key: MaxSessions, section: Match User ann"),
+        ("sshd_config", "Include DIR/o/more\nMaxSessions 9\nPort 22\n", "key: MaxSessions"),
+        ("a.json", "{\"port\": \"1\"}", "key: port"),
+        ("a.json", "{\n  \"x\": 1\n}\n", "key: port, section: a.b"),
+        ("a.json", "", "key: port"),
+        ("a.toml", "port = [\n 1,\n] # c\n", "key: port"),
+        ("a.toml", "x = 1\n", "key: port, section: a.b"),
+    ] {
+        let site = with(&[(file, text), ("more", "MaxSessions 5\n")]);
+        let before = disk(&site);
+        for value in [2, 3] {
+            apply(
+                &site,
+                &format!("setting: [{{name: s, file: DIR/o/{file}, value: {value}, {setting}}}]"),
+            );
+            assert_ne!(disk(&site), before);
+        }
+        let log = apply(&site, "");
+        assert_eq!(disk(&site), before, "{log}");
+    }
+}
+
+#[test]
+fn data_of_others_is_kept_with_a_reason() {
+    let site = with(&[("conf", "vendor"), ("a.ini", "a = 1\n")]);
+    fs::write(site.path("o/large"), vec![b'x'; (16 << 20) + 1]).unwrap();
+    apply(
+        &site,
+        "file: [{name: DIR/o/conf, content: x, mode: '0600'}, {name: DIR/o/new, content: x}, \
+         {name: DIR/o/d/, state: exists}, {name: DIR/o/db, state: exists}, \
+         {name: DIR/o/large, content: x}], \
+         setting: [{name: a, file: DIR/o/a.ini, value: 2}, {name: b, file: DIR/o/a.ini, value: 2}]",
+    );
+    for name in ["conf", "new", "d/mine", "db", "a.ini"] {
+        fs::write(site.path("o").join(name), "a = 3\nb = 2 # needed\n").unwrap();
+    }
+    let before = disk(&site);
+    let log = apply(&site, "");
+    assert_eq!(disk(&site), before);
+    has(&log, "file[conf] kept: changed by others");
+    has(&log, "file[new] kept: changed by others");
+    has(&log, "file[d/] kept: not empty");
+    has(&log, "file[db] kept: not empty");
+    has(&log, "file[large] kept: the original had more than 16 MiB");
+    has(&log, "setting[a] kept: a.ini: changed by others");
+    has(&log, "setting[b] kept: a.ini: others have added text to its line");
+}
+
+#[test]
+fn repair_is_no_creation_and_writes_no_entry() {
+    let site = with(&[("old", "x"), ("lines", "a\n")]);
+    let before = disk(&site);
+    let resources = "file: [{name: DIR/o/old, content: x}, {name: DIR/o/new, content: x}], \
+                     line: [{name: DIR/o/lines, content: a}]";
+    let agent = start(&site, &removing(resources));
+    let applied = disk(&site);
+    let ledger = site.read("state/undo/ledger.jsonl").unwrap();
+    names(&site).iter().for_each(|name| fs::remove_file(site.path("o").join(name)).unwrap());
+    wait_for("the repairs", || (disk(&site) == applied).then_some(()));
+    assert_eq!(site.read("state/undo/ledger.jsonl").unwrap(), ledger);
+    edit(&site, &removing(""));
+    agent.until(|status| status.converged && status.resources.is_empty());
+    assert_eq!(disk(&site), before);
+}
+
+#[test]
+fn new_name_changes_nothing_and_new_text_replaces() {
+    let site = with(&[]);
+    apply(&site, "line: [{name: a, file: DIR/o/f, content: one}]");
+    let log = apply(&site, "line: [{name: b, file: DIR/o/f, content: one}]");
+    assert!(!log.contains("line["), "{log}");
+    apply(&site, "line: [{name: b, file: DIR/o/f, content: two}]");
+    assert_eq!(site.read("o/f").unwrap(), "two\n");
+    apply(&site, "line: [{name: b, file: DIR/o/g, content: two}]");
+    assert_eq!(names(&site), ["g"]);
+}
+
+#[test]
+fn dropped_absent_brings_nothing_back() {
+    let site = with(&[("a", "x"), ("b", "x")]);
+    apply(&site, "file: [{name: DIR/o/a, content: y}]");
+    apply(&site, "file: [{name: DIR/o/a, state: absent}, {name: DIR/o/b, state: absent}]");
+    apply(&site, "");
+    assert_eq!(names(&site), [""; 0]);
+}
+
+#[test]
+fn site_without_the_keys_has_no_ledger() {
+    let site = with(&[]);
+    once(&site, "resources: {file: [{name: DIR/o/f, content: x}]}", 0);
+    apply(&site, "");
+    assert_eq!((names(&site), site.path("state/undo").exists()), (vec!["f".into()], false));
+}
+
+#[test]
+fn nearest_gone_wins_and_forget_spares() {
+    let site = with(&[]);
+    let role = "gone: remove\nresources: {file: [{name: 'DIR/o/{{ params.name }}', content: x}, \
+                {name: 'DIR/o/{{ params.name }}-own', content: x, gone: remove}]}";
+    put(&site, "roles/r/role.yaml", role);
+    let uses = "roles: [{role: r, name: a}, {role: r, name: b, gone: forget}, {role: r, name: c}]";
+    once(&site, &format!("{uses}\nresources: {{file: [{{name: DIR/o/site, content: x}}]}}"), 0);
+    once(&site, "forget: ['role:r/c', 'file[DIR/o/a-own]']", 0);
+    once(&site, "", 0);
+    assert_eq!(names(&site), ["a-own", "b", "c", "c-own", "site"]);
+}
+
+#[test]
+fn undos_run_backwards_and_refresh_what_stays() {
+    let site = with(&[]);
+    let exec = |name: &str, more: &str| {
+        let undo = format!("undocmd: 'echo {name} $(ls DIR/o) >>DIR/ran', undoshell: /bin/sh");
+        format!("{{name: {name}, cmd: 'true {name}', {undo}, {more}}}")
+    };
+    let reload = "{name: reload, cmd: 'ls DIR/o >DIR/seen', shell: /bin/sh, refreshonly: true}";
+    let execs = [
+        exec("a", "before: 'file[DIR/o/f]'"),
+        exec("b", "after: 'noop[n]'"),
+        exec("never", "ifcmd: 'false'"),
+    ];
+    let others = "file: [{name: DIR/o/f, content: x, notify: 'exec[reload]'}], \
+                  noop: [{name: n, after: 'file[DIR/o/f]'}]";
+    apply(&site, &format!("{others}, exec: [{reload}, {}]", execs.join(", ")));
+    assert_eq!(site.read("seen").unwrap(), "f\n");
+    for _ in 0..2 {
+        apply(&site, &format!("exec: [{reload}]"));
+    }
+    assert_eq!([site.read("ran").unwrap(), site.read("seen").unwrap()], ["b f\na\n", ""]);
+}
+
+#[test]
+fn corrected_undocmd_runs_nothing() {
+    let site = with(&[]);
+    for name in ["typo", "right"] {
+        apply(&site, &format!("exec: [{{name: a, cmd: 'true', undocmd: touch DIR/o/{name}}}]"));
+    }
+    apply(&site, "");
+    assert_eq!(names(&site), ["right"]);
+}
+
+#[test]
+fn wrong_keys_are_reported() {
+    let site = with(&[]);
+    for (text, error) in [
+        ("gone: delete", "`gone` cannot be `delete`"),
+        ("gone: remove\nrollback: keep", "contradicts `gone: remove`"),
+        ("forget: [nginx]", "`forget` takes resources and roles"),
+        ("forget: ['pgk[vim]']", "pkg"),
+        ("resources: {noop: [{name: a, gone: '{{ 1 }}'}]}", "cannot be a template"),
+    ] {
+        edit(&site, text);
+        quorate(&["check", &site.fill("DIR/site.yaml")]).exits(1).says(error);
+    }
+}
+
+#[test]
+fn stored_ledger_of_version_1_is_undone() {
+    let site = with(&[("conf", "ours"), ("new", "x"), ("lines", "mine\nadded\n"), ("opened", "")]);
+    put(&site, "o/a.ini", "port = 2\n\n[b]\nkey = 1\n");
+    let owner =
+        format!(r#""gid":{},"mode":420,"uid":{}"#, nix::unistd::getgid(), nix::unistd::getuid());
+    let ledger =
+        include_str!("../compat/ledger-1.jsonl").replace(r#""gid":0,"mode":420,"uid":0"#, &owner);
+    put(&site, "state/undo/ledger.jsonl", &ledger);
+    put(&site, "state/undo/content/2", "vendor");
+    apply(&site, "");
+    let texts = disk(&site).into_values().map(|(_, text)| text);
+    assert_eq!(Vec::from_iter(texts), ["port = 1\n", "vendor", "mine"]);
+}

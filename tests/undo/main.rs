@@ -1,0 +1,65 @@
+//! Tests `validate` and `gone: remove` on one real agent.
+
+mod gone;
+mod held;
+mod validate;
+
+use std::fs;
+
+use support::{Agent, Site};
+
+/// A folder with these files below `o/`.
+fn with(files: &[(&str, &str)]) -> Site {
+    let site = Site::new();
+    fs::create_dir(site.path("o")).expect("a folder");
+    files.iter().for_each(|(name, text)| put(&site, &format!("o/{name}"), text));
+    site
+}
+
+fn put(site: &Site, path: &str, text: &str) {
+    fs::create_dir_all(site.path(path).parent().expect("a folder")).expect("a folder");
+    fs::rename(site.write("draft", text), site.path(path)).expect("a rename");
+}
+
+fn edit(site: &Site, text: &str) {
+    site.write("site.yaml", &format!("language: 2\ngraph: g\n{text}\n"));
+}
+
+/// A site with `gone: remove` and these resources.
+fn removing(resources: &str) -> String {
+    format!("gone: remove\nresources: {{{resources}}}")
+}
+
+/// Applies a site once, and returns the log.
+#[track_caller]
+fn once(site: &Site, text: &str, code: i32) -> String {
+    edit(site, text);
+    let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
+    assert_eq!(agent.exit_code(), code, "{}", agent.log());
+    agent.log().replace(&site.fill("DIR/o/"), "")
+}
+
+#[track_caller]
+fn apply(site: &Site, resources: &str) -> String {
+    once(site, &removing(resources), 0)
+}
+
+fn start(site: &Site, text: &str) -> Agent {
+    edit(site, text);
+    let agent = site.agent(&["yaml", "DIR/site.yaml"]);
+    agent.until(|status| status.converged);
+    agent
+}
+
+fn disk(site: &Site) -> support::Tree {
+    support::tree(&site.path("o"))
+}
+
+fn names(site: &Site) -> Vec<String> {
+    disk(site).into_keys().collect()
+}
+
+#[track_caller]
+fn has(log: &str, text: &str) {
+    assert!(log.contains(text), "no `{text}` in:\n{log}");
+}

@@ -1,0 +1,186 @@
+//! A rejected change never stays.
+
+use support::{Site, State, StatusExt, quorate, wait_for};
+
+use crate::{apply, disk, edit, has, names, once, put, removing, start, with};
+
+/// Counts its runs, waits while `hang` exists, and rejects the word `typo`.
+const JUDGE: &str = "echo >>DIR/judged
+while [ -e DIR/hang ]; do sleep 0.05; done
+[ -e DIR/lenient ] || ! grep -rh typo ${1:-DIR/o}";
+
+fn site() -> Site {
+    let site = with(&[("a", "old"), ("a.ini", "key = old\n")]);
+    site.write("judge", JUDGE);
+    site
+}
+
+/// Resources that write `text`. `argument` follows the command.
+fn writing(text: &str, argument: &str) -> String {
+    let judged = format!("validate: 'sh DIR/judge {argument}', notify: 'exec[reload]'");
+    format!(
+        "resources: {{exec: [{{name: reload, cmd: touch DIR/reloaded, refreshonly: true}}], \
+         file: [{{name: DIR/o/a, content: {text}, mode: '0600', {judged}}}], \
+         line: [{{name: DIR/o/new, content: {text}, {judged}}}], \
+         setting: [{{name: key, file: DIR/o/a.ini, value: {text}, {judged}}}]}}"
+    )
+}
+
+fn judged(site: &Site) -> usize {
+    site.read("judged").unwrap_or_default().len()
+}
+
+#[test]
+fn rejected_change_is_tried_once_and_reloads_nothing() {
+    for (argument, runs, error) in
+        [("%s", 3, "rejects the new content"), ("", 2, "3 files put back")]
+    {
+        let site = site();
+        let before = disk(&site);
+        let agent = start(&site, &writing("typo", argument));
+        has(&agent.status().errors(), error);
+        assert!(agent.status().is("exec[reload]", State::Blocked));
+        assert_eq!((disk(&site), judged(&site), site.read("reloaded")), (before, runs, None));
+        put(&site, "lenient", "");
+        site.ask(&["retry"]).exits(0);
+        agent.until(|status| status.converged && status.is("exec[reload]", State::Ok));
+        assert_eq!([site.read("o/a").unwrap(), site.read("reloaded").unwrap()], ["typo", ""]);
+    }
+}
+
+#[test]
+fn command_runs_only_for_a_real_change() {
+    let site = site();
+    edit(&site, &writing("good", ""));
+    site.agent(&["--noop", "--converged-timeout", "0", "yaml", "DIR/site.yaml"]).end();
+    assert_eq!(judged(&site), 0);
+    for _ in 0..2 {
+        once(&site, &writing("good", ""), 0);
+        assert_eq!(judged(&site), 1);
+    }
+}
+
+#[test]
+fn corrected_source_is_tried_without_a_retry() {
+    let site = site();
+    let file = "resources: {file: [{name: DIR/o/a, source: DIR/source, validate: sh DIR/judge}]}";
+    put(&site, "source", "old");
+    let agent = start(&site, file);
+    for text in ["old", "new"] {
+        put(&site, "source", "typo");
+        agent.until(|status| status.converged && !status.errors().is_empty());
+        put(&site, "source", text);
+        agent.until(|status| status.converged && status.errors().is_empty());
+        assert_eq!(site.read("o/a").unwrap(), text);
+    }
+}
+
+#[test]
+fn killed_agent_cleans_up_at_its_next_start() {
+    for (argument, runs) in [("%s", 3), ("", 1)] {
+        let site = site();
+        let mut before = disk(&site);
+        put(&site, "hang", "");
+        edit(&site, &writing("typo", argument));
+        let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
+        wait_for("the commands run", || (judged(&site) == runs).then_some(()));
+        agent.kill();
+        assert_ne!(disk(&site), before);
+        put(&site, "o/a.ini", "repaired by hand");
+        before.get_mut("a.ini").unwrap().1 = "repaired by hand".into();
+        once(&site, "", 0);
+        assert_eq!(disk(&site), before);
+    }
+}
+
+#[test]
+fn stored_validation_of_version_1_is_put_back() {
+    let site = with(&[("new", "typo")]);
+    put(&site, "state/undo/pending/set.jsonl", include_str!("../compat/pending-1.jsonl"));
+    has(&once(&site, "", 0), "a validation was interrupted; 1 file put back");
+    assert_eq!(names(&site), [""; 0]);
+}
+
+#[test]
+fn failed_member_or_missing_program_changes_nothing() {
+    let site = site();
+    let before = disk(&site);
+    let text = writing("good", "");
+    has(&once(&site, &text.replace("o/new", "o/no/new"), 5), "1 file put back");
+    has(&once(&site, &text.replace("'sh ", "'no-such-program "), 5), "the old files fail too");
+    assert_eq!((disk(&site), judged(&site)), (before, 0));
+}
+
+#[test]
+fn output_is_hidden_if_a_member_may_have_a_secret() {
+    let site = site();
+    let text = "resources: {value: [{name: v, any: typo-secret}], file: [{name: DIR/o/a, \
+                validate: sh DIR/judge, recv: {content: {kind: value, name: v, key: any}}}]}";
+    let log = once(&site, text, 5);
+    assert!(log.contains("its output is hidden") && !log.contains("typo-secret"), "{log}");
+}
+
+#[test]
+fn undo_passes_the_command_too() {
+    for argument in ["%s", ""] {
+        let site = site();
+        put(&site, "o/a", "typo");
+        apply(
+            &site,
+            &format!(
+                "file: [{{name: DIR/o/a, content: good, validate: 'sh DIR/judge {argument}'}}]"
+            ),
+        );
+        once(&site, &removing(""), 5);
+        assert_eq!(site.read("o/a").unwrap(), "good");
+        put(&site, "lenient", "");
+        apply(&site, "");
+        assert_eq!(site.read("o/a").unwrap(), "typo");
+    }
+}
+
+#[test]
+fn old_line_stays_if_its_new_text_is_rejected() {
+    for argument in ["%s", ""] {
+        let site = site();
+        for (text, code, result) in [("one", 0, "one\n"), ("typo", 5, "one\n"), ("two", 0, "two\n")]
+        {
+            let line =
+                format!("{{name: DIR/o/f, content: {text}, validate: 'sh DIR/judge {argument}'}}");
+            once(&site, &removing(&format!("line: [{line}]")), code);
+            assert_eq!(site.read("o/f").unwrap(), result);
+        }
+    }
+}
+
+#[test]
+fn only_the_rule_can_give_a_collected_file_a_command() {
+    let site = site();
+    let text = |command: &str| {
+        let export = "resources: {file: [{name: '@@DIR/o/f', content: typo}]}";
+        format!(
+            "{export}\ncollect: [{{kind: file, within: DIR/o/, set: {{validate: '{command}'}}}}]"
+        )
+    };
+    has(&once(&site, &text("sh DIR/judge {{ name }}"), 0), "only the rule can set it");
+    assert_eq!(judged(&site), 0);
+    has(&once(&site, &text("sh DIR/judge"), 5), "1 file put back");
+}
+
+#[test]
+fn check_rejects_what_cannot_be_validated() {
+    let site = site();
+    let between = "content: a, validate: t}, {name: /b, content: b, after: 'file[/a]'}, \
+                   {name: /c, content: c, after: 'file[/b]', validate: t";
+    for (fields, error) in [
+        ("state: exists, validate: t %s", "writes no content"),
+        ("path: /a/, recurse: true, purge: true, validate: t", "cannot be used with `recurse`"),
+        ("content: a, export: true, validate: t", "is exported, so it cannot have `validate`"),
+        ("content: a, validate: t && u", "runs without a shell"),
+        ("content: a, validate: t 'x", "open quote"),
+        (between, "file[/b] runs between two resources with `validate: t`"),
+    ] {
+        edit(&site, &format!("resources: {{file: [{{name: /a, {fields}}}]}}"));
+        quorate(&["check", &site.fill("DIR/site.yaml")]).exits(1).says(error);
+    }
+}
