@@ -46,17 +46,22 @@ pub(super) struct Args {
 /// The lines for one host: a heading for each state, and its resources below.
 fn lines(undos: &[WaitingUndo], decision: Option<Decision>) -> Vec<String> {
     if undos.is_empty() {
-        return vec!["no undo waits".to_owned()];
+        return vec!["no undo is held".to_owned()];
     }
     let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for WaitingUndo { resource, held, plan } in undos {
-        let (heading, plan) = match (decision, held) {
-            (Some(Decision::Apply), _) => ("undoing:".to_owned(), plan.as_str()),
-            (Some(Decision::Forget), _) => ("forgotten:".to_owned(), "stays"),
-            (None, Some(why)) => (format!("held, because {why}:"), plan.as_str()),
-            (None, None) => ("not done yet; `quorate status` says why:".to_owned(), plan.as_str()),
+        let heading = match (decision, held) {
+            (Some(Decision::Apply), _) => "undoing:".to_owned(),
+            (Some(Decision::Forget), _) => "left in place:".to_owned(),
+            (None, Some(why)) => format!("held, because {why}:"),
+            (None, None) => "not done yet; `quorate status` says why:".to_owned(),
         };
-        groups.entry(heading).or_default().push(format!("  {resource}: {plan}"));
+        let line = if decision.is_some() {
+            format!("  {resource}")
+        } else {
+            format!("  {resource}: {plan}")
+        };
+        groups.entry(heading).or_default().push(line);
     }
     let lines = groups.into_iter().flat_map(|(heading, rest)| [heading].into_iter().chain(rest));
     lines.map(|line| plain(&line)).collect()

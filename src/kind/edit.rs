@@ -88,8 +88,11 @@ pub(super) fn part(
     let save = |old: Option<&[u8]>, new: Option<&[u8]>| {
         let can_exist =
             || old.is_some() || (new.is_some() && path.parent().is_some_and(Path::exists));
-        if let Some((recorder, object)) =
-            cx.recorder.as_ref().zip(path.to_str()).filter(|_| can_exist())
+        if let Some((recorder, object)) = cx
+            .recorder
+            .as_ref()
+            .zip(path.to_str())
+            .filter(|_| (cx.apply || new.is_none()) && can_exist())
         {
             let mut notes = recorder.notes(object);
             notes.first("file", &Part::Existence, old.is_some());

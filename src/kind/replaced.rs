@@ -23,6 +23,12 @@ pub struct Replaced {
     pub sources: Vec<PathBuf>,
 }
 
+impl Replaced {
+    pub(super) fn new(path: PathBuf, content: Vec<u8>) -> Replaced {
+        Replaced { path, content, is_outdated: false, sources: Vec::new() }
+    }
+}
+
 impl std::fmt::Debug for Replaced {
     /// Omits the content, which may be secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -17,8 +17,8 @@ pub(crate) use self::steps::{is_exclusive, steps, with_steps};
 use crate::graph::Origin;
 use crate::ident::ResourceId;
 use crate::kind::WAITS;
-use crate::kind::undo::{self, Deploy, Entries, Entry, Fate, Hold, Part, Reason, Revision};
-use crate::spec::UndoWhen;
+use crate::kind::undo::{self, Claim, Deploy, Entries, Entry, Fate, Hold, Part, Reason, Revision};
+use crate::spec::{Fields, UndoWhen};
 
 /// How many resources a host undoes at once without a permission.
 pub(crate) const LIMIT: usize = 10;
@@ -88,8 +88,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) doubt: Option<Hold>,
     /// The resources of earlier graphs that are still running.
     pub(crate) running: &'a [ResourceId],
-    /// Whether the source of a copied directory exists, and lacks this relative path.
-    pub(crate) lacks: fn(&Path, &Path) -> bool,
+    /// Whether the source of a copied directory is deployed, and lacks this relative path.
+    pub(crate) lacks: &'a dyn Fn(&Path, &Path) -> bool,
 }
 
 /// Compares the ledger with the graph. Also says whether an undo waits for more certainty.
@@ -105,7 +105,13 @@ pub(crate) fn plan(entries: &Entries, now: &Situation<'_>) -> (Revision, bool) {
     let mut waits = false;
     for entry in entries.values().filter(|entry| !matches!(entry.fate, Fate::Done { .. })) {
         let next = match claimant(entry, &coverage, now) {
-            Some(id) => claimed(entry, id, now),
+            Some(id) => claimed(entry, id, now).map(|next| {
+                let content = || Claim::new(&entry.claim.object, Part::Content);
+                let is_released = now.certainty > Certainty::None
+                    && entry.holds_content()
+                    && coverage.find(&content(), id, &Fields::new()).is_none();
+                Entry { released: entry.released || is_released, ..next }
+            }),
             None => unclaimed(entry, now).map(|fate| {
                 waits |=
                     matches!(fate, Fate::Managed | Fate::Due(_)) && !now.certainty.admits(fate);
@@ -140,13 +146,7 @@ fn claimant<'a>(
     now: &Situation<'_>,
 ) -> Option<&'a ResourceId> {
     match coverage.find(&entry.claim, &entry.owner.id(), &entry.owner.fields())? {
-        // Others can change a source on the host. Only a change of the site ends a copy.
-        Cover { copy_of: Some((source, below)), .. }
-            if (now.doubt.is_none() || entry.fate != Fate::Managed)
-                && (now.lacks)(&source, &below) =>
-        {
-            None
-        }
+        Cover { copy_of: Some((source, below)), .. } if (now.lacks)(&source, &below) => None,
         Cover { id, .. } => Some(id),
     }
 }
@@ -157,8 +157,11 @@ fn claimed(entry: &Entry, id: &ResourceId, now: &Situation<'_>) -> Option<Entry>
     let vertex = owners.graph.vertices.get(id)?;
     let is_rolled_back = history.is_rolled_back(entry.deploy.as_ref());
     let may_roll_back = !is_rolled_back && history.may_roll_back(entry.deploy.as_ref());
-    if entry.fate == Fate::Left {
-        return may_roll_back.then(|| entry.clone());
+    // What a resource has removed must not come back when a later one leaves.
+    let is_over =
+        entry.owner.removes && !undo::removes(&vertex.fields) && !vertex.fields.contains_key(WAITS);
+    if entry.fate == Fate::Left || (is_over && !is_rolled_back) {
+        return may_roll_back.then(|| Entry { fate: Fate::Left, ..entry.clone() });
     }
     let deploy = if is_rolled_back { &history.running } else { &entry.deploy }.clone();
     let mut next = Entry { fate: Fate::Managed, deploy, ..entry.clone() };
@@ -166,6 +169,7 @@ fn claimed(entry: &Entry, id: &ResourceId, now: &Situation<'_>) -> Option<Entry>
         return Some(next);
     }
     next.owner = owners.of(vertex, &entry.claim.aspect);
+    next.owner.removes &= entry.owner.removes;
     if entry.claim.aspect == Part::Result {
         next.claim = undo::of(id.kind())?.claims(id, &vertex.fields).pop()?;
     }

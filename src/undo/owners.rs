@@ -49,6 +49,7 @@ impl Owners {
         self.policy.when(&vertex.id) >= least
             && vertex.origin == Origin::Local
             && !vertex.fields.contains_key(WAITS)
+            && (is_deployed || !undo::removes(&vertex.fields))
     }
 
     fn neighbours(&self, id: &ResourceId) -> Option<&Neighbours> {
@@ -94,11 +95,12 @@ impl Owners {
         let needed = fields.iter().filter(|(name, _)| names.contains(name));
         // The frame of an edit may have come with an earlier declaration.
         let is_shared = part.is_frame() && matches!(id.kind(), "line" | "setting" | "sysctl");
+        let removes = !is_shared && undo::removes(fields);
         Owner {
             resource: id.to_string(),
             graph: self.graph.name.clone(),
-            gone: terms.is_some_and(|it| it.when == UndoWhen::Gone)
-                && (is_shared || !undo::removes(fields)),
+            gone: terms.is_some_and(|it| it.when == UndoWhen::Gone) && !removes,
+            removes,
             roles: terms.map(|terms| terms.roles.to_vec()).unwrap_or_default(),
             after: self.after(id),
             notifies: self.neighbours(id).map(|it| it.notifies.clone()).unwrap_or_default(),

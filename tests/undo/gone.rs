@@ -119,6 +119,7 @@ fn dropped_absent_brings_nothing_back() {
     let site = with(&[("a", "x"), ("b", "x")]);
     apply(&site, "file: [{name: DIR/o/a, content: y}]");
     apply(&site, "file: [{name: DIR/o/a, state: absent}, {name: DIR/o/b, state: absent}]");
+    apply(&site, "file: [{name: DIR/o/b, content: y}]");
     apply(&site, "");
     assert_eq!(names(&site), [""; 0]);
 }
@@ -200,9 +201,34 @@ fn stored_ledger_of_version_1_is_undone() {
         format!(r#""gid":{},"mode":420,"uid":{}"#, nix::unistd::getgid(), nix::unistd::getuid());
     let ledger =
         include_str!("../compat/ledger-1.jsonl").replace(r#""gid":0,"mode":420,"uid":0"#, &owner);
+    apply(&site, "");
     put(&site, "state/undo/ledger.jsonl", &ledger);
     put(&site, "state/undo/content/2", "vendor");
     apply(&site, "");
     let texts = disk(&site).into_values().map(|(_, text)| text);
     assert_eq!(Vec::from_iter(texts), ["port = 1\n", "vendor", "mine"]);
+}
+
+#[test]
+fn data_in_a_seeded_file_comes_back() {
+    let site = with(&[]);
+    apply(&site, "file: [{name: DIR/o/db, content: seed}]");
+    has(&apply(&site, "file: [{name: DIR/o/db, state: exists}]"), "kept: its content stays");
+    put(&site, "o/db", "orders");
+    apply(&site, "file: [{name: DIR/o/db, content: bad}]");
+    apply(&site, "");
+    assert_eq!(site.read("o/db").unwrap(), "orders");
+}
+
+#[test]
+fn file_with_a_kept_setting_stays_private() {
+    let site = with(&[("a.ini", "")]);
+    apply(
+        &site,
+        "file: [{name: DIR/o/a.ini, mode: '0600'}], \
+         setting: [{name: password, file: DIR/o/a.ini, value: x}]",
+    );
+    fs::write(site.path("o/a.ini"), "password = y\n").unwrap();
+    apply(&site, "");
+    assert_eq!(disk(&site)["a.ini"].0 & 0o777, 0o600);
 }

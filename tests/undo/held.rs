@@ -42,7 +42,7 @@ fn hold_ends_when_the_resources_return() {
     assert_eq!(agent.status().held_undos, Some(11));
     edit(&site, &removing(&files(11)));
     agent.until(|status| status.converged && status.held_undos.is_none());
-    assert_eq!(site.ask(&["undo"]).out, "no undo waits\n");
+    assert_eq!(site.ask(&["undo"]).out, "no undo is held\n");
 }
 
 #[test]

@@ -96,6 +96,7 @@ fn killed_agent_cleans_up_at_its_next_start() {
 #[test]
 fn stored_validation_of_version_1_is_put_back() {
     let site = with(&[("new", "typo")]);
+    once(&site, "", 0);
     put(&site, "state/undo/pending/set.jsonl", include_str!("../compat/pending-1.jsonl"));
     has(&once(&site, "", 0), "a validation was interrupted; 1 file put back");
     assert_eq!(names(&site), [""; 0]);
@@ -145,8 +146,9 @@ fn old_line_stays_if_its_new_text_is_rejected() {
         let site = site();
         for (text, code, result) in [("one", 0, "one\n"), ("typo", 5, "one\n"), ("two", 0, "two\n")]
         {
-            let line =
-                format!("{{name: DIR/o/f, content: {text}, validate: 'sh DIR/judge {argument}'}}");
+            let line = format!(
+                "{{name: {text}, file: DIR/o/f, content: {text}, validate: 'sh DIR/judge {argument}'}}"
+            );
             once(&site, &removing(&format!("line: [{line}]")), code);
             assert_eq!(site.read("o/f").unwrap(), result);
         }
@@ -183,4 +185,49 @@ fn check_rejects_what_cannot_be_validated() {
         edit(&site, &format!("resources: {{file: [{{name: /a, {fields}}}]}}"));
         quorate(&["check", &site.fill("DIR/site.yaml")]).exits(1).says(error);
     }
+}
+
+#[test]
+fn rejected_change_leaves_no_entry_and_no_directory() {
+    for argument in ["%s", ""] {
+        let site = site();
+        let text = format!("gone: remove\n{}", writing("typo", argument));
+        once(&site, &text, 5);
+        put(&site, "o/new", "typo\n");
+        put(&site, "o/a", "by hand");
+        put(&site, "lenient", "");
+        let before = disk(&site);
+        once(&site, &text, 0);
+        apply(&site, "");
+        assert_eq!(disk(&site), before);
+    }
+    let site = with(&[]);
+    once(
+        &site,
+        &removing("file: [{name: DIR/o/a/b/c, content: x, parents: true, validate: 'false'}]"),
+        5,
+    );
+    assert_eq!(names(&site), [""; 0]);
+}
+
+#[test]
+fn two_rejected_sets_on_one_file_come_to_rest() {
+    let site = site();
+    let lines = "line: [{name: '{{ item }}', file: DIR/o/a, content: 'typo {{ item }}', \
+                 validate: 'sh DIR/judge DIR/o {{ item }}', for_each: [1, 2]}]";
+    once(&site, &removing(lines), 5);
+    assert_eq!((site.read("o/a").unwrap(), judged(&site)), ("old".into(), 4));
+}
+
+#[test]
+fn edit_during_a_rejected_change_gets_a_copy() {
+    let site = site();
+    put(&site, "hang", "");
+    edit(&site, &writing("typo", ""));
+    let agent = site.agent(&["yaml", "DIR/site.yaml"]);
+    wait_for("the command runs", || (judged(&site) == 1).then_some(()));
+    put(&site, "o/new", "by hand");
+    std::fs::remove_file(site.path("hang")).unwrap();
+    has(&agent.until(|status| status.converged).errors(), "others had just edited one");
+    site.ask(&["copy", "2"]).exits(0).says("by hand");
 }

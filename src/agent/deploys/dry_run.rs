@@ -189,15 +189,17 @@ impl DryRun {
 
     /// What the undos would do that the graph causes.
     async fn undos(&self, graph: Arc<Graph>, source: &ParsedFile) -> Vec<Difference> {
-        let situation = Situation {
-            owners: &owners(graph.clone(), source),
-            history: &History { allowed: usize::MAX, ..History::default() },
-            certainty: if source.is_whole() { Certainty::Full } else { Certainty::None },
-            doubt: None,
-            running: &[],
-            lacks,
-        };
-        let mut entries = self.ledger.with(|all| undo::plan(all, &situation).0.changed);
+        let mut entries = self.ledger.with(|all| {
+            let situation = Situation {
+                owners: &owners(graph.clone(), source),
+                history: &History { allowed: usize::MAX, ..History::default() },
+                certainty: if source.is_whole() { Certainty::Full } else { Certainty::None },
+                doubt: None,
+                running: &[],
+                lacks: &lacks(self.around.state_dir.clone()),
+            };
+            undo::plan(all, &situation).0.changed
+        });
         entries.retain(|entry| matches!(entry.fate, Fate::Due(_) | Fate::Held(_)));
         let preview =
             Preview { entries, ledger: self.ledger.clone(), graph, around: self.around.clone() };
@@ -207,7 +209,7 @@ impl DryRun {
             failed: false,
             overwrites: Vec::new(),
         };
-        preview.run().await.into_iter().map(difference).collect()
+        preview.run(Duration::MAX).await.into_iter().map(difference).collect()
     }
 }
 

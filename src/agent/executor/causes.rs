@@ -9,7 +9,7 @@ use crate::events::{Action, Cause, Event, Kind};
 use crate::ident::ResourceId;
 use crate::journal;
 use crate::kind::undo::UNDO;
-use crate::kind::{Outcome, Replaced};
+use crate::kind::{Outcome, Replaced, VALIDATE};
 
 /// How many changes of the cause are remembered. A resource that first runs even later gets the
 /// oldest of them.
@@ -86,7 +86,7 @@ impl Executor {
         // version or a new input since. With `poll`, it may not have seen an edit yet.
         let is_polled = self.engine.vertex(run.vertex).is_some_and(|it| it.meta.poll.is_some());
         let is_foreign = |file: &&Replaced| match past {
-            _ if is_polled => true,
+            _ if is_polled || matches!(id.kind(), UNDO | VALIDATE) => true,
             Past::Replaced => false,
             Past::Applied => !file.is_outdated && run.expected.is_none(),
             Past::Unknown | Past::Unfinished => true,

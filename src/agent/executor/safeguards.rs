@@ -40,6 +40,7 @@ impl Safeguards {
                 ledger: self.ledger.clone(),
                 deploy: self.deploy.clone(),
                 fields: vertex.fields.clone(),
+                made: Default::default(),
                 owner: Box::new(move |part| owners.of(&vertex, part)),
             })
         })

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
@@ -21,6 +22,9 @@ use crate::kind::undo::Entry;
 use crate::questions::{Decision, Query, Reply};
 
 const STOPPING: &str = "the agent is stopping";
+
+/// How long `quorate undo` may take for its dry runs.
+const PREVIEW: Duration = Duration::from_secs(2);
 
 /// Work for the agent's loop.
 pub(in crate::agent) enum Control {
@@ -64,7 +68,8 @@ impl Answerer {
             }
             Query::Undo(decision) => {
                 let preview = self.control(Control::Undos).await?;
-                let list = preview.run().await;
+                let list =
+                    preview.run(if decision.is_some() { Duration::ZERO } else { PREVIEW }).await;
                 if let Some(decision) = decision.filter(|_| !list.is_empty()) {
                     self.control(|reply| Control::Decide(decision, preview.entries, reply))
                         .await??;

@@ -90,12 +90,14 @@ impl Agent {
         let exports = self.exchange.tasks.exports.borrow();
         let lost = self.executor.disk_sync.as_ref().and_then(DiskSync::failure);
         let undos = self.undos.message();
+        let delay = self.undos.delay();
         let messages: Vec<&String> = (self.desired.messages)
             .iter()
             .chain(&published.messages)
             .chain(lost)
             .chain(&exports.doubt)
             .chain(&undos)
+            .chain(&delay)
             .collect();
         let is_stale = self.graph_file.source.stale().next().is_some();
         let degraded = held > 0 || exports.doubt.is_some() || is_stale || undos.is_some();

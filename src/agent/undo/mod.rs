@@ -56,6 +56,12 @@ impl Undos {
         self.seen = None;
     }
 
+    /// The line for the status while the host is not certain enough for an undo.
+    pub(super) fn delay(&self) -> Option<String> {
+        let text = "undos wait while the site has an error, exports are missing, or a pause lasts";
+        self.is_undecided.then(|| text.to_owned())
+    }
+
     /// The line for the status, if an operator has to act.
     pub(super) fn message(&self) -> Option<String> {
         let held = || format!("{} held; see `quorate undo`", counted(self.held, "undo"));
@@ -63,10 +69,14 @@ impl Undos {
     }
 }
 
-/// Whether a source directory exists, and lacks this entry.
-pub(super) fn lacks(source: &Path, below: &Path) -> bool {
-    let found = source.join(below).symlink_metadata();
-    source.is_dir() && found.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+/// See [`Situation::lacks`]. Others can empty a source on the host, so only deployed ones count.
+pub(super) fn lacks(state_dir: Arc<Path>) -> impl Fn(&Path, &Path) -> bool {
+    move |source, below| {
+        let is_missing = |error: std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
+        source.starts_with(&state_dir)
+            && source.join(below).symlink_metadata().is_err_and(is_missing)
+            && source.is_dir()
+    }
 }
 
 pub(super) fn owners(graph: Arc<Graph>, source: &ParsedFile) -> Owners {
@@ -205,6 +215,7 @@ impl Agent {
         };
         let last = ledger.basis();
         let doubt = self.doubt(last.as_ref().unwrap_or(&now), &now, &seen);
+        let lacks = &lacks(self.state_dir.clone());
         let situation =
             Situation { owners: &owners, history, certainty: *certainty, doubt, running, lacks };
         let basis = (last.is_none() || *certainty == Certainty::Full).then_some(now);
@@ -217,6 +228,16 @@ impl Agent {
                     resource: resource.to_owned(),
                     verdict: Verdict::Held,
                     text: hold.to_string(),
+                });
+            }
+            let released =
+                revision.changed.iter().filter(|entry| entry.released).map(|it| &entries[&it.n]);
+            for old in released.filter(|old| !old.released && old.owner.gone) {
+                let text = "its content stays, because a resource still needs the file".to_owned();
+                record(Report {
+                    resource: old.owner.resource.clone(),
+                    verdict: Verdict::Kept,
+                    text,
                 });
             }
             Revision { basis, ..revision }

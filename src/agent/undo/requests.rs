@@ -1,6 +1,7 @@
 //! Answers `quorate undo`, and says what an undo would do.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use super::{record, released};
 use crate::agent::event_loop::Agent;
@@ -22,7 +23,9 @@ pub(in crate::agent) struct Preview {
 }
 
 impl Preview {
-    pub(in crate::agent) async fn run(&self) -> Vec<WaitingUndo> {
+    /// Starts no dry run after `limit`, because the asker would give up.
+    pub(in crate::agent) async fn run(&self, limit: Duration) -> Vec<WaitingUndo> {
+        let start = Instant::now();
         let graph = self.graph.clone();
         let managed = PathsInGraph::new(move || graph.managed_paths());
         let mut all = Vec::new();
@@ -35,7 +38,10 @@ impl Preview {
             for entry in entries.iter_mut().filter(|it| matches!(it.fate, Fate::Held(_))) {
                 entry.fate = Fate::Due(Reason::Confirmed);
             }
-            let plan = secrets::hide(&step.preview(entries, &cx).await).into_owned();
+            let mut plan = "undo (not tried)".to_owned();
+            if start.elapsed() < limit {
+                plan = secrets::hide(&step.preview(entries, &cx).await).into_owned();
+            }
             all.push(WaitingUndo { resource: step.resource, held, plan });
         }
         all

@@ -97,6 +97,10 @@ impl Undo for Users {
         Claim::all(&format!("the user {}", id.name()), parts)
     }
 
+    fn fields(&self) -> &'static [&'static str] {
+        &["shell", "comment", "password"]
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
         let _access = ONE_AT_A_TIME.lock().await;
         let _turn = TURN.lock().await;
@@ -108,6 +112,13 @@ impl Undo for Users {
             _ if value(name, part, &database) == job.entry.before => return Ok(Effect::Nothing),
             Part::Field(_) if !database.users.contains_key(name) => return Ok(Effect::Nothing),
             Part::Field(field) => {
+                let declared = job.entry.owner.fields.get(field).and_then(Json::as_str);
+                let now = value(name, part, &database);
+                if declared.is_some_and(|it| now.as_str().map(str::trim) != Some(it.trim()))
+                    && !job.entry.before.is_null()
+                {
+                    return Ok(Effect::Kept(format!("others have changed its {field}")));
+                }
                 let is_privilege = field
                     .strip_prefix(MEMBER)
                     .is_some_and(|it| privileged().contains(&format!("%{it}")));

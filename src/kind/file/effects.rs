@@ -103,7 +103,11 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     if job.recorder.is_some() || job.validation.is_some() {
         let new = next_token(&actions, &wanted.body, &mut material, job).map_err(cannot_look)?;
         let place = way.as_ref().map(DirEntry::of);
-        let rights = if wanted.state == State::Absent { Rights::default() } else { rights };
+        let rights = match wanted.body {
+            _ if wanted.state == State::Absent => Rights::default(),
+            Body::Fragments(_) => Rights { ids, mode: wanted.mode },
+            _ => rights,
+        };
         let intent = Intent { path, place, rights, has_content: wanted.has_content(), new };
         save_old_state(&intent, &actions, job).map_err(Trouble::Failed)?;
     }
@@ -181,14 +185,21 @@ fn next_token(
 /// Saves what an undo or a failed validation needs.
 fn save_old_state(intent: &Intent<'_>, actions: &[Action], job: &Job<'_>) -> Result<(), String> {
     let makes_parents = actions.first() == Some(&Action::MakeParents);
+    if !job.apply && !actions.is_empty() {
+        return Ok(());
+    }
+    let above = intent.path.ancestors().skip(1).filter(|_| makes_parents);
+    let parents: Vec<&Path> = above.take_while(|it| it.symlink_metadata().is_err()).collect();
     if let Some(recorder) = job.recorder.filter(|_| intent.place.is_some() || makes_parents) {
-        if makes_parents {
-            record_parents(intent.path, recorder)?;
-        }
+        record_parents(&parents, recorder)?;
         intent.record(recorder, job.state_dir)?;
     }
-    let validation = job.validation.filter(|_| job.apply && !actions.is_empty());
-    validation.map_or(Ok(()), |it| it.stage(job.at(intent.path), intent.new.as_deref()))
+    let Some(validation) = job.validation.filter(|_| !actions.is_empty()) else { return Ok(()) };
+    parents
+        .iter()
+        .rev()
+        .try_for_each(|parent| validation.stage((*parent).into(), Some(DIRECTORY)))?;
+    validation.stage(job.at(intent.path), intent.new.as_deref())
 }
 
 /// Fails if the change would remove a path that another resource manages. The removal would be

@@ -16,13 +16,14 @@ use crate::kind::atomic_write::{explain, reason};
 use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::fields::{flag, text};
 use crate::kind::undo::{
-    self, Claim, DELETE, Effect, Job, Ledger, Notes, PUT_BACK, Part, Undo, digest,
+    self, Claim, DELETE, Effect, Entry, Job, Ledger, Notes, PUT_BACK, Part, Undo, digest,
 };
 use crate::kind::{Recorder, VALIDATE, edit};
 use crate::spec::Fields;
 use crate::state_file::{self, Survives};
 
 const KIND: &str = "file";
+const OTHERS_READ: u32 = 0o044;
 
 /// What a run is about to do with a path.
 pub(super) struct Intent<'a> {
@@ -57,7 +58,7 @@ impl Intent<'_> {
         let is_first = notes.first(KIND, &Part::Existence, seen.is_some());
         let changes_rights = self.note_rights(&mut notes, seen);
         let is_ours = is_first && seen.is_none()
-            || notes.get(&Part::Existence).is_some_and(|entry| !entry.written.is_empty());
+            || notes.get(&Part::Existence).is_some_and(Entry::holds_content);
         // A new directory has no content, unless it takes the place of a file.
         if !self.has_content && (seen.is_none() || self.new.is_none()) {
             return notes.save(changes_rights);
@@ -116,9 +117,8 @@ impl Intent<'_> {
 }
 
 /// Records the missing directories above a path, which the run is about to create.
-pub(super) fn record_parents(path: &Path, recorder: &Recorder) -> Result<(), String> {
-    let parents = path.ancestors().skip(1).take_while(|parent| parent.symlink_metadata().is_err());
-    parents.filter_map(Path::to_str).try_for_each(|parent| {
+pub(super) fn record_parents(parents: &[&Path], recorder: &Recorder) -> Result<(), String> {
+    parents.iter().filter_map(|parent| parent.to_str()).try_for_each(|parent| {
         let mut notes = recorder.notes(parent);
         notes.first(KIND, &Part::Existence, false);
         notes.save(false)
@@ -133,8 +133,8 @@ impl Undo for Files {
     fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim> {
         let path = super::path::declared_path(id.name(), fields);
         let has = |name| undo::removes(fields) || fields.contains_key(name);
-        let copies = ["source", "template", "fragments"].into_iter().any(has);
-        let replaces = flag(fields, "force") && path.ends_with('/');
+        let copies = ["source", "template"].into_iter().any(has);
+        let replaces = flag(fields, "force") || has("fragments");
         let parts = [
             Some(Part::Existence),
             (copies || replaces || has("content") || has("url")).then_some(Part::Content),
@@ -193,7 +193,7 @@ fn undo_creation(path: &Path, job: &Job) -> io::Result<Effect> {
         Snapshot::Directory { .. }
             if !job.cx.apply && path.read_dir()?.flatten().all(is_leaving) => {}
         Snapshot::Directory { empty: false, .. } => return Ok(Effect::kept("not empty")),
-        Snapshot::File { sha256, .. } if written.is_empty() && *sha256 == digest("") => {}
+        Snapshot::File { sha256, .. } if *sha256 == digest("") => {}
         _ if written.contains(&now.token()) => {}
         _ if !written.is_empty() => return Ok(Effect::changed_by_others()),
         _ if !job.cx.apply && job.entry.owner.id().kind() != KIND => {
@@ -228,9 +228,11 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
                 "the original had more than 16 MiB, or others had replaced it",
             ));
         }
-        // The owner and the mode have their own entries.
+        // The owner and the mode have their own entries. But no further user may read the original.
         (Snapshot::File { attributes, .. }, Snapshot::File { attributes: current, .. }) => {
-            *attributes = *current;
+            let is_more_open = current.mode & !attributes.mode & OTHERS_READ != 0;
+            let mode = if is_more_open { attributes.mode } else { current.mode };
+            *attributes = Attributes { mode, ..*current };
         }
         _ => {}
     }

@@ -65,6 +65,8 @@ fn undo_line(job: &Job) -> Result<Effect, String> {
     edit::undo(job, |old| {
         let mut lines = lines::of(old);
         let is_ours = |line: &&[u8]| job.entry.written.contains(&digest(line_end::without(line)));
+        let is_similar =
+            |line: &&[u8]| job.entry.claim.aspect == Part::Line(digest(line.trim_ascii()));
         match (&before, lines.iter().position(is_ours)) {
             // The agent has added one line. A second one comes from others.
             (Before::Missing, Some(at)) => {
@@ -72,6 +74,9 @@ fn undo_line(job: &Job) -> Result<Effect, String> {
                 Ok((lines.concat(), REMOVE))
             }
             (Before::Removed(removed), None) => Ok((lines::put_back(old, removed), PUT_BACK)),
+            (Before::Missing, None) if lines.iter().any(is_similar) => {
+                Err(Effect::changed_by_others())
+            }
             _ => Err(Effect::Nothing),
         }
     })

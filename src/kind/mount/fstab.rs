@@ -49,7 +49,7 @@ impl Entry {
         sorted(&self.options) == sorted(other)
     }
 
-    fn means(&self, other: &Entry) -> bool {
+    pub(super) fn means(&self, other: &Entry) -> bool {
         self.device.replace('"', "") == other.device.replace('"', "")
             && (&self.fs_type, self.freq, self.passno) == (&other.fs_type, other.freq, other.passno)
             && self.has_options(&other.options)

@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::effects::{converge, edit_fstab, look};
 use super::fstab::Entry;
-use super::{KIND, Mount, is_bind};
+use super::{KIND, Mount, is_bind, read_entry};
 use crate::ident::ResourceId;
+use crate::kind::fields::Reader;
 use crate::kind::file::clean;
 use crate::kind::undo::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
 use crate::kind::{Context, Outcome};
@@ -43,6 +44,10 @@ impl Undo for Mounts {
         Claim::all(&KIND.managed_object(id, fields).unwrap_or_default(), [Part::field("mount")])
     }
 
+    fn fields(&self) -> &'static [&'static str] {
+        &["device", "type", "options", "state", "passno", "freq"]
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
         let cx = &job.cx;
         let point = clean(job.entry.owner.id().name());
@@ -51,6 +56,11 @@ impl Undo for Mounts {
         let now = state(&with(None), cx).await?;
         if now.entry == before.entry && now.mounted.is_some() == before.mounted.is_some() {
             return Ok(Effect::Nothing);
+        }
+        let declared = read_entry(&mut Reader::new(&job.entry.owner.fields()), point.clone());
+        let is_known = |line: &Entry| declared.iter().chain(&before.entry).any(|it| it.means(line));
+        if !now.entry.as_ref().is_none_or(is_known) {
+            return Ok(Effect::kept("its line in /etc/fstab is not the declared one"));
         }
         let (goal, verb) = match (before.mounted, &before.entry, now.entry) {
             (None, _, ours) => {

@@ -11,12 +11,13 @@ use crate::ident::ResourceId;
 use crate::kind::fields::Reader;
 use crate::kind::lines::{self, Removed};
 use crate::kind::undo::{
-    Bytes, Claim, Effect, Job, Notes, PUT_BACK, Part, REMOVE, Undo, Verb, digest,
+    Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, REMOVE, Undo, Verb, digest,
 };
 use crate::kind::{VALIDATE, edit, line_end};
 use crate::spec::Fields;
 
 const KIND: &str = "setting";
+const GAP: &str = "gap";
 
 type Plan = Result<(Vec<u8>, Verb), Effect>;
 
@@ -37,8 +38,8 @@ struct Before {
 enum Section {
     /// The JSON object at this path.
     Object(Vec<String>),
-    /// A heading, and whether an empty line came with it.
-    Heading(Bytes, bool),
+    /// A heading. The entry's `written` has [`GAP`] if an empty line came with it.
+    Heading(Bytes),
 }
 
 impl Setting {
@@ -91,7 +92,9 @@ impl Setting {
         let new = new.unwrap_or(old);
         let from = self.value_in(old);
         let to = self.value_in(new);
-        if notes.get(&part).is_none() {
+        // A setting that the agent adds once more may need its section once more.
+        let is_added = |entry: &Entry| from.is_none() && entry.before["value"].is_null();
+        if notes.get(&part).is_none_or(is_added) {
             let mut lines = Vec::new();
             if let Address::Json { objects, .. } = &self.address {
                 for (depth, section) in sections.iter().enumerate() {
@@ -105,11 +108,8 @@ impl Setting {
                 lines = lines::removed(old, &old_rest);
                 let added = lines::removed(&new_rest, &old_rest);
                 if let Some(heading) = added.iter().find(|it| !it.text.0.trim_ascii().is_empty()) {
-                    notes.first(
-                        KIND,
-                        &sections[0],
-                        Section::Heading(heading.text.clone(), added.len() > 1),
-                    );
+                    notes.first(KIND, &sections[0], Section::Heading(heading.text.clone()));
+                    notes.writes(&sections[0], None, if added.len() > 1 { GAP } else { "no gap" });
                 }
             }
             let before = Before {
@@ -187,7 +187,7 @@ fn object_in<'t>(text: &'t [u8], path: &[String]) -> Option<&'t str> {
     Some(&text[json::value_range(text, objects, key)?])
 }
 
-fn remove_section(file: &Path, text: &[u8], section: &Section) -> Plan {
+fn remove_section(file: &Path, text: &[u8], section: &Section, has_gap: bool) -> Plan {
     let not_empty = || Effect::kept("its section is not empty");
     match section {
         Section::Object(path) => match (object_in(text, path), path.split_last()) {
@@ -202,7 +202,7 @@ fn remove_section(file: &Path, text: &[u8], section: &Section) -> Plan {
             }
             (Some(_), _) => Err(not_empty()),
         },
-        Section::Heading(heading, has_gap) => {
+        Section::Heading(heading) => {
             let mut lines = lines::of(text);
             let is_ours = |line: &&[u8]| line_end::without(line) == line_end::without(&heading.0);
             let at = lines.iter().rposition(is_ours).ok_or(Effect::Nothing)?;
@@ -215,7 +215,7 @@ fn remove_section(file: &Path, text: &[u8], section: &Section) -> Plan {
                 return Err(not_empty());
             }
             lines.remove(at);
-            let mut around = [at.wrapping_sub(1), at].into_iter().filter(|_| *has_gap);
+            let mut around = [at.wrapping_sub(1), at].into_iter().filter(|_| has_gap);
             if let Some(gap) = around.find(|at| lines.get(*at).is_some_and(is_blank)) {
                 lines.remove(gap);
             }
@@ -243,7 +243,8 @@ impl Undo for Settings {
             if matches!(job.entry.claim.aspect, Part::Section(_)) {
                 let section = job.entry.before()?;
                 // In a dry run, the section still has its settings.
-                let plan = |text: &[u8]| remove_section(path, text, &section);
+                let plan =
+                    |text: &[u8]| remove_section(path, text, &section, job.entry.written == [GAP]);
                 return if job.cx.apply { edit::undo(job, plan) } else { Ok(Effect::Nothing) };
             }
             let before: Before = job.entry.before()?;

@@ -94,6 +94,9 @@ pub(crate) struct Entry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) deploy: Option<Deploy>,
     pub(crate) fate: Fate,
+    /// Set for a created file once no resource decides its content any more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) released: bool,
     #[serde(flatten)]
     pub(crate) owner: Owner,
 }
@@ -108,6 +111,11 @@ impl Entry {
     /// Whether the entry says that the agent has created its object.
     pub(crate) fn is_creation(&self) -> bool {
         self.claim.aspect == Part::Existence && self.before == false
+    }
+
+    /// Whether the entry of a created file also stands for its content.
+    pub(crate) fn holds_content(&self) -> bool {
+        self.is_creation() && !self.written.is_empty() && !self.released
     }
 
     /// Whether a resource that claims the part goes on with this entry.
@@ -192,6 +200,9 @@ pub(crate) struct Owner {
     /// The fields that the undo needs, such as `validate` and `undocmd`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) fields: BTreeMap<String, Json>,
+    /// Whether the entry comes from a resource that removes the part, as with `state: absent`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) removes: bool,
     /// Whether the resource may have a secret.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) secret: bool,

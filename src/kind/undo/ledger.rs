@@ -249,8 +249,13 @@ impl Ledger {
         if needs_sync { file.sync_data().map_err(|it| self.unwritable(it)) } else { Ok(()) }
     }
 
-    /// Adds the entries of a run. Of a part that has an open entry, only `written` changes.
-    pub(super) fn add(&self, entries: Vec<Entry>, survives: Survives) -> Result<(), Unwritable> {
+    /// Adds the entries of a run, and returns the numbers of the new ones. Of a part that has an
+    /// open entry, only `written` changes.
+    pub(super) fn add(
+        &self,
+        entries: Vec<Entry>,
+        survives: Survives,
+    ) -> Result<Vec<u64>, Unwritable> {
         let mut book = self.lock();
         let mut lines = Vec::with_capacity(1024);
         let mut replaced = Vec::new();
@@ -267,6 +272,7 @@ impl Ledger {
             book.put(entry);
         }
         let written = book.write(&self.folder, &lines, replaced.len());
+        let new = replaced.iter().filter(|(_, old)| old.is_none()).map(|(n, _)| *n).collect();
         for (n, old) in replaced.into_iter().filter(|_| written.is_err()) {
             book.take(n);
             old.into_iter().for_each(|old| book.put(old));
@@ -277,7 +283,7 @@ impl Ledger {
             Survives::PowerFailure => file.sync_data(),
             Survives::Restart => Ok(()),
         };
-        written.and_then(sync).map_err(|error| self.unwritable(error))
+        written.and_then(sync).map(|()| new).map_err(|error| self.unwritable(error))
     }
 
     /// Notes what a step has done. If the write fails, the next revision repeats it.

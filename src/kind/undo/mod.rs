@@ -118,12 +118,7 @@ impl Job {
     /// Hands content that the undo removes to `quorate copy`, unless it may have a secret.
     pub(super) fn keep_copy(&self, path: std::path::PathBuf, content: Vec<u8>) {
         if self.cx.apply && !self.entry.owner.secret {
-            self.cx.outbox.replaced(Replaced {
-                path,
-                content,
-                is_outdated: false,
-                sources: Vec::new(),
-            });
+            self.cx.outbox.replaced(Replaced::new(path, content));
         }
     }
 

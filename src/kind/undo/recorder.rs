@@ -3,12 +3,12 @@
 //! A resource records each part at its first run, even if it changes nothing. Otherwise the repair
 //! of a deleted file would count as its creation.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::Serialize;
 use serde_json::Value as Json;
 
-use super::{Claim, Deploy, Entry, Fate, Ledger, Owner, Part};
+use super::{Claim, Deploy, Entry, Fate, Ledger, Owner, Part, Revision};
 use crate::kind::Context;
 use crate::kind::atomic_write::blocking;
 use crate::spec::Fields;
@@ -22,11 +22,19 @@ pub struct Recorder {
     pub(crate) fields: Fields,
     /// Describes the resource for a new entry.
     pub(crate) owner: Box<dyn Fn(&Part) -> Owner + Send + Sync>,
+    /// The entries that this run has made.
+    pub(crate) made: Mutex<Vec<u64>>,
 }
 
 impl Recorder {
     pub(in crate::kind) fn notes<'a>(&'a self, object: &'a str) -> Notes<'a> {
         Notes { recorder: self, object, entries: Vec::new() }
+    }
+
+    /// Ends the entries of a rejected change. Others may change the part before the next attempt.
+    pub(in crate::kind) fn retract(&self) {
+        let ended = std::mem::take(&mut *self.made.lock().unwrap_or_else(PoisonError::into_inner));
+        drop(self.ledger.revise(|_| Revision { ended, ..Revision::default() }));
     }
 
     /// Whether the agent has created this object.
@@ -73,6 +81,7 @@ impl Notes<'_> {
             written: Vec::new(),
             deploy: self.recorder.deploy.clone(),
             fate: Fate::Managed,
+            released: false,
             owner: (self.recorder.owner)(part),
         };
         self.entries.push((entry, true));
@@ -100,7 +109,9 @@ impl Notes<'_> {
             return Ok(());
         }
         let survives = if destroys { Survives::PowerFailure } else { Survives::Restart };
-        Ok(self.recorder.ledger.add(changed, survives)?)
+        let new = self.recorder.ledger.add(changed, survives)?;
+        self.recorder.made.lock().unwrap_or_else(PoisonError::into_inner).extend(new);
+        Ok(())
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 
-use super::{Effect, Entry, Fate, Hold, Job, Ledger, Reason, Verb};
+use super::{Effect, Entry, Fate, Hold, Job, Ledger, Part, Reason, Verb};
 use crate::kind::{Context, Outcome, Resource, Watch};
 
 /// The kind of a [`Step`]. No file can declare it.
@@ -36,6 +36,8 @@ pub(crate) struct Step {
     pub(crate) entries: Vec<u64>,
     /// See [`Job::leaving`].
     pub(crate) leaving: Arc<BTreeSet<String>>,
+    /// The paths of which this step or an earlier one has kept a part.
+    pub(crate) kept: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl std::fmt::Debug for Step {
@@ -58,18 +60,17 @@ struct Effects {
 impl Step {
     async fn undo_all(&self, entries: Vec<Entry>, cx: &Context) -> Effects {
         let mut all = Effects::default();
-        let mut kept = BTreeSet::new();
+        let kept = || self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let cx = Context { refresh: false, recorder: None, ..cx.clone() };
         for entry in entries {
             let job = Job { entry, cx: cx.clone(), leaving: self.leaving.clone() };
             let claim = &job.entry.claim;
             // The old mode could open content that stays to other users.
-            let follows = claim.aspect.is_attribute() || claim.aspect.is_frame();
+            let follows = claim.aspect.is_attribute() || claim.aspect == Part::Existence;
+            let stays = follows && claim.path().is_some() && kept().contains(&claim.object);
             let effect = match super::of(&job.entry.kind) {
                 _ if all.is_held => Ok(Effect::Held),
-                _ if follows && claim.path().is_some() && kept.contains(&claim.object) => {
-                    Ok(Effect::Nothing)
-                }
+                _ if stays => Ok(Effect::Nothing),
                 Some(undo) => undo.undo(&job).await,
                 None => Ok(Effect::kept("this version of quorate does not know its kind")),
             };
@@ -81,7 +82,7 @@ impl Step {
                     Fate::Done { changed: true }
                 }
                 Ok(Effect::Kept(why)) => {
-                    kept.insert(claim.object.clone());
+                    kept().insert(claim.object.clone());
                     let is_named =
                         claim.path().is_none_or(|it| it == Path::new(job.entry.owner.id().name()));
                     all.kept.push(if is_named { why } else { format!("{}: {why}", claim.object) });

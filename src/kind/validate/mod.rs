@@ -6,6 +6,7 @@
 mod pending;
 mod set;
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -160,13 +161,14 @@ fn inputs(resource: &dyn Resource) -> u64 {
         let below =
             children.then(|| path.read_dir().ok()).flatten().into_iter().flatten().flatten();
         let below = below.filter(|it| !it.file_name().to_string_lossy().starts_with(TEMPORARY));
-        for path in below.map(|entry| entry.path()).chain([path.to_path_buf()]) {
+        for path in BTreeSet::from_iter(below.map(|entry| entry.path()).chain([path.to_path_buf()]))
+        {
+            // A file that was put back is another inode. Only a large one is not read as a whole.
+            let content = super::setting::disk::read(&path);
+            content.hash(&mut hasher);
             let stamp = |it: std::fs::Metadata| {
-                (
-                    it.ino(),
-                    it.mode(),
-                    (!it.is_dir()).then(|| (it.len(), it.ctime(), it.ctime_nsec())),
-                )
+                let is_large = it.is_file() && it.len() > content.len() as u64;
+                (it.mode(), it.uid(), it.gid(), is_large.then(|| (it.ctime(), it.ctime_nsec())))
             };
             path.symlink_metadata().ok().map(stamp).hash(&mut hasher);
         }
@@ -209,7 +211,9 @@ impl Resource for Validated {
         let cx = Context { validation, ..cx.clone() };
         match &self.set {
             Some(set) => set.offer(self, cx).await,
-            None => run_apart(self.resource.clone(), cx).await,
+            None => run_apart(self.resource.clone(), cx.clone()).await.inspect_err(|_| {
+                cx.recorder.iter().for_each(|recorder| recorder.retract());
+            }),
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::file::entry::DirEntry;
 use crate::kind::file::snapshot::Snapshot;
 use crate::kind::undo::{Bytes, digest};
+use crate::kind::{COPY_BYTES_MAX, Replaced, edit};
 
 const FOLDER: &str = "undo/pending";
 const FILE: &str = "undo/pending/set.jsonl";
@@ -79,29 +80,44 @@ pub(super) fn accept(state_dir: &Path) -> Result<(), String> {
     }
 }
 
-/// Puts all files back, and returns their number.
-pub(super) fn put_back(state_dir: &Path) -> Result<usize, String> {
+pub(super) struct PutBack {
+    pub(super) files: usize,
+    /// What others had written since the change.
+    pub(super) foreign: Vec<Replaced>,
+}
+
+/// Puts all files back.
+pub(super) fn put_back(state_dir: &Path) -> Result<PutBack, String> {
     put_back_if(state_dir, |_, _| true)
 }
 
 /// Puts back what an earlier attempt has left. Somebody may have repaired a file since, and that
 /// one stays. A power failure can leave a new file empty.
-pub(super) fn put_back_untouched(state_dir: &Path) -> Result<usize, String> {
+pub(super) fn put_back_untouched(state_dir: &Path) -> Result<PutBack, String> {
     put_back_if(state_dir, |change, now| [&change.written, &digest("")].contains(&&now.token()))
 }
 
-fn put_back_if(state_dir: &Path, is_ours: fn(&Change, &Snapshot) -> bool) -> Result<usize, String> {
+fn put_back_if(
+    state_dir: &Path,
+    is_ours: fn(&Change, &Snapshot) -> bool,
+) -> Result<PutBack, String> {
     let bytes = fs::read(state_dir.join(FILE)).unwrap_or_default();
     // The change of an incomplete line has not begun.
     let changes = bytes.rsplit(|byte| *byte == b'\n').flat_map(serde_json::from_slice::<Change>);
     let mut paths = BTreeSet::new();
     let mut result = Ok(());
+    let mut foreign = Vec::new();
     for change in changes.filter(|change| change.v == VERSION) {
         let at = ConfinedPath { path: &change.path, within: change.within.as_deref() };
-        let restored = Snapshot::of(at).and_then(|(now, _)| {
+        let restored = edit::alone(at.path, || -> io::Result<()> {
+            let (now, content) = Snapshot::of(at)?;
             if now != change.before && is_ours(&change, &now) {
                 change.before.restore(at, &change.content.0, None)?;
                 paths.insert(change.path.clone());
+                let content = content.filter(|it| {
+                    now.token() != change.written && it.len() as u64 <= COPY_BYTES_MAX
+                });
+                foreign.extend(content.map(|content| Replaced::new(change.path.clone(), content)));
             }
             Ok(())
         });
@@ -114,7 +130,7 @@ fn put_back_if(state_dir: &Path, is_ours: fn(&Change, &Snapshot) -> bool) -> Res
             Ok(()) => {}
         }
     }
-    result.and_then(|()| accept(state_dir)).map(|()| paths.len())
+    result.and_then(|()| accept(state_dir)).map(|()| PutBack { files: paths.len(), foreign })
 }
 
 /// The note of a temporary file. Dropping it removes the note.
@@ -140,7 +156,7 @@ pub(crate) fn recover(state_dir: &Path) {
             drop(Note(link));
         }
     }
-    match put_back_untouched(state_dir) {
+    match put_back_untouched(state_dir).map(|it| it.files) {
         Ok(0) => {}
         Ok(count) => {
             tracing::warn!("a validation was interrupted; {} put back", counted(count, "file"));

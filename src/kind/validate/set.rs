@@ -11,6 +11,7 @@ use std::sync::{Arc, PoisonError};
 use async_trait::async_trait;
 use tokio::sync::Mutex;
 
+use super::pending::PutBack;
 use super::{Validated, Validation, inputs, pending, run_apart, set_of};
 use crate::ident::{ResourceId, counted};
 use crate::kind::atomic_write::blocking;
@@ -34,6 +35,8 @@ pub(super) struct Set {
     /// The members that have a change. They stay here after a rejection.
     waiting: Mutex<HashMap<String, Candidate>>,
     has_secret: AtomicBool,
+    /// See [`Sets::turn`].
+    turn: Arc<Mutex<()>>,
 }
 
 impl std::fmt::Debug for Set {
@@ -57,10 +60,12 @@ impl Sets {
         resource: &Arc<dyn Resource>,
         is_secret: bool,
     ) -> Option<Arc<dyn Resource>> {
-        let mut set = |command: &str| self.all.entry(command.to_owned()).or_default().clone();
+        let new = || Arc::new(Set { turn: self.turn.clone(), ..Set::default() });
+        let mut set =
+            |command: &str| self.all.entry(command.to_owned()).or_insert_with(new).clone();
         if id.kind() == VALIDATE {
             let members = list(fields, MEMBERS)?;
-            return Some(Arc::new(Judge { set: set(id.name()), members, turn: self.turn.clone() }));
+            return Some(Arc::new(Judge { set: set(id.name()), members }));
         }
         let command =
             text(fields, VALIDATE).filter(|_| !fields.contains_key(crate::kind::WAITS))?;
@@ -85,6 +90,7 @@ impl Set {
         let name = cx.in_graph.id().to_string();
         self.has_secret.fetch_or(member.is_secret, Ordering::Relaxed);
         let mut waiting = self.waiting.lock().await;
+        let _turn = self.turn.lock().await;
         let is_rejected = waiting.get(&name).is_some_and(|old| {
             Arc::ptr_eq(&old.resource, &resource)
                 && old.cx.labels == cx.labels
@@ -116,7 +122,6 @@ impl Set {
 struct Judge {
     set: Arc<Set>,
     members: Vec<String>,
-    turn: Arc<Mutex<()>>,
 }
 
 impl Judge {
@@ -158,8 +163,8 @@ impl Resource for Judge {
         if !cx.apply {
             return Ok(Outcome::WouldChange(format!("{} tried", counted(waiting.len(), "change"))));
         }
-        let _turn = self.turn.lock().await;
-        let on_disk = |work: fn(&std::path::Path) -> Result<usize, String>| {
+        let _turn = self.set.turn.lock().await;
+        let on_disk = |work: fn(&std::path::Path) -> Result<PutBack, String>| {
             let state_dir = cx.state_dir.clone();
             blocking(move || work(&state_dir))
         };
@@ -183,7 +188,19 @@ impl Resource for Judge {
             });
         };
         why += &match on_disk(pending::put_back).await {
-            Ok(count) => format!("; {} put back", counted(count, "file")),
+            Ok(PutBack { files, foreign }) => {
+                waiting
+                    .values()
+                    .filter_map(|it| it.cx.recorder.as_ref())
+                    .for_each(|it| it.retract());
+                let others =
+                    if foreign.is_empty() { "" } else { ", although others had just edited one" };
+                foreign
+                    .into_iter()
+                    .filter(|_| !has_secret)
+                    .for_each(|file| cx.outbox.replaced(file));
+                format!("; {} put back{others}", counted(files, "file"))
+            }
             Err(failure) => format!("; {failure}"),
         };
         waiting.values_mut().for_each(|it| it.rejected_at = Some(inputs(&*it.resource)));
