@@ -39,8 +39,8 @@ Main keys of the JSON output:
   converged:   true if nothing is running or pending
   paused:      null, or `until`, `by` and `message` of `quorate pause`
   drift:       how many resources differ, because of a pause or `noop`
-  health:      `ok`, or `degraded` if the exchange of exports has a problem
-  messages:    errors and warnings about exports
+  health:      `ok`, or `degraded` if exports have a problem or undos are held
+  messages:    errors and warnings about exports and undos
   graph.name:  name of the running graph
   graph.file:  path of the graph file
   graph.error: why the graph file was rejected
@@ -64,7 +64,7 @@ Exit codes:
   1  no agent is running, or a host of --on has not answered
   1  a resource has failed or is blocked
   1  this host cannot apply a collected export, or cannot publish an export
-  1  the graph file was rejected
+  1  the graph file was rejected, or undos wait for `quorate undo`
   2  invalid command line
 
 With --watch, the command exits with 0 after ctrl-c, and with 1 if the agent stops.";
