@@ -78,4 +78,5 @@ mod state_file;
 #[doc(hidden)]
 pub mod store;
 mod undo;
+mod template;
 pub mod yaml;

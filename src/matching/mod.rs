@@ -1,71 +1,25 @@
-//! Decides whether an export matches a rule, and evaluates the templates of the rule.
+//! Decides whether an export matches a rule.
 //!
 //! All expressions and templates come from this host's files. Data from an exporting host is never
 //! run as a template or an expression. Only one part of an export is compiled: the list of host
 //! patterns in `to`. All functions here run in bounded time.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use crate::ident::HostName;
-use crate::seal::PrivateKey;
-use crate::spec::{Fields, HostSelector};
+use crate::spec::HostSelector;
 
 mod conditions;
-mod eval;
 mod pattern;
-mod site;
-mod template;
-mod vars;
 
 pub use pattern::{Globs, Labels, Pattern};
-pub(crate) use site::{Bound, Read, SiteTemplate, Work};
-pub use template::{
-    AtLine, CompileError, Expression, Finding, Rendered, Scope, Template, TemplateError,
-    literal_prefix,
-};
-pub use vars::Vars;
 
 pub use self::conditions::{Filter, Miss};
-
-/// The host on which a rule is evaluated.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ThisHost {
-    /// The host's name.
-    pub host: HostName,
-    /// The labels that an operator gave the host.
-    pub labels: BTreeMap<String, String>,
-    /// Facts that the host has detected about itself.
-    pub facts: BTreeMap<String, String>,
-    /// The private key for fields that were sealed for this host. `None` if it is not available.
-    pub key: Option<Arc<PrivateKey>>,
-}
-
-impl ThisHost {
-    /// A host with a name, but without other data.
-    pub fn new(host: HostName) -> Self {
-        ThisHost { host, labels: BTreeMap::new(), facts: BTreeMap::new(), key: None }
-    }
-}
-
-/// Describes one export. A rule's conditions and templates read this data.
-#[derive(Clone, Copy, Debug)]
-pub struct Subject<'a> {
-    /// The name that the export is published under.
-    pub name: &'a str,
-    /// The export's kind.
-    pub kind: &'a str,
-    /// The exporting host.
-    pub host: &'a HostName,
-    /// The channel.
-    pub channel: &'a str,
-    /// The labels of the export.
-    pub labels: &'a BTreeMap<String, String>,
-    /// The labels that an operator gave the exporting host.
-    pub host_labels: &'a BTreeMap<String, String>,
-    /// The export's fields.
-    pub fields: &'a Fields,
-}
+pub use crate::template::{
+    AtLine, CompileError, Expression, Finding, Rendered, Scope, Subject, Template, TemplateError,
+    ThisHost, Vars, literal_prefix,
+};
+pub(crate) use crate::template::{Bound, Read, SiteTemplate, Work};
 
 /// Whether `selector` includes a host. An invalid selector includes no host.
 pub fn is_among(

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use super::eval::parse::{self, Expr, Line, Part};
 use super::eval::{Run, wrong};
+use super::parse::{self, Expr, Line, Part};
 use super::vars::{Map, Val};
 use super::{AtLine, CompileError, TemplateError};
 use crate::spec::{Bindings, Named, Value};

@@ -7,12 +7,12 @@ use base64::Engine as _;
 use regex::RegexBuilder;
 use serde::Serialize as _;
 
-use super::filters::{Given, Pipe, json, pipe, remade, text};
-use super::{Found, Run, SLOW, STEP, scalar, written, wrong};
-use crate::matching::TemplateError;
-use crate::matching::vars::{Scalar, Val};
+use super::plain::{Given, Pipe, json, pipe, remade, text};
+use crate::template::TemplateError;
+use crate::template::eval::{Found, Run, SLOW, STEP, scalar, written, wrong};
+use crate::template::vars::{Scalar, Val};
 
-pub(super) static PIPES: [Pipe; 14] = [
+pub(crate) static PIPES: [Pipe; 14] = [
     pipe("b64encode", &[], 0, |run, of, _| {
         remade(run, of, |text| base64::engine::general_purpose::STANDARD.encode(text))
     }),
@@ -34,10 +34,10 @@ pub(super) static PIPES: [Pipe; 14] = [
 ];
 
 /// The function `range`. Its first argument takes the place of a filter's input.
-pub(super) static RANGE: Pipe = pipe("range", &["end", "step"], 0, range);
+pub(crate) static RANGE: Pipe = pipe("range", &["end", "step"], 0, range);
 
 /// The test `version`.
-pub(super) static VERSION: Pipe = pipe("version", &["version", "operator"], 1, version);
+pub(crate) static VERSION: Pipe = pipe("version", &["version", "operator"], 1, version);
 
 /// The cost of compiling a usual regular expression.
 const REGEX_PRICE: usize = 20_000;

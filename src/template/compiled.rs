@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use thiserror::Error as ThisError;
 
-use super::eval::parse::{Expr, Line, Part};
-use super::eval::{Run, lint, parse};
+use super::parse::{Expr, Line, Part};
 use super::vars::Val;
 use super::{Bound, Vars};
+use super::{eval::Run, lint, parse};
 use crate::spec::{Bindings, Value};
 
 /// The values that an expression or template may use.

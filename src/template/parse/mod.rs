@@ -1,4 +1,4 @@
-//! Compiles an expression or a template to the few operations that [`crate::matching::eval`]
+//! Compiles an expression or a template to the few operations that [`crate::template::eval`]
 //! supports.
 //!
 //! The `minijinja` crate parses the text. This module rejects unknown variables, and any Jinja
@@ -13,12 +13,12 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::value::ValueKind;
 use minijinja::{Error, ErrorKind};
 
-use super::filters::Pipe;
-use super::site_filters::{RANGE, VERSION};
-use super::{lint, short};
+use super::filters::plain::Pipe;
+use super::filters::site2::{RANGE, VERSION};
+use super::{eval::short, lint};
 use crate::diag::nearest;
-use crate::matching::{AtLine, CompileError, Read, Scope};
 use crate::spec::Value;
+use crate::template::{AtLine, CompileError, Read, Scope};
 
 /// The maximum number of names, constants and operators in an expression. This maximum also limits
 /// how deeply an expression can be nested.

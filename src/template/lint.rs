@@ -1,11 +1,11 @@
 //! Finds mistakes in a compiled template without evaluating it. The type of each expression follows
 //! from the variables of the scope: for example, every label is a text.
 
-use super::mismatch;
+use super::eval::mismatch;
 use super::parse::{Expr, Line, Op, Part};
 use crate::diag;
-use crate::matching::{AtLine, CompileError, Finding, Scope};
 use crate::spec::Value;
+use crate::template::{AtLine, CompileError, Finding, Scope};
 
 const ME: &[&str] = &["facts", "host", "labels"];
 const EXPORT: &[&str] = &["channel", "fields", "host", "host_labels", "kind", "labels", "name"];
@@ -86,7 +86,7 @@ impl Type {
 }
 
 /// Returns all findings, in the order of their lines.
-pub(in crate::matching) fn findings(parts: &[Line], scope: Scope) -> Vec<Finding> {
+pub(super) fn findings(parts: &[Line], scope: Scope) -> Vec<Finding> {
     let mut found = Lint::run(parts, scope).found;
     found.sort();
     found.dedup();
@@ -99,7 +99,7 @@ pub(super) fn unknown_variable(parts: &[Line], scope: Scope) -> Option<AtLine<Co
 }
 
 /// Whether the result may depend on the host.
-pub(in crate::matching) fn reads_me(parts: &[Line]) -> bool {
+pub(super) fn reads_me(parts: &[Line]) -> bool {
     Lint::run(parts, Scope::Host).reads_me
 }
 
@@ -365,7 +365,7 @@ const INTS: (&Type, &Type) = (&Type::Int, &Type::Int);
 
 #[cfg(test)]
 mod tests {
-    use crate::matching::{Scope, Template};
+    use crate::template::{Scope, Template};
 
     /// Returns each finding as `error: …` or `warning: …`.
     fn found(source: &str) -> Vec<String> {

@@ -10,16 +10,12 @@
 //! could repeat `set x = [x, x]` and double the size of `x` each time. The templates of a site
 //! (`language: 2`) may do both, and pay for the whole size of the result.
 
-mod filters;
-pub(super) mod lint;
-pub(crate) mod parse;
-mod site_filters;
-
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use self::parse::{Expr, Line, Loop, Op, Part};
+use super::filters::plain as filters;
+use super::parse::{Expr, Line, Loop, Op, Part};
 use super::vars::{Exports, Map, Scalar, Val, Vars};
 use super::{Bound, TemplateError};
 use crate::spec::Value;
@@ -52,7 +48,7 @@ pub(super) fn wrong(why: impl Into<String>) -> TemplateError {
 }
 
 /// The error for an operation on values of these types.
-fn mismatch(left: &str, right: &str) -> String {
+pub(super) fn mismatch(left: &str, right: &str) -> String {
     format!("this comparison or calculation does not work with {left} and {right}")
 }
 
@@ -61,7 +57,7 @@ pub(super) struct Run<'v> {
     pub(super) left: usize,
     vars: Option<&'v Vars<'v>>,
     /// The values of the site. Only with them does the evaluation follow the rules of language 2.
-    bound: Option<Bound<'v>>,
+    pub(super) bound: Option<Bound<'v>>,
     exports: Val<'v>,
     /// The names defined by `set` and `for`. If a name appears more than once, its last value is
     /// used.
@@ -312,7 +308,7 @@ impl<'v> Run<'v> {
     }
 
     /// The items of a list, or the values of a map.
-    fn values(&mut self, of: &Val<'v>) -> Result<Rc<[Val<'v>]>, TemplateError> {
+    pub(super) fn values(&mut self, of: &Val<'v>) -> Result<Rc<[Val<'v>]>, TemplateError> {
         let Some(keys) = of.keys() else { return self.items(of) };
         keys.filter_map(|key| self.item(of, Scalar::Text(key)).transpose()).collect()
     }

@@ -3,9 +3,50 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
-use super::{Subject, ThisHost};
+use crate::ident::HostName;
+use crate::seal::PrivateKey;
 use crate::spec::{Fields, Named, Value};
+
+/// The host on which a rule is evaluated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ThisHost {
+    /// The host's name.
+    pub host: HostName,
+    /// The labels that an operator gave the host.
+    pub labels: BTreeMap<String, String>,
+    /// Facts that the host has detected about itself.
+    pub facts: BTreeMap<String, String>,
+    /// The private key for fields that were sealed for this host. `None` if it is not available.
+    pub key: Option<Arc<PrivateKey>>,
+}
+
+impl ThisHost {
+    /// A host with a name, but without other data.
+    pub fn new(host: HostName) -> Self {
+        ThisHost { host, labels: BTreeMap::new(), facts: BTreeMap::new(), key: None }
+    }
+}
+
+/// Describes one export. A rule's conditions and templates read this data.
+#[derive(Clone, Copy, Debug)]
+pub struct Subject<'a> {
+    /// The name that the export is published under.
+    pub name: &'a str,
+    /// The export's kind.
+    pub kind: &'a str,
+    /// The exporting host.
+    pub host: &'a HostName,
+    /// The channel.
+    pub channel: &'a str,
+    /// The labels of the export.
+    pub labels: &'a BTreeMap<String, String>,
+    /// The labels that an operator gave the exporting host.
+    pub host_labels: &'a BTreeMap<String, String>,
+    /// The export's fields.
+    pub fields: &'a Fields,
+}
 
 /// The variables that an expression or template can read during one evaluation.
 #[derive(Clone, Debug)]

@@ -8,11 +8,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use super::parse::Op;
-use super::{Found, Run, SLOW, STEP, is_segment, scalar, short, written, wrong};
-use crate::matching::TemplateError;
-use crate::matching::vars::{Scalar, Val};
 use crate::spec::Value;
+use crate::template::TemplateError;
+use crate::template::eval::{Found, Run, SLOW, STEP, is_segment, scalar, short, written, wrong};
+use crate::template::parse::Op;
+use crate::template::vars::{Scalar, Val};
 
 /// A filter: its name, the names of its arguments, and how many arguments are required.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl Pipe {
     }
 
     pub(crate) fn all(is_site: bool) -> impl Iterator<Item = &'static Pipe> {
-        PIPES.iter().chain(super::site_filters::PIPES.iter().filter(move |_| is_site))
+        PIPES.iter().chain(super::site2::PIPES.iter().filter(move |_| is_site))
     }
 
     /// Describes the filter's arguments, for use in an error message.
@@ -101,7 +101,7 @@ pub(super) fn remade<'v>(
 }
 
 /// Reads a text as a switch, with the words that Ansible's `bool` accepts.
-pub(super) fn switch(text: &str) -> Option<bool> {
+pub(crate) fn switch(text: &str) -> Option<bool> {
     let is_among = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
     let is_true = is_among(&["true", "yes", "on", "1"]);
     (is_true || is_among(&["false", "no", "off", "0", ""])).then_some(is_true)

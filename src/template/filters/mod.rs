@@ -1,0 +1,4 @@
+//! The filters of templates.
+
+pub(super) mod plain;
+pub(super) mod site2;
