@@ -35,7 +35,7 @@ pub const NAMES: [&str; 10] = [
 ];
 
 /// The newest `language` of graph files that this program knows.
-pub const LANGUAGE: u32 = 2;
+pub const NEWEST_LANGUAGE: u32 = 3;
 
 /// The format version of a [`FactsRecord`].
 const VERSION: u64 = 1;

@@ -77,6 +77,6 @@ pub mod spec;
 mod state_file;
 #[doc(hidden)]
 pub mod store;
-mod undo;
 mod template;
+mod undo;
 pub mod yaml;

@@ -133,8 +133,8 @@ Next steps:
     assert_eq!(written("db1/shop.conf"), "listen 8001\n");
     assert_eq!(
         written("web07/server.conf"),
-        "# Written by quorate for web07.\nworkers 1\ninclude blog.conf  # port 8002\n\
-         include shop.conf  # port 8001\n"
+        "# Written by quorate for web07.\nworkers 1\ninclude shop.conf  # port 8001\n\
+         include blog.conf  # port 8002\n"
     );
 }
 

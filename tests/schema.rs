@@ -181,7 +181,7 @@ fn schemas_of_sites_tell_valid_files_from_near_misses() {
     };
     let of_site = |text: &str| format!("language: 2\ngraph: g\n{text}");
     for (text, good, bad) in [
-        ("", "language: 2", "language: 3"),
+        ("", "language: 2", "language: 4"),
         ("", "language: 2", ""),
         ("vars: vars.yaml", "vars:", "params:"),
         ("groups: groups.yaml", "groups:", "group:"),

@@ -1,6 +1,7 @@
-//! Tests sites (`language: 2`) on one real agent: edits, outputs, labels, facts and secrets.
+//! Tests sites on one real agent: edits, outputs, labels, facts and secrets.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
@@ -290,4 +291,69 @@ fn messages_of_a_reader_hide_the_output() {
     let agent = start(&site);
     let shown = agent.status().errors() + &agent.log();
     assert!(shown.contains("***") && !shown.contains("hunter"), "{shown}");
+}
+
+#[test]
+fn edit_creates_a_private_file_for_a_secret_in_language_3() {
+    let Some(age) = Age::key() else { return };
+    let text = "graph: g
+vars: {pw: }
+overrides: [{hosts: [h1], secrets: {pw: pw.age}}]
+resources:
+  file: [{name: DIR/given, state: exists, mode: '0644'}]
+  line:
+  - {name: DIR/line, content: '{{ vars.pw | upper }}'}
+  - {name: DIR/given, content: '{{ vars.pw }}'}
+  - {name: DIR/open, content: a}
+  setting:
+  - {name: user, file: DIR/both, value: a, before: 'setting[password]'}
+  - {name: password, file: DIR/both, value: '{{ vars.pw }}'}
+";
+    for language in [2, 3] {
+        let site = Site::new();
+        site.write("site.yaml", &format!("language: {language}\n{text}"));
+        age.encrypt("hunter2", &site.path("pw.age"));
+        let mut agent = site.agent(&[&[age.flag().as_str()], &ONCE[..]].concat());
+        assert_eq!(agent.exit_code(), 0, "{}", agent.log());
+        let mode = |name| site.path(name).metadata().unwrap().mode() & 0o777;
+        let secret = if language == 3 { 0o600 } else { 0o644 };
+        assert_eq!(["line", "both", "given", "open"].map(mode), [secret, secret, 0o644, 0o644]);
+    }
+}
+
+#[test]
+fn edit_of_an_included_file_renders_the_template_again() {
+    let site = Site::new();
+    site.write(
+        "site.yaml",
+        "language: 3\ngraph: g\nresources: {file: [{name: DIR/f, template: a.j2}]}",
+    );
+    write(&site, "a.j2", "{% include 'parts/b.j2' %}");
+    write(&site, "parts/b.j2", "old");
+    let agent = start(&site);
+    gets(&site, &agent, "f", "old");
+    write(&site, "parts/b.j2", "{{ inventory_hostname }}");
+    gets(&site, &agent, "f", "h1");
+}
+
+#[test]
+fn agent_logs_the_surprises_of_a_plain_file() {
+    let site = Site::new();
+    write(&site, "t", "#jinja2: a\n{{ 1 if 'no' }}");
+    let text = "graph: g
+resources:
+  file: [{name: DIR/f, template: t}]
+  value: [{name: v, any: a, export: {labels: {tls: 'Off'}, set: {any: \"{{ not 'no' }}\"}}}]
+collect: [{rule: r, kind: value, where: {if: not labels.tls}}]
+";
+    site.write("site.yaml", text);
+    let agent = start(&site);
+    for warning in
+        ["t, the line `#jinja2:`", "t, a text such", "`export.set`, a text", "rule r, a text"]
+    {
+        wait_with(
+            || format!("{warning}\n{}", agent.log()),
+            || agent.log().contains(warning).then_some(()),
+        );
+    }
 }

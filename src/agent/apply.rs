@@ -328,6 +328,11 @@ impl Agent {
         }
         let Exchange { me, site, .. } = &self.exchange;
         let own = planner::exports(self.graph_file.program(), me, &site.policy);
+        for resource in self.graph_file.program().resources.iter().take_while(|_| !own.is_empty()) {
+            if let Some(warning) = resource.export_surprises(me).first() {
+                self.executor.notes.warn(&resource.id, warning);
+            }
+        }
         let engine = &self.executor.engine;
         self.exchange
             .publish(own, self.graph_file.source.lacks_a_result(), |id| engine.was_run(id));

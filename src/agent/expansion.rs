@@ -1,4 +1,4 @@
-//! Keeps the program of a site (`language: 2`) up to date. Its inputs are the files of the site,
+//! Keeps the program of a site up to date. Its inputs are the files of the site,
 //! and the labels, facts and outputs of this host.
 
 use std::path::PathBuf;

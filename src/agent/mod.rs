@@ -17,6 +17,7 @@ pub(crate) mod facts;
 pub mod graph_file;
 mod log_buffer;
 mod pause;
+mod private_files;
 pub mod requests;
 mod restart;
 mod sealed_values;

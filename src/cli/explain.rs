@@ -100,7 +100,7 @@ fn answer(args: &Args) -> Result<(String, bool), CommandError> {
     let path = check::graph_file(&args.site, Some(&args.host));
     let text = check::read_graph(&path).map_err(CommandError::failed)?;
     if !expand::is_site(&text) {
-        let why = "does not start with `language: 2`; `quorate graph` shows its resources";
+        let why = "does not start with `language`; `quorate graph` shows its resources";
         return Err(CommandError::failed(format!("{} {why}", path.display())));
     }
     let reading = read_site(&path, text, Roles::Used, AskedPaths::default());

@@ -37,7 +37,7 @@ pub(super) struct Args {
 pub(super) enum Subject {
     /// Graph files without `language`
     Graph,
-    /// Graph files that start with `language: 2`
+    /// Graph files that start with `language`
     Site,
     /// The files roles/ROLE/role.yaml of a site
     Role,

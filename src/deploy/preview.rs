@@ -46,7 +46,7 @@ pub struct Scene {
     pub hosts: BTreeMap<HostName, Programs>,
     /// The deployed files that the graph files refer to, by the paths in their fields.
     pub inputs: Inputs,
-    /// For each host that gets a site (`language: 2`), what identifies the change of each resource.
+    /// For each host that gets a site, what identifies the change of each resource.
     /// Only [`own_changes`] needs this.
     pub signatures: BTreeMap<HostName, BTreeMap<ResourceId, u64>>,
 }

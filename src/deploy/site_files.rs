@@ -1,4 +1,4 @@
-//! Gives a site (`language: 2`) the files of its deploy.
+//! Gives a site the files of its deploy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};

@@ -14,8 +14,8 @@ use super::hosts::Selector;
 use super::read::{Reader, find};
 use crate::diag::{Diagnostic, Span};
 use crate::kind::{self, Kind};
-use crate::matching::{Read, Scope, SiteTemplate};
-use crate::spec::{UndoWhen, Value};
+use crate::spec::UndoWhen;
+use crate::template::{Origin, Read, Scope, Value};
 use crate::yaml::program::resource::SITE_KEYS;
 use crate::yaml::program::{edges, export};
 use crate::yaml::rules::{rule, select};
@@ -130,7 +130,7 @@ impl Reader<'_> {
             Data::Scalar { .. } if !has_templates(value) => {
                 self.expression(value, &structure("for_each"))
             }
-            _ => self.form(value, &structure("for_each")),
+            _ => self.data(value, &structure("for_each")),
         });
         self.frame.has_item = for_each.is_some();
         let test = find(entries, "if").map(|value| self.expression(value, &structure("if")));
@@ -303,14 +303,12 @@ impl Reader<'_> {
     /// Compiles the file that `template` names.
     fn template_file(&mut self, value: &Node, purpose: &Purpose) -> Form {
         let path = (!value.is_null()).then(|| self.path("template", value)).flatten();
-        let Some(file) = path.and_then(|path| self.load(&path, value.span)) else {
+        let Some((file, path)) = path.and_then(|path| Some((self.load(&path, value.span)?, path)))
+        else {
             return self.form(&scalar(value.span, "", true), purpose);
         };
         let source = self.sources.locate(file).1.to_owned();
-        let mut shape = self.text(&source, file, purpose, SiteTemplate::new(&source));
-        if let Shape::Text(text) = &mut shape {
-            text.is_file = true;
-        }
+        let shape = self.text(&source, file, purpose, Origin::File(&path));
         Form { span: value.span, shape }
     }
 
@@ -480,7 +478,7 @@ impl Reader<'_> {
                 let given = expect::map(value, "`params`", "of names", &mut it.sink);
                 it.map(value.span, given.unwrap_or_default(), |it, Entry { key, value }| {
                     it.is_known("parameter", &key.text, key.span, &params);
-                    it.form(value, &Purpose::new(&format!("params.{}", key.text), Usage::Value))
+                    it.data(value, &Purpose::new(&format!("params.{}", key.text), Usage::Value))
                 })
             })
         }))
@@ -515,8 +513,7 @@ fn open(
     let read = |(root, keys): (&String, &[String])| Read {
         root: root.clone(),
         keys: keys.to_vec(),
-        offset: 0,
-        is_only_tested: false,
+        ..Read::default()
     };
     open.inputs = inputs.into_iter().map(read).collect();
     Body::Open(Box::new(open))

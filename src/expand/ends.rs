@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use super::Source;
 use super::declaration::{Body, Declaration, Open, Relation, What, field_of};
-use super::evaluate::{Names, Scope};
+use super::evaluate::Scope;
 use super::fill::{Link, Made, items_of};
 use super::form::{Form, Shape};
 use super::read::Role;
@@ -13,8 +13,7 @@ use super::values::{brief, one_line};
 use crate::diag::{Diagnostic, Span, nearest};
 use crate::ident::ResourceId;
 use crate::kind;
-use crate::matching::{Bound, Work};
-use crate::spec::Value;
+use crate::template::{Bound, Value, Wanted, Work};
 use crate::yaml::expect;
 use crate::yaml::findings::Findings;
 
@@ -109,10 +108,11 @@ fn patterns_of(kind: &str, name: Option<&Form>, open: &Open) -> Vec<Pattern> {
         Some(Shape::Text(text)) => &text.template,
         _ => return Vec::new(),
     };
-    let (none, mut work) = (&Names::default().values, Work::default());
+    let mut work = Work::default();
     let named = |item: &Value| {
-        let bound = Bound { vars: none, params: none, outputs: none, me: none, item: Some(item) };
-        Some(exact(&name_of(&template.evaluate(bound, true, &mut work).ok()?)))
+        Some(exact(&name_of(
+            &template.evaluate(Bound::of_item(item), Wanted::Text, &mut work).ok()?,
+        )))
     };
     let is_closed = template.reads.iter().all(|read| read.root == "item");
     let names = match open.for_each.as_ref().filter(|_| is_closed).and_then(Form::constant) {

@@ -7,11 +7,12 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::form::{Form, Shape, Text, Usage, hash, path};
+use super::form::{Form, Shape, Text, Usage, hash};
 use crate::diag::{Diagnostic, Sources};
 use crate::ident::{ResourceId, listed};
-use crate::matching::{AtLine, Bound, Read, SiteTemplate, TemplateError, Work};
-use crate::spec::{Named, Value};
+use crate::template::{
+    AtLine, Bound, Dialect, Named, Read, SiteTemplate, TemplateError, Use, Value, Wanted, Work,
+};
 
 /// Starts a stamp. Unicode leaves this character to private use.
 const STAMP: char = '\u{f8fe}';
@@ -87,9 +88,11 @@ pub(super) enum Note {
 pub(super) struct Names {
     pub(super) values: Named,
     pub(super) notes: BTreeMap<String, Note>,
+    /// See [`Bound::overruled`].
+    pub(super) overruled: Vec<String>,
 }
 
-/// A value with its origins. `None` stands for null, and for `omit`.
+/// A value with its origins. `None` stands for no value, and for `omit`.
 pub(super) type Outcome = Result<(Option<Arc<Value>>, Taint), Failure>;
 
 impl Names {
@@ -123,8 +126,8 @@ impl From<Failure> for Diagnostic {
     }
 }
 
-/// The state of one input of a declaration.
-pub(super) type Input = (Option<Arc<Value>>, Option<Note>);
+/// The state of one input of a declaration. The flag marks an overruled default.
+pub(super) type Input = (Option<Arc<Value>>, Option<Note>, bool);
 
 /// All values that a template can read.
 #[derive(Clone, Copy)]
@@ -135,12 +138,23 @@ pub(super) struct Scope<'a> {
     pub(super) me: &'a Named,
     pub(super) item: Option<&'a Value>,
     pub(super) sources: &'a Sources,
+    pub(super) dialect: Dialect,
+    /// Empty outside of a role.
+    pub(super) role: &'a str,
 }
 
 impl<'a> Scope<'a> {
     pub(super) fn bound(self) -> Bound<'a> {
-        let Scope { vars, params, outputs, me, item, .. } = self;
-        Bound { vars: &vars.values, params: &params.values, outputs: &outputs.values, me, item }
+        let Scope { vars, params, outputs, me, item, role, .. } = self;
+        Bound {
+            vars: &vars.values,
+            params: &params.values,
+            outputs: &outputs.values,
+            me,
+            item,
+            overruled: &params.overruled,
+            role,
+        }
     }
 
     fn note(self, read: &Read) -> Option<&'a Note> {
@@ -153,25 +167,39 @@ impl<'a> Scope<'a> {
         names.notes.get(read.keys.first()?)
     }
 
+    /// The reads of a template. A bare name can mean both a parameter and a variable, and reads
+    /// only the one that wins here.
+    fn reads(self, text: &Text) -> impl Iterator<Item = &Read> {
+        text.template.reads.iter().filter(move |read| {
+            match (&read.bare, read.root.as_str(), read.keys.first()) {
+                (Some(_), root @ ("vars" | "params"), Some(name)) if self.params.has(name) => {
+                    // A rule takes both values along, so both decide whether it is secret.
+                    text.is_late || self.bound().winner(name) == root
+                }
+                _ => true,
+            }
+        })
+    }
+
     pub(super) fn input(self, read: &Read) -> Input {
-        let Some(named) = self.bound().below(&read.root) else { return (None, None) };
+        let Some(named) = self.bound().below(&read.root) else { return (None, None, false) };
         let Some(first) = read.keys.first() else {
-            let whole = named.iter().map(|(key, value)| (key.clone(), Value::clone(value)));
-            return (Some(Arc::new(Value::Map(whole.collect()))), None);
+            let whole = named.iter().map(|(key, value)| (key.as_str().into(), Value::clone(value)));
+            return (Some(Arc::new(Value::Map(whole.collect()))), None, false);
         };
         let value = match (named.get(first), read.keys.get(1)) {
-            (Some(value), Some(key)) if let Value::Map(map) = &**value => {
-                map.get(key).cloned().map(Arc::new)
+            (Some(value), Some(key)) if let Value::Map(_) = &**value => {
+                value.get(key).cloned().map(Arc::new)
             }
             (value, _) => value.cloned(),
         };
-        (value, self.note(read).cloned())
+        (value, self.note(read).cloned(), self.bound().winner(first) == "vars")
     }
 
     /// Finds the secrets and outputs that a template reads, and checks that it may read them.
     pub(super) fn taint(self, text: &Text) -> Result<Taint, Failure> {
         let mut taint = Taint::default();
-        for read in &text.template.reads {
+        for read in self.reads(text) {
             let place = || text.place_of(read, self.sources);
             let found = match self.note(read) {
                 Some(Note::Failed(why)) => why.clone().with_related(place(), "read here"),
@@ -198,7 +226,9 @@ impl<'a> Scope<'a> {
         }
         if taint.is_unknown {
             let inputs = text.template.reads.iter().map(|read| self.input(read).0);
-            taint.stamp = hash(&(taint.stamp, &text.source, inputs.collect::<Vec<_>>(), self.item));
+            let texts =
+                (text.source(), Vec::from_iter(text.template.texts.files().map(|(_, it)| it)));
+            taint.stamp = hash(&(taint.stamp, texts, inputs.collect::<Vec<_>>(), self.item));
         }
         Ok(taint)
     }
@@ -210,7 +240,25 @@ impl<'a> Scope<'a> {
         work: &mut Work,
     ) -> Result<(Option<Value>, Taint), Failure> {
         let taint = self.taint(text)?;
-        match self.part(text, &text.template, text.is_file, work) {
+        // A secret or an output stays a text, whatever it spells.
+        let is_hidden = text.wanted == Wanted::Variable && !taint.is_empty();
+        let result = self.part(
+            text,
+            &text.template,
+            if is_hidden { Wanted::Value } else { text.wanted },
+            work,
+        );
+        if text.is_printed() && matches!(result, Ok(Some(Value::Word(_)))) {
+            work.surprises.insert((1, Use::Printed.warning()));
+        }
+        for (line, warning) in std::mem::take(&mut work.surprises) {
+            // A placeholder is neither a number nor a switch, but its real value may be one.
+            if !taint.is_unknown || self.dialect == Dialect::Site2 {
+                work.warnings
+                    .push(Diagnostic::warning(text.place_of_line(line, self.sources), warning));
+            }
+        }
+        match result {
             // The real value may work where its placeholder does not.
             Err(failure) if taint.is_unknown && !self.lacks_input(&failure, text) => {
                 Ok((Some(Value::Str(taint.placeholder())), taint))
@@ -233,10 +281,10 @@ impl<'a> Scope<'a> {
         self,
         text: &Text,
         template: &SiteTemplate,
-        as_text: bool,
+        wanted: Wanted,
         work: &mut Work,
     ) -> Result<Option<Value>, Failure> {
-        let AtLine { line, error } = match template.evaluate(self.bound(), as_text, work) {
+        let AtLine { line, error } = match template.evaluate(self.bound(), wanted, work) {
             Ok(value) => return Ok(Some(value)),
             Err(failure) => failure,
         };
@@ -250,17 +298,19 @@ impl<'a> Scope<'a> {
             }
             other => return Err(Failure::Other(Diagnostic::error(at_line(), other.to_string()))),
         };
-        let line_of = |read: &Read| text.source[..read.offset].matches('\n').count() + 1;
-        let is_meant = |read: &&Read| (path(read) + ".").starts_with(&format!("{name}."));
-        let meant = text.template.reads.iter().filter(is_meant);
-        Err(Failure::Undefined(match meant.min_by_key(|read| line_of(read).abs_diff(line)) {
+        let is_meant = |read: &&Read| (read.written() + ".").starts_with(&format!("{name}."));
+        let meant = self.reads(text).filter(is_meant);
+        Err(Failure::Undefined(match meant.min_by_key(|read| read.line.abs_diff(line)) {
             Some(read) if self.input(read).0.is_none() && read.root != "item" => {
                 self.missing(text, read)
             }
             read => {
                 let place = read.map_or_else(at_line, |read| text.place_of(read, self.sources));
                 let found = Diagnostic::error(place, format!("{name} is undefined"));
-                found.with_help("correct the name, or add `| default(VALUE)`")
+                let help = Read { bare: Some(name), ..Read::default() }.help_for_fact();
+                found.with_help(
+                    help.as_deref().unwrap_or("correct the name, or add `| default(VALUE)`"),
+                )
             }
         }))
     }
@@ -271,6 +321,10 @@ impl<'a> Scope<'a> {
         if let Some(Note::Unset(why)) = self.note(read) {
             return why.clone().with_related(place, "read here");
         }
+        if let Some(help) = read.help_for_fact() {
+            let message = format!("{} is not known on this host", read.written());
+            return Diagnostic::error(place, message).with_help(help);
+        }
         let (root, name) = (read.root.as_str(), read.keys.first().map_or("", String::as_str));
         let has_name = self.bound().below(root).is_some_and(|named| named.contains_key(name));
         let (message, help) = match (root, read.keys.get(1)) {
@@ -279,11 +333,15 @@ impl<'a> Scope<'a> {
                 "set it with `quorate host label`, or add `| default(VALUE)`",
             ),
             ("me", _) => {
-                (format!("{} is not known on this host", path(read)), "add `| default(VALUE)`")
+                (format!("{} is not known on this host", read.path()), "add `| default(VALUE)`")
             }
             (_, Some(key)) if has_name => (
                 format!("{root}.{name} has no key `{key}`"),
                 "correct the name, or add `| default(VALUE)`",
+            ),
+            ("vars" | "params", _) if self.dialect == Dialect::Site3 => (
+                format!("{root}.{name} has no value on this host"),
+                "give it one; for Ansible's empty value, write `null` after its name",
             ),
             ("vars", _) => (
                 format!("vars.{name} has no value on this host"),
@@ -321,9 +379,12 @@ impl<'a> Scope<'a> {
     /// Evaluates the value of `if`.
     pub(super) fn holds(self, test: &Form, work: &mut Work) -> Result<bool, Failure> {
         let (found, help) = match self.value(test, work)?.0 {
-            Some(Value::Bool(holds)) => return Ok(holds),
-            Some(Value::Str(_)) => ("a text", "compare it, or convert it with `| bool`"),
-            Some(Value::Int(_)) => ("a number", "compare it, as in `> 0`"),
+            Some(Value::Bool(holds) | Value::Word(holds)) => return Ok(holds),
+            Some(Value::None) => return Ok(false),
+            Some(Value::Str(_) | Value::Date(_)) => {
+                ("a text", "compare it, or convert it with `| bool`")
+            }
+            Some(Value::Int(_) | Value::Float(_)) => ("a number", "compare it, as in `> 0`"),
             Some(Value::List(_) | Value::Map(_)) | None => {
                 ("a list or a map", "write `| length > 0`")
             }

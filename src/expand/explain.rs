@@ -8,14 +8,13 @@ use super::declaration::{Body, Declaration};
 use super::ends::{Target, patterns};
 use super::evaluate::{Note, Outcome, Taint};
 use super::fill::{self, Item, Made};
-use super::form::{Form, known, path};
+use super::form::Form;
 use super::values::{Action, Applied, Override, one_line};
 use super::walk::{Placed, Walk};
 use super::{Host, Memo, Source};
 use crate::diag::{Diagnostic, Span};
 use crate::ident::{ResourceId, listed};
-use crate::matching::{Read, Work};
-use crate::spec::Value;
+use crate::template::{Read, Value, Work, known};
 
 /// The answer to a question about one host. All values are in YAML's flow style.
 #[derive(Debug, Serialize)]
@@ -99,7 +98,7 @@ impl Source {
 }
 
 fn reads_of(form: &Form) -> String {
-    let names: BTreeSet<String> = form.reads().into_iter().map(path).collect();
+    let names: BTreeSet<String> = form.reads().into_iter().map(Read::path).collect();
     if names.is_empty() { String::new() } else { format!(", from {}", listed(names)) }
 }
 
@@ -144,7 +143,8 @@ impl Walk<'_> {
 
     fn story(&self, id: String, placed: &Placed<'_>, item: &Item) -> ResourceStory {
         let Placed { declaration, frame, .. } = placed;
-        let field = |(key, value): (&str, &Value)| (key.to_owned(), one_line(value));
+        let field =
+            |(key, value): (&str, &crate::spec::Value)| (key.to_owned(), one_line(&value.into()));
         let fields = match &item.made {
             Made::Resource(spec) | Made::Failure(spec) => spec.fields.iter().map(field).collect(),
             Made::Rule(rule) => {
@@ -155,7 +155,8 @@ impl Walk<'_> {
             Made::Edge(_) | Made::Use(..) | Made::Refresh => BTreeMap::new(),
         };
         let reads = if let Body::Open(open) = &declaration.body { &open.inputs[..] } else { &[] };
-        let input = |read| (path(read), self.scope(*frame).input(read).0.map(|it| one_line(&it)));
+        let input =
+            |read: &Read| (read.path(), self.scope(*frame).input(read).0.map(|it| one_line(&it)));
         let used = self.frames[*frame].parent.map(|(_, at)| self.placed[at].declaration.span);
         ResourceStory {
             id,

@@ -9,7 +9,7 @@ use super::values::{Action, Change};
 use super::{Private, Secret, Source};
 use crate::diag::Diagnostic;
 use crate::kind::{RESTRICT_FILE, lets_all_read};
-use crate::matching::Read;
+use crate::template::{Dialect, Read};
 
 /// Where a value can come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,28 +30,9 @@ impl<'s> Reach<'s> {
         let secrets = source.secrets().filter(|_| origin == Origin::Secret);
         let mut reach = Reach { origin, names: secrets.map(|it| (None, &*it.variable)).collect() };
         // Each entry has a name, a form that decides its value, and the place of that form.
-        let mut all: Vec<(_, &Form, Place<'_>)> = Vec::new();
-        let top = (0, None);
-        all.extend(
-            source.variables.iter().map(|(name, it)| ((None, &**name), &it.default.form, top)),
-        );
-        for from in &source.overrides {
-            for change in &from.changes {
-                let forms = change.definition().map(|it| &it.form).into_iter().chain(&from.test);
-                all.extend(forms.map(|form| ((None, &*change.name), form, top)));
-            }
-        }
-        for (at, role) in source.roles.iter().enumerate() {
-            let defaults = role.params.iter();
-            all.extend(
-                defaults.map(|(name, it)| ((Some(at), &**name), &it.default.form, (at, None))),
-            );
-        }
-        for (at, declaration, open) in source.open_declarations() {
-            if let Some(Shape::Map(given)) = open.field("params").map(|params| &params.shape) {
-                let role = declaration.role();
-                all.extend(given.iter().map(|it| ((role, &*it.key), &it.form, (at, Some(open)))));
-            }
+        let mut all = source.definitions();
+        for (from, test) in source.overrides.iter().filter_map(|it| Some((it, it.test.as_ref()?))) {
+            all.extend(from.changes.iter().map(|change| ((None, &*change.name), test, (0, None))));
         }
         loop {
             let reached = all.extract_if(.., |(_, form, place)| reach.has(form, *place));
@@ -81,19 +62,19 @@ impl<'s> Reach<'s> {
 }
 
 /// The index of a role, and a declaration in it.
-type Place<'s> = (usize, Option<&'s Open>);
+pub(super) type Place<'s> = (usize, Option<&'s Open>);
 
 /// The path in a declaration, as it is written.
 fn written_path<'s>(open: &'s Open, field: &str) -> Option<&'s str> {
     match &open.field(field).or(open.field("name"))?.shape {
         Shape::Scalar { text, .. } => Some(text),
-        Shape::Text(text) => Some(&text.source),
-        Shape::List(_) | Shape::Map(_) => None,
+        Shape::Text(text) => Some(text.source()),
+        _ => None,
     }
 }
 
 impl Source {
-    fn open_declarations(&self) -> impl Iterator<Item = (usize, &Declaration, &Open)> {
+    pub(super) fn open_declarations(&self) -> impl Iterator<Item = (usize, &Declaration, &Open)> {
         self.roles.iter().enumerate().flat_map(|(at, role)| {
             role.declarations.iter().filter_map(move |declaration| match &declaration.body {
                 Body::Open(open) => Some((at, declaration, &**open)),
@@ -158,7 +139,9 @@ impl Source {
                 _ => return None,
             };
             let path = written_path(open, "file").filter(|path| !private.contains(path))?;
-            let message = format!("all users may be able to read the secret in {path}");
+            // In language 3, the edit creates a missing file for its owner alone.
+            let when = if self.dialect == Dialect::Site3 { ", if that file exists" } else { "" };
+            let message = format!("all users may be able to read the secret in {path}{when}");
             let found = Diagnostic::warning(form.span, message);
             secrets.has(form, (at, Some(open))).then(|| found.with_help(RESTRICT_FILE))
         };
@@ -183,15 +166,16 @@ impl Source {
             form.each_text(&mut |text| {
                 found.extend(text.template.reads.iter().filter_map(|read| {
                     let name = read.keys.first().filter(|name| names.contains(name))?;
-                    let rest = text.source.get(read.offset..)?.strip_prefix("vars.")?;
-                    let rest = rest.strip_prefix(name)?.trim_start().strip_prefix("}}")?;
+                    let rest = text.template.texts.rest(read);
+                    let written = Some(read.written()).filter(|_| read.root == "vars")?;
+                    let rest = rest.strip_prefix(&written)?.trim_start().strip_prefix("}}")?;
                     rest.lines()
                         .next()
                         .filter(|line| !line.is_empty() && !line.starts_with("{%"))?;
                     let message =
                         format!("the secret {name} ends with a line break, which cuts this line");
                     let found = Diagnostic::warning(text.place_of(read, &self.sources), message);
-                    Some(found.with_help(format!("write `vars.{name} | trim`")))
+                    Some(found.with_help(format!("write `{written} | trim`")))
                 }));
             });
         }

@@ -17,8 +17,8 @@ use crate::diag::{Diagnostic, Sources, Span, without_details};
 use crate::graph::{Built, EdgeSpec, ResourceSpec};
 use crate::ident::ResourceId;
 use crate::kind::{self, FieldType, Kind};
-use crate::matching::{Template, Work};
-use crate::spec::{Bindings, Fields, FullRule, Value};
+use crate::spec::{Fields, FullRule};
+use crate::template::{Bindings, Dialect, Template, Value, Wanted, Work};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::edges;
 use crate::yaml::program::resource::{self, ReadSoFar};
@@ -153,9 +153,9 @@ pub(super) fn literal_rule(form: &Form) -> Option<Node> {
     let data = match &form.shape {
         Shape::Scalar { text, plain } => return Some(scalar(form.span, text, *plain)),
         Shape::Text(text) if text.is_late && text.directory.is_none() => {
-            return Some(scalar(form.span, &text.source, false));
+            return Some(scalar(form.span, text.source(), false));
         }
-        Shape::Text(_) => return None,
+        Shape::Text(_) | Shape::Value(_) | Shape::Dict(_) => return None,
         Shape::List(items) => {
             let items = items.iter().map(|item| literal_rule(item).map(Rc::new));
             Data::List(items.collect::<Option<_>>()?)
@@ -173,17 +173,20 @@ pub(super) fn literal_rule(form: &Form) -> Option<Node> {
 fn node_of(value: Value, span: Span, consumer: Consumer) -> Node {
     let inner = |value| node_of(value, span, consumer);
     let data = match value {
-        Value::Bool(value) => Data::Scalar { text: value.to_string(), plain: true },
-        Value::Int(number) => Data::Scalar { text: number.to_string(), plain: true },
-        Value::Str(text) => {
+        Value::None | Value::Bool(_) | Value::Word(_) | Value::Int(_) | Value::Float(_) => {
+            Data::Scalar { text: value.into_text(), plain: true }
+        }
+        Value::Str(text) | Value::Date(text) => {
             let plain = text.len() <= 20 && text.is_ascii() && typed(&text, true).is_some();
             let text = if consumer == Consumer::Resource { text } else { Template::quote(&text) };
             Data::Scalar { text, plain }
         }
         Value::List(items) => Data::List(items.into_iter().map(inner).map(Rc::new).collect()),
-        Value::Map(map) => {
-            Data::Map(map.into_iter().map(|(key, value)| entry(&key, span, inner(value))).collect())
-        }
+        Value::Map(map) => Data::Map(
+            map.into_iter()
+                .map(|(key, value)| entry(&key.into_text(), span, inner(value)))
+                .collect(),
+        ),
     };
     node(span, data)
 }
@@ -206,6 +209,7 @@ pub(super) fn expand(
 ) -> Expanded {
     let (mut all, sources) = (Expanded::default(), context.scope.sources);
     work.trail.clear();
+    let earlier = work.warnings.len();
     let items = open.for_each.as_ref().map(|list| items_of(list, context.scope, work));
     let items: Box<dyn Iterator<Item = Option<Value>>> = match items {
         None => Box::new([None].into_iter()),
@@ -220,11 +224,13 @@ pub(super) fn expand(
             return all;
         }
     };
+    all.findings.extend(work.warnings.drain(earlier..).take(FINDINGS_MAX - 1));
     for item in items {
         let scope = Scope { item: item.as_ref(), ..context.scope };
         let mut filler = Filler::new(Context { scope, ..context }, work);
         let made = filler.item(declaration, open);
-        let Filler { sink, links, taint, .. } = filler;
+        let Filler { mut sink, links, taint, .. } = filler;
+        work.warnings.drain(earlier..).for_each(|found| sink.add(found));
         let error = sink.found.iter().find(|found| found.is_error());
         let (made, links) = match (made, error) {
             (None, Some(found)) => {
@@ -264,11 +270,11 @@ pub(super) fn items_of(
     work: &mut Work,
 ) -> Result<Vec<Value>, Diagnostic> {
     let pair = |(key, value)| {
-        Value::Map(BTreeMap::from([("key".into(), Value::Str(key)), ("value".into(), value)]))
+        Value::Map([("key".into(), key), ("value".into(), value)].into_iter().collect())
     };
     let message = match scope.value(list, work)?.0 {
         Some(Value::List(items)) if items.len() <= RESOURCES_MAX => return Ok(items),
-        Some(Value::Map(map)) if map.len() <= RESOURCES_MAX => {
+        Some(Value::Map(map)) if map.iter().len() <= RESOURCES_MAX => {
             return Ok(map.into_iter().map(pair).collect());
         }
         Some(Value::List(_) | Value::Map(_)) => {
@@ -300,7 +306,7 @@ fn failure(declaration: &Declaration, found: &Diagnostic, sources: &Sources) -> 
 fn stand_in(spec: &mut ResourceSpec, why: Option<&str>, waits: bool) {
     let like = spec.built.of(&spec.fields).cloned();
     if let Some(why) = why {
-        spec.fields.insert(kind::WAITS, Value::Str(why.to_owned()));
+        spec.fields.insert(kind::WAITS, crate::spec::Value::Str(why.to_owned()));
         spec.receives.clear();
     }
     spec.built = Built::new(&spec.fields, kind::stand_in(why.unwrap_or_default(), waits, like));
@@ -329,7 +335,8 @@ struct Filler<'a> {
 
 impl<'a> Filler<'a> {
     fn new(context: Context<'a>, work: &'a mut Work) -> Self {
-        let (links, taint, tainted, bindings) = Default::default();
+        let (links, taint, tainted) = Default::default();
+        let bindings = Bindings::new(context.scope.dialect);
         Filler { context, work, sink: Findings::expanded(), links, taint, tainted, bindings }
     }
 
@@ -370,6 +377,7 @@ impl<'a> Filler<'a> {
         let value = self.context.scope.value(form, self.work);
         let values = match self.report(value).and_then(|(value, _)| value) {
             Some(Value::List(values)) => values,
+            Some(Value::None) => Vec::new(),
             value => value.into_iter().collect(),
         };
         for value in values {
@@ -387,6 +395,8 @@ impl<'a> Filler<'a> {
                 self.work.keep(text.len());
                 Data::Scalar { text: text.clone(), plain: *plain }
             }
+            // Only variables, parameters and items have these.
+            Shape::Value(_) | Shape::Dict(_) => return None,
             Shape::Text(text) => {
                 let filled = self.text(text, form.span);
                 return self.report(filled).flatten();
@@ -412,11 +422,7 @@ impl<'a> Filler<'a> {
         } else {
             scope.text(text, self.work)?
         };
-        for (line, warning) in std::mem::take(&mut self.work.surprises) {
-            let place = text.place_of_line(line, scope.sources);
-            self.sink.add(Diagnostic::warning(place, warning));
-        }
-        let mut value = value;
+        let mut value = value.filter(|value| *value != Value::None);
         if let (Usage::Field(_, field), false) = (text.purpose.usage, taint.is_empty()) {
             if let Some(Value::Str(filled)) = &mut value
                 && (self.context.is_preview && taint.is_unknown)
@@ -435,29 +441,11 @@ impl<'a> Filler<'a> {
     /// is filled now, because it is the directory that confines the rule.
     fn late_source(&mut self, text: &Text) -> Result<String, Failure> {
         let scope = self.context.scope;
-        for read in &text.template.reads {
-            let Bindings { vars, params, outputs, me, item, .. } = &mut self.bindings;
-            let kept = match read.root.as_str() {
-                "vars" => vars,
-                "params" => params,
-                "outputs" => outputs,
-                "me" => me,
-                "item" => {
-                    *item = scope.item.cloned();
-                    continue;
-                }
-                _ => continue,
-            };
-            let Some(all) = scope.bound().below(&read.root) else { continue };
-            match read.keys.first() {
-                Some(key) => kept.extend(all.get(key).map(|value| (key.clone(), value.clone()))),
-                None => kept.clone_from(all),
-            }
-        }
-        let Some((start, length)) = &text.directory else { return Ok(text.source.clone()) };
-        Ok(match scope.part(text, start, true, self.work)? {
-            Some(Value::Str(start)) => Template::quote(&start) + &text.source[*length..],
-            _ => text.source.clone(),
+        self.bindings.add(&text.template, scope.bound());
+        let Some((start, length)) = &text.directory else { return Ok(text.source().to_owned()) };
+        Ok(match scope.part(text, start, Wanted::Text, self.work)? {
+            Some(Value::Str(start)) => Template::quote(&start) + &text.source()[*length..],
+            _ => text.source().to_owned(),
         })
     }
 
@@ -548,8 +536,8 @@ impl<'a> Filler<'a> {
         let found = rule::read(kind::all(), at, &filled, &mut read);
         self.add_about_fields(read.found.into_iter(), open);
         let mut rule = found?;
-        let is_hidden = !self.taint.is_empty();
-        rule.bind(Bindings { is_hidden, ..std::mem::take(&mut self.bindings) });
+        self.bindings.is_hidden = !self.taint.is_empty();
+        rule.bind(std::mem::take(&mut self.bindings));
         let (id, fields, scope) = match &rule.gather {
             Some(gather) => {
                 rule.last &= open.field("final").is_some();
@@ -570,8 +558,12 @@ impl<'a> Filler<'a> {
         let name = open.field("name").map(|form| (form.span, scope.value(form, self.work)));
         let name = match name {
             None | Some((_, Ok((None, _)))) => role.name.clone(),
-            Some((_, Ok((Some(Value::Int(number)), _)))) => number.to_string(),
-            Some((_, Ok((Some(Value::Str(name)), _)))) if !name.is_empty() => name,
+            Some((_, Ok((Some(number @ (Value::Int(_) | Value::Float(_))), _)))) => {
+                number.into_text()
+            }
+            Some((_, Ok((Some(Value::Str(name) | Value::Date(name)), _)))) if !name.is_empty() => {
+                name
+            }
             Some((_, Err(failure))) => return self.report(Err(failure)),
             Some((span, Ok(_))) => {
                 self.sink.add(Diagnostic::error(span, "`name` takes a text that is not empty"));
@@ -579,6 +571,10 @@ impl<'a> Filler<'a> {
             }
         };
         let mut params = Names::default();
+        if scope.dialect == Dialect::Site3 && open.field("name").is_none() {
+            // The name of the role is only a default.
+            params.overruled.push("name".to_owned());
+        }
         params.set("name", Ok((Some(Arc::new(Value::Str(name.clone()))), Taint::default())));
         let given = match open.field("params").map(|params| &params.shape) {
             Some(Shape::Map(fields)) => fields.as_slice(),

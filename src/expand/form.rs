@@ -1,22 +1,19 @@
 //! A YAML value of a site, with its strings compiled as templates.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use super::read::Reader;
-use crate::diag::{Diagnostic, Sources, Span, nearest, suggest};
+use crate::diag::{Diagnostic, Sources, Span};
 use crate::facts;
-use crate::kind::{FieldDef, Kind};
-use crate::matching::{AtLine, CompileError, Read, Scope, SiteTemplate};
-use crate::spec::Value;
+use crate::kind::{FieldDef, FieldType, Kind};
+use crate::template::{
+    AtLine, CompileError, Declared, Dialect, Dict, Origin, RAW, Read, Scope, SiteTemplate, Texts,
+    Value, Wanted, is_template,
+};
 use crate::yaml::tree::node::{Data, Entry, Key, Node, Weight};
-
-const RAW: &str = "to keep the braces, put them between {% raw %} and {% endraw %}";
-
-/// The keys below `me`.
-const ME: [&str; 4] = ["facts", "groups", "host", "labels"];
 
 /// Like a [`Node`], but threads can share it.
 pub(super) struct Form {
@@ -25,10 +22,17 @@ pub(super) struct Form {
 }
 
 pub(super) enum Shape {
-    Scalar { text: String, plain: bool },
+    Scalar {
+        text: String,
+        plain: bool,
+    },
     Text(Box<Text>),
     List(Vec<Form>),
     Map(Vec<Field>),
+    /// A scalar in a variable, a parameter or an item.
+    Value(Value),
+    /// A map in such a place.
+    Dict(Vec<(Value, Form)>),
 }
 
 /// An entry of a map.
@@ -41,15 +45,13 @@ pub(super) struct Field {
 /// A template or an expression.
 pub(super) struct Text {
     pub(super) template: SiteTemplate,
-    pub(super) source: String,
     /// The YAML string, or the whole template file.
     pub(super) span: Span,
     pub(super) purpose: Purpose,
-    /// Whether the result is a text even for exactly one `{{ … }}`, as in a template file.
-    pub(super) is_file: bool,
+    pub(super) wanted: Wanted,
     /// Whether the template reads exports, so that its collect rule evaluates it.
     pub(super) is_late: bool,
-    /// The start of a late path that reads no export, and its length in `source`.
+    /// The start of a late path that reads no export, and its length in the source.
     pub(super) directory: Option<(SiteTemplate, usize)>,
 }
 
@@ -78,6 +80,13 @@ pub(super) enum Consumer {
     Resource,
     Export,
     Rule(Scope),
+}
+
+impl Consumer {
+    /// The names that a rule adds to those of the site.
+    pub(super) fn names(self) -> &'static [&'static str] {
+        if let Consumer::Rule(scope) = self { scope.names() } else { &[] }
+    }
 }
 
 impl Purpose {
@@ -109,11 +118,6 @@ pub(super) struct Frame {
     pub(super) has_vars: bool,
 }
 
-pub(super) fn is_template(text: &str) -> bool {
-    let starts = |(at, _)| matches!(text.as_bytes().get(at + 1), Some(b'{' | b'%' | b'#'));
-    text.match_indices('{').any(starts)
-}
-
 pub(super) fn has_templates(node: &Node) -> bool {
     match &node.data {
         Data::Scalar { text, .. } => is_template(text),
@@ -143,19 +147,15 @@ pub(super) fn hash(value: &impl Hash) -> u64 {
 /// The value of a scalar. Only `true` and `false` are booleans, and only the usual spelling of a
 /// decimal integer is a number. `None` for null.
 pub(super) fn typed(text: &str, plain: bool) -> Option<Value> {
-    let number = || text.parse::<i64>().ok().filter(|number| number.to_string() == text);
-    Some(match text {
-        "" | "~" | "null" | "Null" | "NULL" if plain => return None,
-        "true" | "false" if plain => Value::Bool(text == "true"),
-        _ => number().filter(|_| plain).map_or_else(|| Value::Str(text.to_owned()), Value::Int),
-    })
+    Value::of_scalar(text, plain, Dialect::Site2)
 }
 
 impl Form {
     /// Calls `visit` with each template.
     pub(super) fn each_text<'f>(&'f self, visit: &mut impl FnMut(&'f Text)) {
         match &self.shape {
-            Shape::Scalar { .. } => {}
+            Shape::Scalar { .. } | Shape::Value(_) => {}
+            Shape::Dict(entries) => entries.iter().for_each(|(_, form)| form.each_text(visit)),
             Shape::Text(text) => visit(text),
             Shape::List(items) => items.iter().for_each(|item| item.each_text(visit)),
             Shape::Map(fields) => fields.iter().for_each(|field| field.form.each_text(visit)),
@@ -187,14 +187,22 @@ impl Form {
                 Value::List(items.collect::<Result<_, _>>()?)
             }
             Shape::Map(fields) => {
-                let mut map = BTreeMap::new();
+                let mut map = Vec::new();
                 for Field { key, form, .. } in fields {
                     let is_scalar = matches!(form.shape, Shape::Scalar { .. });
                     let value =
                         form.value(template)?.or(is_scalar.then_some(Value::Str(String::new())));
-                    map.extend(value.map(|value| (key.clone(), value)));
+                    map.extend(value.map(|value| (key.as_str().into(), value)));
                 }
-                Value::Map(map)
+                Value::Map(Dict::from_iter(map).sorted())
+            }
+            Shape::Value(value) => value.clone(),
+            Shape::Dict(entries) => {
+                let mut map = Vec::with_capacity(entries.len());
+                for (key, form) in entries {
+                    map.extend(form.value(template)?.map(|value| (key.clone(), value)));
+                }
+                Value::Map(map.into_iter().collect())
             }
         }))
     }
@@ -206,46 +214,24 @@ impl Form {
 }
 
 impl Text {
+    pub(super) fn source(&self) -> &str {
+        self.template.texts.source()
+    }
+
     /// The place of a name that the template reads.
     pub(super) fn place_of(&self, read: &Read, sources: &Sources) -> Span {
-        let name = path(read);
-        let is_there = self.source.get(read.offset..).is_some_and(|rest| rest.starts_with(&name));
-        place(
-            &self.source,
-            self.span,
-            read.offset,
-            if is_there { &name } else { &read.root },
-            sources,
-        )
+        self.template.texts.place_of(read, sources)
     }
 
     /// The place of the first tag in a line of the template.
     pub(super) fn place_of_line(&self, line: usize, sources: &Sources) -> Span {
-        place_of_line(&self.source, self.span, line, sources)
+        self.template.texts.place_of_line(line, sources)
     }
-}
 
-/// A name with its keys, as in `me.facts.ip`.
-pub(super) fn path(read: &Read) -> String {
-    read.keys.iter().fold(read.root.clone(), |path, key| format!("{path}.{key}"))
-}
-
-/// Finds `needle`, which starts at `offset` in a template, in the file. The file spells a string
-/// with other quotes and indentation, so the matches are counted.
-fn place(source: &str, span: Span, offset: usize, needle: &str, sources: &Sources) -> Span {
-    let skipped = source.get(..offset).map_or(0, |before| before.matches(needle).count());
-    sources.find(span, needle, skipped).unwrap_or(span)
-}
-
-fn place_of_line(source: &str, span: Span, line: usize, sources: &Sources) -> Span {
-    let start: usize =
-        source.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum();
-    let text = source[start..].lines().next().unwrap_or_default();
-    let tag = ["{{", "{%", "{#"].iter().filter_map(|tag| text.find(tag)).min();
-    let from = tag.unwrap_or(text.len() - text.trim_start().len());
-    let end = ["}}", "%}"].iter().filter_map(|tag| Some(text[from..].rfind(tag)? + 2)).max();
-    let needle = end.map_or(&text[from..], |end| &text[from..from + end]);
-    place(source, span, start + from, needle, sources)
+    /// Whether the result becomes a text, whatever its type.
+    pub(super) fn is_printed(&self) -> bool {
+        matches!(self.purpose.usage, Usage::Field(_, field) if field.ty == FieldType::Str)
+    }
 }
 
 impl Reader<'_> {
@@ -253,7 +239,9 @@ impl Reader<'_> {
     pub(super) fn form(&mut self, node: &Node, purpose: &Purpose) -> Form {
         let shape = match &node.data {
             Data::Scalar { text, .. } if is_template(text) => {
-                self.text(text, node.span, purpose, SiteTemplate::new(text))
+                let is_variable = matches!(purpose.usage, Usage::Value);
+                let origin = if is_variable { Origin::Variable } else { Origin::Field };
+                self.text(text, node.span, purpose, origin)
             }
             Data::Scalar { text, plain } => Shape::Scalar { text: text.clone(), plain: *plain },
             Data::List(items) => {
@@ -264,6 +252,50 @@ impl Reader<'_> {
             }
         };
         Form { span: node.span, shape }
+    }
+
+    /// Like [`Reader::form`], for a variable, a parameter or the items of `for_each`. The language
+    /// decides their types and their order.
+    pub(super) fn data(&mut self, node: &Node, purpose: &Purpose) -> Form {
+        let form = self.form(node, purpose);
+        self.typed(form, None)
+    }
+
+    /// `empty` takes the place of a scalar without a value.
+    fn typed(&self, form: Form, empty: Option<Value>) -> Form {
+        let none = || (self.dialect == Dialect::Site3).then_some(Value::None);
+        let shape = match form.shape {
+            Shape::Scalar { text, plain } => {
+                let value = Value::of_scalar(&text, plain, self.dialect).or(empty);
+                value.map_or(Shape::Scalar { text, plain }, Shape::Value)
+            }
+            Shape::List(items) => {
+                Shape::List(items.into_iter().map(|it| self.typed(it, none())).collect())
+            }
+            Shape::Map(mut fields) => {
+                if self.dialect == Dialect::Site2 {
+                    fields.sort_by(|a, b| a.key.cmp(&b.key));
+                }
+                let entry =
+                    |it: Field| (self.key(&it), self.typed(it.form, none().or(Some("".into()))));
+                Shape::Dict(fields.into_iter().map(entry).collect())
+            }
+            other => other,
+        };
+        Form { span: form.span, shape }
+    }
+
+    /// In language 3, a key without quotes can be a whole number or a boolean.
+    fn key(&self, Field { key, span, .. }: &Field) -> Value {
+        let is_plain = || {
+            let (_, text, local) = self.sources.locate(*span);
+            text.get(local.start..).is_some_and(|rest| rest.starts_with(key))
+        };
+        match Value::of_scalar(key, self.dialect == Dialect::Site3, self.dialect) {
+            Some(key @ (Value::Int(_) | Value::Bool(_) | Value::Word(_))) if is_plain() => key,
+            Some(text @ Value::Str(_)) => text,
+            _ => key.as_str().into(),
+        }
     }
 
     /// Compiles a map. `value` compiles the value of each entry.
@@ -287,9 +319,7 @@ impl Reader<'_> {
     /// Compiles the value of `if` or `for_each`.
     pub(super) fn expression(&mut self, node: &Node, purpose: &Purpose) -> Form {
         let shape = match &node.data {
-            Data::Scalar { text, .. } => {
-                self.text(text, node.span, purpose, SiteTemplate::expression(text))
-            }
+            Data::Scalar { text, .. } => self.text(text, node.span, purpose, Origin::Expression),
             _ => {
                 let message = format!("`{}` takes an expression, not {}", purpose.key, node.what());
                 let help = "put the expression in quotes, and join conditions with `and`";
@@ -300,117 +330,89 @@ impl Reader<'_> {
         Form { span: node.span, shape }
     }
 
-    /// Checks the names of a compiled template, or reports why it did not compile.
+    /// Compiles a template, and checks its names.
     pub(super) fn text(
         &mut self,
         source: &str,
         span: Span,
         purpose: &Purpose,
-        compiled: Result<SiteTemplate, AtLine<CompileError>>,
+        origin: Origin<'_>,
     ) -> Shape {
-        let template = match compiled {
-            Ok(template) => template,
-            Err(AtLine { line, error }) => {
-                let place = place_of_line(source, span, line, &self.sources);
-                let found = Diagnostic::error(place, error.to_string());
-                let is_foreign = matches!(error, CompileError::Syntax(_)) && is_template(source);
-                self.sink.add(if is_foreign { found.with_help(RAW) } else { found });
-                return Shape::Scalar { text: String::new(), plain: true };
-            }
-        };
-        let of_export = |read: &&Read| match purpose.consumer {
-            Consumer::Rule(scope) => read.root != "me" && scope.names().contains(&&*read.root),
-            Consumer::Resource | Consumer::Export => false,
-        };
-        let late = template.reads.iter().filter(of_export).map(|read| read.offset).min();
+        self.template = span;
+        let mut template =
+            match SiteTemplate::new(Texts::new(source, origin, span), origin, self.dialect, self) {
+                Ok(template) => template,
+                Err((texts, AtLine { line, error })) => {
+                    let found = Diagnostic::error(
+                        texts.place_of_line(line, &self.sources),
+                        error.to_string(),
+                    );
+                    let is_foreign =
+                        matches!(error, CompileError::Syntax(_)) && is_template(source);
+                    self.sink.add(if is_foreign { found.with_help(RAW) } else { found });
+                    return Shape::Scalar { text: String::new(), plain: true };
+                }
+            };
+        let late = self.resolve(&mut template, purpose);
         let is_path = matches!(purpose.usage, Usage::Structure) && source.starts_with(['/', '{']);
         let directory = late.filter(|_| is_path).and_then(|offset| {
             let start = &source[..source.get(..offset)?.rfind("{{")?];
-            let is_simple = is_template(start) && !start.contains("{%");
-            Some((SiteTemplate::new(start).ok().filter(|_| is_simple)?, start.len()))
+            (is_template(start) && !start.contains("{%")).then_some(())?;
+            let texts = Texts::new(start, Origin::Field, span);
+            Some((SiteTemplate::new(texts, Origin::Field, self.dialect, self).ok()?, start.len()))
         });
-        let (source, purpose, is_late) = (source.to_owned(), purpose.clone(), late.is_some());
-        let text = Text { template, source, span, purpose, is_file: false, is_late, directory };
-        for read in text.template.reads.iter().filter(|read| !of_export(read)) {
-            if let Err(found) = self.check_read(read, &text.purpose) {
-                self.sink.add(Diagnostic { span: text.place_of(read, &self.sources), ..found });
-            }
-        }
-        Shape::Text(Box::new(text))
+        let wanted = match (origin, self.dialect) {
+            (Origin::File(_), _) => Wanted::Text,
+            (Origin::Variable, Dialect::Site3) => Wanted::Variable,
+            (_, Dialect::Site3) if &*purpose.key == "content" => Wanted::Content,
+            _ => Wanted::Value,
+        };
+        let is_late = late.is_some();
+        Shape::Text(Box::new(Text {
+            template,
+            span,
+            purpose: purpose.clone(),
+            wanted,
+            is_late,
+            directory,
+        }))
     }
 
-    /// Checks one name. The caller sets the place of the error.
-    fn check_read(&mut self, read: &Read, purpose: &Purpose) -> Result<(), Diagnostic> {
-        let (root, frame, nowhere) = (read.root.as_str(), &self.frame, Span::default());
-        let key = |at: usize| read.keys.get(at).map(String::as_str);
-        let error =
-            |message: String, help: &str| Diagnostic::error(nowhere, message).with_help(help);
-        let (what, declared) = match (root, &frame.params, &frame.outputs) {
-            ("me", ..) => {
-                key(0).map_or(Ok(()), |key| known("key of `me`", key, ME))?;
-                let fact = key(1).filter(|_| key(0) == Some("facts"));
-                return fact.map_or(Ok(()), |fact| known("fact", fact, facts::NAMES));
-            }
-            ("item", ..) if frame.has_item => return Ok(()),
-            ("item", ..) => {
-                return Err(error("`item` is not set here".into(), "`for_each` sets `item`"));
-            }
-            ("vars", ..) if frame.has_vars => ("variable", &self.variables),
-            ("params", Some(params), _) => ("parameter", params),
-            ("outputs", _, Some(outputs)) => ("output", outputs),
-            ("vars" | "params" | "outputs", ..) => {
-                let help = match root {
-                    "params" => "only a role has parameters",
-                    "vars" => "the `if` of an override can read only `me`",
-                    _ => "read the output in the field of a resource",
-                };
-                return Err(error(format!("`{}` cannot read `{root}` here", purpose.key), help));
-            }
-            _ => return Err(error(format!("unknown variable `{root}`"), &self.meant(root))),
+    /// Resolves and checks the names. Returns the offset of the first that belongs to an export.
+    fn resolve(&mut self, template: &mut SiteTemplate, purpose: &Purpose) -> Option<usize> {
+        let declared = Declared {
+            dialect: self.dialect,
+            key: &purpose.key,
+            vars: &self.variables,
+            has_vars: self.frame.has_vars,
+            params: self.frame.params.as_ref(),
+            outputs: self.frame.outputs.as_ref(),
+            has_item: self.frame.has_item,
+            facts: &facts::NAMES,
+            exported: purpose.consumer.names(),
         };
-        let Some(name) = key(0) else {
-            let help = format!("write `{root}.NAME`; to choose by a value, make that {what} a map");
-            return Err(error(format!("the name after `{root}` must be literal"), &help));
-        };
-        known(what, name, declared.iter().map(String::as_str))?;
-        if root == "outputs" && matches!(purpose.usage, Usage::Structure) && !read.is_only_tested {
-            return Err(purpose.cannot_read(nowhere, &format!("outputs.{name}")));
+        template
+            .resolve(declared, &self.sources)
+            .into_iter()
+            .for_each(|found| self.sink.add(found));
+        for read in &template.reads {
+            match (read.root.as_str(), read.keys.first(), purpose.usage) {
+                ("vars", Some(name), _) => drop(self.read_variables.insert(name.clone())),
+                ("outputs", Some(name), Usage::Structure)
+                    if !read.is_only_tested
+                        && declared.outputs.is_some_and(|it| it.contains(name)) =>
+                {
+                    let place = template.texts.place_of(read, &self.sources);
+                    self.sink.add(purpose.cannot_read(place, &format!("outputs.{name}")));
+                }
+                _ => {}
+            }
         }
-        if root == "vars" {
-            self.read_variables.insert(name.to_owned());
-        }
-        Ok(())
+        template
+            .reads
+            .iter()
+            .filter(|read| declared.is_exported(read))
+            .map(|read| read.offset)
+            .min()
     }
-
-    /// The help for a name that is not one of `vars`, `params`, `outputs`, `item` and `me`.
-    fn meant(&self, name: &str) -> String {
-        let has = |names: &Option<BTreeSet<String>>| names.iter().any(|it| it.contains(name));
-        let root = match name {
-            _ if has(&self.frame.params) => "params",
-            _ if self.variables.contains(name) => "vars",
-            _ if has(&self.frame.outputs) => "outputs",
-            _ if ME.contains(&name) => "me",
-            "inventory_hostname" | "ansible_hostname" => return "write `me.host`".to_owned(),
-            "exports" => return "only `gather` can read `exports`".to_owned(),
-            _ if name.starts_with("ansible_") => return "the facts are in `me.facts`".to_owned(),
-            _ => {
-                let near = nearest(name, ["vars", "params", "outputs", "item", "me"]);
-                return near.map_or(RAW.to_owned(), |near| format!("did you mean `{near}`?"));
-            }
-        };
-        format!("write `{root}.{name}`")
-    }
-}
-
-/// Checks that `name` is among the declared names. The caller sets the place of the error.
-pub(super) fn known<'n>(
-    what: &str,
-    name: &str,
-    declared: impl IntoIterator<Item = &'n str> + Clone,
-) -> Result<(), Diagnostic> {
-    if declared.clone().into_iter().any(|other| other == name) {
-        return Ok(());
-    }
-    let found = Diagnostic::error(Span::default(), format!("unknown {what} `{name}`"));
-    Err(Diagnostic { help: suggest(name, declared, "known names"), ..found })
 }

@@ -1,4 +1,4 @@
-//! Expands a site (`language: 2`) for one host into a [`Program`].
+//! Expands a site for one host into a [`Program`].
 //!
 //! [`Source::read`] compiles the files of a site once, and reports the mistakes that need no host.
 //! [`Source::for_host`] then fills a copy of each declaration, and passes it to the readers in
@@ -13,7 +13,7 @@
 //! | `walk` | visits the roles of a host, and reuses earlier results |
 //! | `assemble`, `ends` | merge equal declarations, and resolve the ends of edges |
 //! | `undo_keys` | the keys `gone`, `rollback` and `forget` |
-//! | `exposure` | warns about the ways of secrets |
+//! | `exposure`, `lint` | warn about the ways of secrets, and about surprising values |
 //! | `explain` | says where a value or a resource comes from |
 
 mod assemble;
@@ -25,6 +25,7 @@ mod exposure;
 mod fill;
 mod form;
 mod hosts;
+mod lint;
 mod read;
 mod undo_keys;
 mod values;
@@ -40,10 +41,11 @@ pub use self::explain::{ResourceStory, Step, Story, VariableStory};
 pub use self::read::{OVERRIDE_KEYS, ROLE_KEYS, SITE_KEYS};
 pub use self::walk::Memo;
 use crate::diag::{Diagnostic, Sources, Span};
-use crate::facts::{Ability, Facts, LANGUAGE, Needs};
+use crate::facts::{Ability, Facts, Needs};
 use crate::graph::Program;
 use crate::ident::ResourceId;
 use crate::matching::ThisHost;
+use crate::template::Dialect;
 
 /// The kind whose resources provide `outputs.NAME`.
 pub(crate) const OUTPUT: &str = "output";
@@ -86,6 +88,9 @@ pub trait Files: Send + Sync {
 /// A compiled site without mistakes in its syntax and its names.
 pub struct Source {
     name: String,
+    dialect: Dialect,
+    /// The warnings of the lint, which no host repeats.
+    warnings: Vec<Diagnostic>,
     sources: Arc<Sources>,
     files: Arc<dyn Files>,
     /// The files that were read, without the input files of resources.
@@ -189,6 +194,11 @@ pub struct SecretHolders {
 }
 
 impl Source {
+    /// The value of the key `language`.
+    pub fn language(&self) -> u32 {
+        self.dialect.language()
+    }
+
     /// The files that the findings refer to.
     pub fn sources(&self) -> &Arc<Sources> {
         &self.sources
@@ -202,7 +212,7 @@ impl Source {
     /// What an agent must be able to do for this site.
     pub(crate) fn needs(&self) -> Needs {
         Needs {
-            language: LANGUAGE,
+            language: self.language(),
             abilities: self.undo.is_used.then_some(Ability::Undo).into_iter().collect(),
         }
     }

@@ -6,15 +6,16 @@ use std::sync::{Arc, LazyLock};
 
 use super::declaration::Declaration;
 use super::ends::Index;
-use super::form::{Frame, Purpose, Usage, known, node};
+use super::form::{Frame, Purpose, Usage, node};
 use super::hosts::Groups;
 use super::undo_keys::{self, GONE, SiteUndo};
 use super::values::{self, Action, Change, Definition, Override, Variable, Variables};
 use super::{Files, OUTPUT, Reading, Roles, Secret, Source};
 use crate::diag::{self, Diagnostic, Sources, Span};
-use crate::facts::LANGUAGE;
+use crate::facts::NEWEST_LANGUAGE;
 use crate::kind::file::clean;
 use crate::spec::UndoWhen;
+use crate::template::{Dialect, Includes, Value, known};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::graph_name;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
@@ -61,9 +62,12 @@ pub(super) struct Role {
 /// Compiles the files of one site.
 pub(super) struct Reader<'a> {
     pub(super) files: &'a dyn Files,
+    pub(super) dialect: Dialect,
     pub(super) sources: Sources,
     pub(super) sink: Findings,
     pub(super) frame: Frame,
+    /// The place of the template that is being compiled.
+    pub(super) template: Span,
     pub(super) variables: BTreeSet<String>,
     pub(super) read_variables: BTreeSet<String>,
     pub(super) groups: Groups,
@@ -84,9 +88,11 @@ impl Source {
     pub fn read(name: &str, text: String, files: Arc<dyn Files>, roles: Roles) -> Reading {
         let mut reader = Reader {
             files: &*files,
+            dialect: Dialect::Site2,
             sources: Sources::default(),
             sink: Findings::expanded(),
             frame: Frame::default(),
+            template: Span::default(),
             variables: BTreeSet::new(),
             read_variables: BTreeSet::new(),
             groups: Groups::new(),
@@ -99,14 +105,29 @@ impl Source {
         };
         let span = reader.add(name, text);
         let site = reader.parse(span).and_then(|root| reader.site(&root, roles));
-        let Reader { sources, mut sink, groups, undo, roles, paths, .. } = reader;
+        let Reader { dialect, sources, mut sink, groups, undo, roles, paths, .. } = reader;
         let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
-        let source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
+        let mut source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
             let (sources, indexed) = (sources.clone(), roles.clone());
             let ends = LazyLock::new(Box::new(move || Index::of(&indexed)) as Box<_>);
-            Source { name, sources, files, paths, variables, overrides, groups, undo, roles, ends }
+            Source {
+                name,
+                dialect,
+                warnings: Vec::new(),
+                sources,
+                files,
+                paths,
+                variables,
+                overrides,
+                groups,
+                undo,
+                roles,
+                ends,
+            }
         });
-        if let Some(source) = &source {
+        if let Some(source) = &mut source {
+            source.warnings = source.lint();
+            source.warnings.iter().for_each(|found| sink.add(found.clone()));
             source.check_ends(&mut sink);
             source.exposures().into_iter().for_each(|found| sink.add(found));
         }
@@ -278,10 +299,19 @@ impl Reader<'_> {
     }
 
     fn site(&mut self, root: &Node, roles: Roles) -> Option<(String, Variables, Vec<Override>)> {
-        let entries = expect::map(root, "a site", "with `language: 2`", &mut self.sink)?;
+        let entries = expect::map(root, "a site", "with `language: 3`", &mut self.sink)?;
         let language = find(entries, "language").map_or(root, |value| value);
-        if !matches!(&language.data, Data::Scalar { text, .. } if *text == LANGUAGE.to_string()) {
-            let message = format!("this version of quorate knows only `language: {LANGUAGE}`");
+        let number = match &language.data {
+            Data::Scalar { text, .. } => Value::of_scalar(text, true, self.dialect),
+            _ => None,
+        };
+        if let Some(Value::Int(number)) = number
+            && let Some(dialect) = Dialect::of_site(number)
+        {
+            self.dialect = dialect;
+        } else {
+            let message =
+                format!("this version of quorate knows only the languages 2 and {NEWEST_LANGUAGE}");
             let help = "upgrade quorate, or remove the key for a file without templates";
             self.sink.add(Diagnostic::error(language.span, message).with_help(help));
             return None;
@@ -348,7 +378,7 @@ impl Reader<'_> {
 
     fn definition(&mut self, root: &str, key: &Key, value: &Node) -> Definition {
         let purpose = Purpose::new(&format!("{root}.{}", key.text), Usage::Value);
-        Definition::new(self.form(value, &purpose))
+        Definition::new(self.data(value, &purpose))
     }
 
     fn one_override(&mut self, item: &Node, variables: &Variables) -> Option<Override> {
@@ -493,6 +523,20 @@ impl Reader<'_> {
         let used = role.declarations.iter().filter_map(Declaration::role);
         role.depth = 1 + used.map(|index| self.roles[index].depth).max().unwrap_or(0);
         role
+    }
+}
+
+impl Includes for Reader<'_> {
+    fn role(&self) -> &str {
+        self.open_roles.last().map_or("", String::as_str)
+    }
+
+    fn text_of(&mut self, path: &str) -> Option<(String, Span)> {
+        if !self.texts.contains_key(path) {
+            self.files.read(path).ok()?;
+        }
+        let file = self.load(path, self.template)?;
+        Some((self.sources.locate(file).1.to_owned(), file))
     }
 }
 

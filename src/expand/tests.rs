@@ -2,7 +2,9 @@
 
 mod changes;
 mod exposure;
+mod language3;
 mod mistakes;
+mod older_dialects;
 mod structure;
 mod templates;
 
@@ -16,9 +18,14 @@ use crate::spec::Value;
 /// The start of an age file. The expansion never decrypts one.
 const AGE: &str = "age-encryption.org/v1\n";
 
+/// Declares a file, and starts its template.
+const FILE: &str = "resources: {file: [{name: /f, template: t}]}\n--- t\n";
+
 /// Compiles a site. A line `--- PATH` starts the next file. `site.yaml` gets its first two lines.
 fn reading(text: &str) -> Reading {
-    let text = format!("--- site.yaml\nlanguage: 2\ngraph: g\n{}", text.trim_start_matches('\n'));
+    let (number, text) = text.strip_prefix("language: 3").map_or((2, text), |rest| (3, rest));
+    let text =
+        format!("--- site.yaml\nlanguage: {number}\ngraph: g\n{}", text.trim_start_matches('\n'));
     let file = |part: &str| {
         let (path, text) = part.split_once('\n').unwrap_or((part, ""));
         let bytes = if path.ends_with(".age") { AGE.to_owned() + text } else { text.to_owned() };
@@ -102,7 +109,7 @@ fn field(program: &Program, id: &str, name: &str) -> Option<String> {
     let spec = program.resources.iter().find(|spec| spec.id.to_string() == id);
     match spec.unwrap_or_else(|| panic!("no {id} in {:?}", ids(program))).fields.get(name)? {
         Value::Str(text) => Some(without_stamps(text).into_owned()),
-        other => Some(values::one_line(other)),
+        other => Some(values::one_line(&other.into())),
     }
 }
 
@@ -134,7 +141,7 @@ fn only_the_first_key_makes_a_site() {
     }
     let (program, found) = crate::yaml::parse("graph: g\nvars: {}\n");
     let help = found[0].help.as_deref();
-    assert_eq!((program, help), (None, Some("write `language: 2` as the first key of the file")));
+    assert_eq!((program, help), (None, Some("write `language: 3` as the first key of the file")));
 }
 
 #[test]
@@ -148,7 +155,8 @@ fn plain_resources_mean_the_same_in_a_site() {
         };
         let rest = text.lines().filter(|line| !line.starts_with("graph:") && *line != "---");
         let rest: String = rest.map(|line| format!("{line}\n")).collect();
-        let Some(source) = reading(&rest).source.filter(|_| !form::is_template(&text)) else {
+        let Some(source) = reading(&rest).source.filter(|_| !crate::template::is_template(&text))
+        else {
             continue;
         };
         let host = Machine::new("h1");

@@ -11,7 +11,8 @@ use super::read::{Reader, find};
 use super::walk::Walk;
 use crate::diag::Diagnostic;
 use crate::kind;
-use crate::spec::{UndoPolicy, UndoTerms, UndoWhen, Value};
+use crate::spec::{UndoPolicy, UndoTerms, UndoWhen};
+use crate::template::Value;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar};
 

@@ -10,8 +10,7 @@ use super::hosts::{Selector, groups_of};
 use super::{Host, Private, Secret, Source};
 use crate::diag::{Diagnostic, Span};
 use crate::ident::shown;
-use crate::matching::Work;
-use crate::spec::{Named, Value};
+use crate::template::{Dialect, Dict, Named, Value, Work};
 
 /// How long a chain of variables can be in which each reads the next.
 const CHAIN_MAX: usize = 100;
@@ -77,8 +76,9 @@ fn shape(value: &Value) -> &'static str {
     match value {
         Value::List(_) => "a list",
         Value::Map(_) => "a map",
-        Value::Bool(_) => "true or false",
-        Value::Int(_) | Value::Str(_) => "a single value",
+        Value::None => "null",
+        Value::Bool(_) | Value::Word(_) => "true or false",
+        Value::Int(_) | Value::Float(_) | Value::Str(_) | Value::Date(_) => "a single value",
     }
 }
 
@@ -89,19 +89,21 @@ pub(super) fn same_shape(
     new: &Value,
     span: Span,
 ) -> Result<(), Diagnostic> {
-    if shape(old) == shape(new) {
+    if shape(old) == shape(new) || [old, new].contains(&&Value::None) {
         return Ok(());
     }
     let word = if let Value::Str(text) = new { text.to_lowercase() } else { String::new() };
     let (found, help) = match (old, new, word.as_str()) {
-        (Value::Bool(_), Value::Str(text), "no" | "off" | "false" | "n") => {
+        (Value::Bool(_) | Value::Word(_), Value::Str(text), "no" | "off" | "false" | "n") => {
             (format!("`{text}`"), "write `false`, without quotes")
         }
-        (Value::Bool(_), Value::Str(text), "yes" | "on" | "true" | "y") => {
+        (Value::Bool(_) | Value::Word(_), Value::Str(text), "yes" | "on" | "true" | "y") => {
             (format!("`{text}`"), "write `true`, without quotes")
         }
         (Value::List(_), ..) => (shape(new).to_owned(), "write a list, as in `[VALUE]`"),
-        (_, Value::Bool(_), _) => (shape(new).to_owned(), "put it in quotes to get a text"),
+        (_, Value::Bool(_) | Value::Word(_), _) => {
+            (shape(new).to_owned(), "put it in quotes to get a text")
+        }
         _ => (shape(new).to_owned(), "give it the same shape as the default"),
     };
     let message = format!("{name} is {}, but this value is {found}", shape(old));
@@ -172,8 +174,10 @@ impl Change {
         let sum = match (&**old, &**new) {
             (Value::List(old), Value::List(new)) => Value::List([&old[..], new].concat()),
             (Value::Map(old), Value::Map(new)) => {
-                Value::Map(old.iter().chain(new).map(|(k, v)| (k.clone(), v.clone())).collect())
+                let both: Dict = old.clone().into_iter().chain(new.clone()).collect();
+                Value::Map(if scope.dialect == Dialect::Site3 { both } else { both.sorted() })
             }
+            (Value::None, new) => new.clone(),
             (old, new) => {
                 let (name, old, new) = (&self.name, shape(old), shape(new));
                 let message = format!("cannot add {new} to vars.{name}, which is {old}");
@@ -299,7 +303,16 @@ pub(super) struct HostValues<'s> {
 impl<'s> HostValues<'s> {
     pub(super) fn scope<'a>(&'a self, source: &'a Source) -> Scope<'a> {
         let (vars, none, sources) = (&self.vars, &self.none, &*source.sources);
-        Scope { vars, params: none, outputs: none, me: &self.me, item: None, sources }
+        Scope {
+            vars,
+            params: none,
+            outputs: none,
+            me: &self.me,
+            item: None,
+            sources,
+            dialect: source.dialect,
+            role: "",
+        }
     }
 
     /// The secrets that are part of the final value of a variable.
@@ -329,11 +342,11 @@ impl Source {
     fn changes_of(&self, host: Host<'_>, work: &mut Work) -> HostValues<'_> {
         let text = |text: &str| Value::Str(text.to_owned());
         let groups = groups_of(&self.groups, host.me);
-        let labels = host.me.labels.iter().map(|(key, value)| (key.clone(), text(value)));
+        let labels = host.me.labels.iter().map(|(key, value)| (text(key), text(value)));
         let me = [
             ("host", text(host.me.host.as_str())),
             ("labels", Value::Map(labels.collect())),
-            ("facts", Value::Map(host.facts.values().clone())),
+            ("facts", host.facts.values().into()),
             ("groups", Value::List(groups.iter().copied().map(text).collect())),
         ];
         let me = me.into_iter().map(|(key, value)| (key.to_owned(), Arc::new(value))).collect();
@@ -392,6 +405,13 @@ pub(super) fn with_defaults(
     work: &mut Work,
 ) -> Names {
     let (none, names) = (Changes::new(), declared.keys().map(String::as_str));
+    if scope.dialect == Dialect::Site3 {
+        let loses = |name: &&String| scope.vars.has(name) && !params.has(name);
+        let overruled: Vec<String> = declared.keys().filter(loses).cloned().collect();
+        params.overruled.retain(|name| scope.vars.has(name));
+        params.overruled.extend(overruled);
+        params.overruled.sort();
+    }
     // `cycles` has checked the defaults.
     for name in Order::of("params", declared, &none, names).unwrap_or_default() {
         if !params.has(name) {
@@ -411,9 +431,11 @@ pub(super) fn brief(value: &Value) -> String {
 pub(super) fn one_line(value: &Value) -> String {
     let joined = |parts: Vec<String>| parts.join(", ");
     match value {
-        Value::Bool(value) => value.to_string(),
+        Value::None => "null".to_owned(),
+        Value::Float(number) => number.to_string(),
+        Value::Bool(value) | Value::Word(value) => value.to_string(),
         Value::Int(number) => number.to_string(),
-        Value::Str(text) => {
+        Value::Str(text) | Value::Date(text) => {
             let text = super::without_stamps(text);
             let is_plain = !text.contains(|c: char| c.is_control() || ",[]{}\"#".contains(c))
                 && text.trim() == text
@@ -422,8 +444,9 @@ pub(super) fn one_line(value: &Value) -> String {
         }
         Value::List(items) => format!("[{}]", joined(items.iter().map(one_line).collect())),
         Value::Map(entries) => {
-            let entry =
-                |(key, value): (&String, &Value)| format!("{}: {}", shown(key), one_line(value));
+            let entry = |(key, value): (&Value, &Value)| {
+                format!("{}: {}", shown(&key.clone().into_text()), one_line(value))
+            };
             format!("{{{}}}", joined(entries.iter().map(entry).collect()))
         }
     }

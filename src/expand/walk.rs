@@ -13,8 +13,8 @@ use super::{Expansion, Host, OUTPUT, Source, assemble, undo_keys};
 use crate::diag::{self, Diagnostic, Span};
 use crate::graph::ResourceSpec;
 use crate::ident::ResourceId;
-use crate::matching::Work;
-use crate::spec::{UndoPolicy, Value};
+use crate::spec::UndoPolicy;
+use crate::template::{Value, Work};
 
 /// The results of the last expansion. Use a memo with one [`Source`] only. Hosts can share it, and
 /// then share the resources that they have in common.
@@ -90,6 +90,10 @@ impl Source {
             let cut = host.private.map(|private| self.cut_lines(&walk.values.secrets(), private));
             expansion.findings.extend(cut.unwrap_or_default());
         }
+        expansion.findings.extend_from_slice(&walk.work.warnings);
+        let key = |found: &Diagnostic| (found.span.start, found.message.clone());
+        let mut seen: BTreeSet<_> = self.warnings.iter().map(key).collect();
+        expansion.findings.retain(|found| found.is_error() || seen.insert(key(found)));
         diag::sort(&mut expansion.findings);
         let holders = &mut expansion.secret_holders;
         for placed in walk.placed.iter().filter(|placed| !placed.expanded.secrets.is_empty()) {
@@ -141,8 +145,13 @@ impl Source {
 
 impl Walk<'_> {
     pub(super) fn scope(&self, frame: usize) -> Scope<'_> {
-        let Frame { params, outputs, .. } = &self.frames[frame];
-        Scope { params, outputs, ..self.values.scope(self.source) }
+        let Frame { params, outputs, role, .. } = &self.frames[frame];
+        Scope {
+            role: &self.source.roles[*role].name,
+            params,
+            outputs,
+            ..self.values.scope(self.source)
+        }
     }
 
     /// The name of a use, as `role:` writes it. Empty for the site.
@@ -215,7 +224,8 @@ impl Walk<'_> {
                     continue;
                 };
                 let declared = &self.source.roles[role].params;
-                let scope = self.values.scope(self.source);
+                let scope =
+                    Scope { role: &self.source.roles[role].name, ..self.values.scope(self.source) };
                 let params = with_defaults(declared, (**given).clone(), scope, &mut self.work);
                 let (parent, outputs, inner) =
                     (Some((frame, placed)), Names::default(), self.frames.len());
@@ -252,7 +262,7 @@ impl Walk<'_> {
     ) -> Arc<Expanded> {
         let Frame { role, params, outputs, .. } = &self.frames[frame];
         let (source, role) = (self.source, &self.source.roles[*role]);
-        let scope = Scope { params, outputs, ..self.values.scope(source) };
+        let scope = Scope { role: &role.name, params, outputs, ..self.values.scope(source) };
         let inputs: Vec<Input> = open.inputs.iter().map(|read| scope.input(read)).collect();
         if let Some(same) = entry.as_ref().filter(|entry| entry.inputs == inputs) {
             return same.result.clone();

@@ -10,8 +10,8 @@ use super::inputs;
 use crate::diag::{Diagnostic, Severity, Span};
 use crate::ident::{HostName, ResourceId};
 use crate::kind::{self, FieldError, Kind, Resource};
-use crate::matching::{ThisHost, is_among};
-use crate::spec::{CollectRule, Export, Fields, HostSelector, Meta, ReceiveSpec};
+use crate::matching::{Scope, Template, ThisHost, Vars, is_among};
+use crate::spec::{CollectRule, Export, Fields, HostSelector, Meta, ReceiveSpec, Value};
 
 /// A cache for the runnable [`Resource`] that is built from a resource's fields.
 ///
@@ -158,6 +158,27 @@ impl ResourceSpec {
         let export = self.export.as_ref().and_then(|it| kind.warning_about(it, &self.fields));
         let found = (kind.warnings)(&self.id, &self.fields).into_iter().chain(export);
         found.map(|found| self.warning(found)).collect()
+    }
+
+    /// Warns where the templates of the export give this host a result that cannot be meant.
+    pub(crate) fn export_surprises(&self, me: &ThisHost) -> Vec<String> {
+        let Some(terms) = self.export.as_ref().map(|export| &export.terms) else {
+            return Vec::new();
+        };
+        let fields = terms.set.values().filter_map(|value| match value {
+            Value::Str(text) => Some(("set", text)),
+            _ => None,
+        });
+        let mut found = Vec::new();
+        for (key, text) in fields.chain(terms.name.iter().map(|name| ("as", name))) {
+            if text.contains('{')
+                && let Ok(template) = Template::new(text, Scope::Host)
+            {
+                let surprises = template.render(&Vars::of_host(me)).surprises.into_iter();
+                found.extend(surprises.map(|it| format!("in `export.{key}`, {}", it.message)));
+            }
+        }
+        found
     }
 
     /// The path of a file whose declared mode keeps other users out.

@@ -73,7 +73,7 @@ pub(super) fn file(
     apply: bool,
     plan: impl Fn(&[u8]) -> Plan,
 ) -> Result<Outcome, String> {
-    change(at, apply, plan, |_, _| Ok(()), None)
+    change(at, at.new_file(), apply, plan, |_, _| Ok(()), None)
 }
 
 /// Like [`file`], with the `validate` and the ledger of a run. `note` records the resource's part.
@@ -106,7 +106,9 @@ pub(super) fn part(
         let staged = cx.validation.as_ref().zip(new).filter(|_| cx.apply);
         staged.map_or(Ok(()), |(validation, new)| validation.stage(at, Some(&digest(new))))
     };
-    change(&at, cx.apply, plan, save, cx.validation.as_deref())
+    let private =
+        cx.in_graph.notes.is_private_file(path).then_some(NewFile { mode: 0o600, owner: None });
+    change(&at, private.unwrap_or(at.new_file()), cx.apply, plan, save, cx.validation.as_deref())
 }
 
 /// Undoes a part of the entry's file. `plan` gives the new content, or the effect without a change.
@@ -142,6 +144,7 @@ pub(super) fn alone<T>(path: &Path, work: impl FnOnce() -> T) -> T {
 /// `save` gets the old and the new content before anything is written.
 fn change(
     at: &impl Location,
+    new_file: NewFile,
     apply: bool,
     plan: impl Fn(&[u8]) -> Plan,
     save: impl Fn(Option<&[u8]>, Option<&[u8]>) -> Result<(), String>,
@@ -170,7 +173,7 @@ fn change(
         };
         let written = at.open_directory(true).and_then(|directory| {
             let old = old.as_ref().map(|old| &old.file);
-            replace_in(&directory, old, at.new_file(), |file| file.write_all(&content), unchanged)
+            replace_in(&directory, old, new_file, |file| file.write_all(&content), unchanged)
         });
         match written {
             Ok(()) => return Ok(Outcome::Changed(words)),

@@ -1,6 +1,6 @@
 //! What a resource tells the graph about its order, and what it may ask the graph while it runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -95,6 +95,8 @@ struct SharedNotes {
     waits: Mutex<BTreeMap<ResourceId, String>>,
     /// The warnings that each resource has logged.
     warnings: Mutex<BTreeMap<ResourceId, Vec<String>>>,
+    /// The files that an edit creates for their owner alone, because they get a secret.
+    private_files: Mutex<BTreeSet<PathBuf>>,
     stopping: CancellationToken,
 }
 
@@ -102,6 +104,14 @@ struct SharedNotes {
 const WARNINGS_KEPT: usize = 8;
 
 impl Notes {
+    pub(crate) fn set_private_files(&self, paths: BTreeSet<PathBuf>) {
+        *self.0.private_files.lock().unwrap_or_else(PoisonError::into_inner) = paths;
+    }
+
+    pub(super) fn is_private_file(&self, path: &Path) -> bool {
+        self.0.private_files.lock().unwrap_or_else(PoisonError::into_inner).contains(path)
+    }
+
     /// Logs a warning about the resource `id`, unless it was logged before.
     pub fn warn(&self, id: &ResourceId, text: &str) {
         let mut all = self.0.warnings.lock().unwrap_or_else(PoisonError::into_inner);

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use super::pattern::Test;
 use super::{Expression, Pattern, Subject, ThisHost, Vars};
+use crate::spec::Value;
 use crate::spec::rule::{LabelTest, Matcher, Where};
-use crate::spec::{Bindings, Value};
+use crate::template::Bindings;
 
 /// A [`Where`], compiled.
 #[derive(Debug)]
@@ -105,6 +106,16 @@ impl Filter {
     /// Returns `None` if the condition is true, or else the reason why it is false.
     pub fn test(&self, subject: &Subject<'_>, me: &ThisHost) -> Option<Miss> {
         self.ask(&Asked { subject, me })
+    }
+
+    /// The first warning of an `if` for any export so far.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        match self {
+            Filter::All(list) | Filter::Any(list) => list.iter().find_map(Filter::warning),
+            Filter::Not(inner) => inner.warning(),
+            Filter::If(expression) => expression.warning(),
+            Filter::Part(..) | Filter::Label(..) => None,
+        }
     }
 
     /// Whether the condition could be true for this export. Used before the export's fields are

@@ -19,7 +19,6 @@ pub use crate::template::{
     AtLine, CompileError, Expression, Finding, Rendered, Scope, Subject, Template, TemplateError,
     ThisHost, Vars, literal_prefix,
 };
-pub(crate) use crate::template::{Bound, Read, SiteTemplate, Work};
 
 /// Whether `selector` includes a host. An invalid selector includes no host.
 pub fn is_among(

@@ -9,14 +9,12 @@ use std::sync::Arc;
 use crate::diag::Span;
 use crate::ident::ResourceId;
 
-mod bindings;
 mod fields;
 mod lifetime;
 mod meta;
 pub mod rule;
 mod undo_policy;
 
-pub(crate) use bindings::{Bindings, Named};
 pub use fields::Fields;
 pub use meta::{Limit, Meta, Retry, Semaphore, SemaphoreError};
 pub use rule::{FullRule, HostSelector, Terms};

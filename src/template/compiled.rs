@@ -1,15 +1,38 @@
 //! Compiled expressions and templates. Their source text always comes from files on this host. The
 //! values of an export are only data, and are never compiled.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use thiserror::Error as ThisError;
 
-use super::parse::{Expr, Line, Part};
-use super::vars::Val;
-use super::{Bound, Vars};
-use super::{eval::Run, lint, parse};
-use crate::spec::{Bindings, Value};
+use super::eval::{BUDGET, RESULT_BYTES_MAX, Run};
+use super::tree::{Expr, Line, Part};
+use super::vars::{Scalar, Val};
+use super::{Bindings, Dialect, Origin, Read, Texts, Vars, lint};
+use crate::spec::Value;
+
+/// A template or an expression of any dialect.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Compiled {
+    pub(super) dialect: Dialect,
+    pub(super) parts: Vec<Line>,
+    /// The names that the template reads but does not set.
+    pub(super) reads: Vec<Read>,
+    /// A result ends with at least this many line breaks.
+    pub(super) final_breaks: usize,
+    /// The warnings of the parser.
+    pub(super) warnings: Vec<Finding>,
+}
+
+impl Compiled {
+    /// The expression, if the template is exactly one `{{ … }}`.
+    pub(super) fn single(&self) -> Option<&Expr> {
+        match self.parts.as_slice() {
+            [(_, Part::Put(expr))] if self.final_breaks == 0 => Some(expr),
+            _ => None,
+        }
+    }
+}
 
 /// The values that an expression or template may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,6 +111,12 @@ pub struct Finding {
     pub always_fails: bool,
 }
 
+impl Finding {
+    pub(super) fn warning(line: usize, message: &str) -> Self {
+        Finding { line, message: message.to_owned(), always_fails: false }
+    }
+}
+
 /// The result of rendering a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rendered {
@@ -148,36 +177,39 @@ fn segment_fault(value: &str) -> &'static str {
 
 /// A compiled expression from the `if` condition of a collect rule.
 #[derive(Clone, Debug)]
-pub struct Expression(Expr, Option<Arc<Bindings>>);
+pub struct Expression(Template);
 
 impl Expression {
     /// Compiles an expression and checks its syntax, its length and its variable names.
     pub fn new(source: &str, scope: Scope) -> Result<Self, String> {
-        Ok(Expression(parse::expression(source, scope)?, None))
+        let compiled = Compiled::plain(source, Origin::Expression, scope).map_err(|it| it.error)?;
+        Ok(Expression(Template { compiled, site: None, warning: OnceLock::new() }))
     }
 
     /// Compiles an expression of a collect rule. The rule of a site has `bindings`.
     pub(crate) fn of_rule(source: &str, bindings: Option<&Arc<Bindings>>) -> Result<Self, String> {
-        if bindings.is_none() {
-            return Expression::new(source, Scope::Export);
-        }
-        match parse::of_site(source, true).map_err(|found| found.error)?.0.pop() {
-            Some((_, Part::Put(expr))) => Ok(Expression(expr, bindings.cloned())),
-            _ => Err("expected an expression".to_owned()),
-        }
+        let Some(bindings) = bindings else { return Expression::new(source, Scope::Export) };
+        Ok(Expression(
+            Template::bound(source, Origin::Expression, bindings).map_err(|it| it.error)?,
+        ))
     }
 
     /// Finds the mistakes that need no values.
     pub fn findings(&self, scope: Scope) -> Vec<Finding> {
-        lint::findings(&[(1, Part::Put(self.0.clone()))], scope)
+        self.0.findings(scope)
+    }
+
+    /// See [`Template::warning`].
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        self.0.warning()
     }
 
     /// Evaluates the expression. If the result is not a boolean, returns an error with the reason.
     pub fn truth(&self, vars: &Vars<'_>) -> Result<bool, String> {
-        let run = Run::new(vars, self.1.as_deref().map(Bound::of));
-        let value = run.and_then(|mut run| run.value(&self.0));
-        match value.map_err(|error| error.to_string())? {
-            Val::Bool(truth) => Ok(truth),
+        let expr = self.0.compiled.single().ok_or("expected an expression")?;
+        match self.0.evaluate(vars, |run| run.value(expr)).map_err(|error| error.to_string())? {
+            Val::None => Ok(false),
+            value if let Some(Scalar::Bool(truth)) = value.scalar() => Ok(truth),
             other => Err(format!("`if` returned {}, expected true or false", other.named())),
         }
     }
@@ -185,7 +217,12 @@ impl Expression {
 
 /// A text with `{{ … }}` in it.
 #[derive(Clone, Debug)]
-pub struct Template(Vec<Line>, Option<Arc<Bindings>>);
+pub struct Template {
+    compiled: Compiled,
+    /// Only the rule of a site has this.
+    site: Option<(Arc<Bindings>, Texts)>,
+    warning: OnceLock<&'static str>,
+}
 
 impl Template {
     /// Compiles a template and checks its syntax, its length and its variable names.
@@ -199,7 +236,11 @@ impl Template {
 
     /// Like [`Template::new`], but returns the line of an error separately.
     pub fn with_lines(source: &str, scope: Scope) -> Result<Self, AtLine<CompileError>> {
-        parse::template(source, scope).map(|parts| Template(parts, None))
+        Ok(Template {
+            compiled: Compiled::plain(source, Origin::Field, scope)?,
+            site: None,
+            warning: OnceLock::new(),
+        })
     }
 
     /// Compiles a template of a collect rule. The rule of a site has `bindings`.
@@ -208,11 +249,17 @@ impl Template {
         scope: Scope,
         bindings: Option<&Arc<Bindings>>,
     ) -> Result<Self, String> {
-        if bindings.is_none() {
-            return Ok(Template::new(source, scope)?);
-        }
-        let (parts, _) = parse::of_site(source, false).map_err(|found| found.to_string())?;
-        Ok(Template(parts, bindings.cloned()))
+        let Some(bindings) = bindings else { return Ok(Template::new(source, scope)?) };
+        Template::bound(source, Origin::Field, bindings).map_err(|found| found.to_string())
+    }
+
+    fn bound(
+        source: &str,
+        origin: Origin<'_>,
+        bindings: &Arc<Bindings>,
+    ) -> Result<Self, AtLine<CompileError>> {
+        let (compiled, texts) = bindings.compile(source, origin)?;
+        Ok(Template { compiled, site: Some((bindings.clone(), texts)), warning: OnceLock::new() })
     }
 
     /// The source of a template whose result is exactly `text`.
@@ -230,12 +277,61 @@ impl Template {
     }
 
     fn run<'v>(&'v self, vars: &'v Vars<'v>) -> Result<Run<'v>, TemplateError> {
-        Run::new(vars, self.1.as_deref().map(Bound::of))
+        let bound = self.site.as_ref().map(|(bindings, _)| bindings.bound());
+        Run::new(self.compiled.dialect, bound, BUDGET).reading(vars)
+    }
+
+    /// The first warning of any evaluation so far.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        self.warning.get().copied()
+    }
+
+    /// The start that tells a bare name of the site from a name of the export, in a message.
+    fn missing_root(&self, path: &str) -> Option<&'static str> {
+        let name = path.split(['.', '[']).next()?;
+        let bound = self.site.as_ref()?.0.bound();
+        let is_exported = name == "exports" || Scope::Export.names().contains(&name);
+        let is_read = self.compiled.reads.iter().any(|read| read.root == name);
+        let root = if bound.params.contains_key(name) { "params." } else { "vars." };
+        (is_read && !is_exported && bound.get(name).is_none()).then_some(root)
+    }
+
+    /// Runs `work`, and keeps its warning. An error in a file names its place.
+    fn evaluate<'v, T>(
+        &'v self,
+        vars: &'v Vars<'v>,
+        work: impl FnOnce(&mut Run<'v>) -> Result<T, TemplateError>,
+    ) -> Result<T, TemplateError> {
+        let mut run = self.run(vars)?;
+        let result = work(&mut run);
+        if let Some(warning) = run.first_warning {
+            self.warning.get_or_init(|| warning);
+        }
+        result.map_err(|mut error| {
+            if let TemplateError::Undefined(name) = &mut error {
+                name.insert_str(0, self.missing_root(name).unwrap_or_default());
+            }
+            let place = self.site.as_ref().map(|(_, texts)| texts.at_line(run.line));
+            let Some((text, line)) = place.filter(|(text, _)| !text.path.is_empty()) else {
+                return error;
+            };
+            let placed = |words| format!("{words} ({}:{line})", text.path);
+            match error {
+                TemplateError::Undefined(name) => TemplateError::Undefined(placed(name)),
+                TemplateError::Other(why) => TemplateError::Other(placed(why)),
+                other => other,
+            }
+        })
     }
 
     /// Finds the mistakes that need no values.
     pub fn findings(&self, scope: Scope) -> Vec<Finding> {
-        lint::findings(&self.0, scope)
+        lint::findings(&self.compiled, scope)
+    }
+
+    /// The findings that need no lint.
+    pub(crate) fn parser_warnings(&self) -> &[Finding] {
+        &self.compiled.warnings
     }
 
     /// Like [`Template::text`], but also returns the line of an error, and warnings.
@@ -246,12 +342,9 @@ impl Template {
                 return Rendered { text: Err(AtLine { line: 1, error }), surprises: Vec::new() };
             }
         };
-        let text = run.text(&self.0, false).map_err(|error| AtLine { line: run.line, error });
-        let finding = |(line, message): (usize, &str)| Finding {
-            line,
-            message: message.to_owned(),
-            always_fails: false,
-        };
+        let text =
+            run.text(&self.compiled, false).map_err(|error| AtLine { line: run.line, error });
+        let finding = |(line, message)| Finding::warning(line, message);
         Rendered { text, surprises: run.surprises.into_iter().map(finding).collect() }
     }
 
@@ -259,40 +352,43 @@ impl Template {
     pub(crate) fn branches(&self, vars: &Vars<'_>) -> Vec<String> {
         let Ok(mut run) = self.run(vars) else { return Vec::new() };
         run.branches = Some(Default::default());
-        drop(run.text(&self.0, false));
+        drop(run.text(&self.compiled, false));
         run.branches.into_iter().flatten().collect()
     }
 
     /// Whether the result may depend on the host.
     pub(crate) fn reads_me(&self) -> bool {
-        lint::reads_me(&self.0)
+        lint::reads_me(&self.compiled)
     }
 
     /// Whether the template contains no expression.
     pub fn is_literal(&self) -> bool {
-        self.0.iter().all(|(_, part)| matches!(part, Part::Text(_)))
+        self.compiled.parts.iter().all(|(_, part)| matches!(part, Part::Text(_)))
     }
 
     /// Evaluates the template. If the template is exactly one `{{ … }}`, the result has the type of
     /// that expression. Otherwise the result is a string.
     pub fn value(&self, vars: &Vars<'_>) -> Result<Value, TemplateError> {
-        let [(_, Part::Put(expr))] = self.0.as_slice() else {
+        let Some(expr) = self.compiled.single() else {
             return self.text(vars).map(Value::Str);
         };
-        let mut run = self.run(vars)?;
-        let value = run.value(expr)?;
-        run.kept(&value)
+        self.evaluate(vars, |run| {
+            let value = run.value(expr)?;
+            run.keep(&value, &mut RESULT_BYTES_MAX.clone())?
+                .into_field()
+                .ok_or(TemplateError::Omitted)
+        })
     }
 
     /// Renders the template as a string.
     pub fn text(&self, vars: &Vars<'_>) -> Result<String, TemplateError> {
-        self.run(vars)?.text(&self.0, false)
+        self.evaluate(vars, |run| run.text(&self.compiled, false))
     }
 
     /// Renders the template as a path. Each inserted value must be a single path segment, unless it
     /// comes from the `subpath` filter.
     pub fn path(&self, vars: &Vars<'_>) -> Result<String, TemplateError> {
-        self.run(vars)?.text(&self.0, true)
+        self.evaluate(vars, |run| run.text(&self.compiled, true))
     }
 }
 

@@ -1,11 +1,51 @@
 //! Finds mistakes in a compiled template without evaluating it. The type of each expression follows
 //! from the variables of the scope: for example, every label is a text.
 
+use super::compiled::Compiled;
 use super::eval::mismatch;
-use super::parse::{Expr, Line, Op, Part};
+use super::filters::switch;
+use super::tree::{Expr, Line, Op, Part, Target};
+use super::vars::Val;
+use super::{AtLine, CompileError, Dialect, Finding, Scope, Value};
 use crate::diag;
-use crate::spec::Value;
-use crate::template::{AtLine, CompileError, Finding, Scope};
+
+/// A name of a site with the keys after it. `None` stands for any key or item.
+pub(crate) type Path<'t> = Vec<Option<&'t str>>;
+
+/// How many keys of a [`Path`], and how many locals, the lint of a site follows.
+const FOLLOWED_MAX: usize = 256;
+
+/// A use of a value whose result may not be meant.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Use {
+    Switch,
+    /// The left side of `or`, for which "0" is a usual text.
+    Fallback,
+    Printed,
+}
+
+impl Use {
+    pub(crate) fn is_surprising(self, value: &Value) -> bool {
+        self.surprises(&value.into())
+    }
+
+    pub(super) fn surprises(self, value: &Val<'_>) -> bool {
+        match (self, value.as_str()) {
+            (Use::Printed, _) => matches!(value, Val::Word(_)),
+            (_, None | Some("")) | (Use::Fallback, Some("0")) => false,
+            (_, Some(text)) => switch(text) == Some(false),
+        }
+    }
+
+    pub(crate) fn warning(self) -> &'static str {
+        match self {
+            Use::Printed => {
+                "an unquoted yes, no, on or off prints as True or False; quote the value"
+            }
+            _ => "a text such as \"false\", \"no\" or \"0\" counts as true; add `| bool`",
+        }
+    }
+}
 
 const ME: &[&str] = &["facts", "host", "labels"];
 const EXPORT: &[&str] = &["channel", "fields", "host", "host_labels", "kind", "labels", "name"];
@@ -13,7 +53,12 @@ const LOOP: &[&str] = &["first", "index", "index0", "last", "length"];
 
 /// The most that is known about a value before the evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Type {
+enum Type<'t> {
+    /// A value of the site.
+    Site(Path<'t>),
+    /// The result of `items` for a map of the site, and one of its items.
+    Pairs(Path<'t>),
+    Pair(Path<'t>),
     Unknown,
     /// The expression never has a value.
     Undefined,
@@ -21,15 +66,15 @@ enum Type {
     Bool(Option<bool>),
     Int,
     Text,
-    List(Box<Type>),
+    List(Box<Type<'t>>),
     /// A map from texts to texts.
     Labels,
     /// A map with exactly these keys.
     Record(&'static [&'static str]),
 }
 
-impl Type {
-    fn of(value: &Value) -> Type {
+impl<'t> Type<'t> {
+    fn of(value: &Value) -> Type<'t> {
         match value {
             Value::Bool(_) => Type::Bool(None),
             Value::Int(_) => Type::Int,
@@ -38,12 +83,12 @@ impl Type {
                 let item = items.iter().map(Type::of).reduce(Type::either);
                 Type::List(Box::new(item.unwrap_or(Type::Unknown)))
             }
-            Value::Map(_) => Type::Unknown,
+            _ => Type::Unknown,
         }
     }
 
     /// The type of a variable, or of a key in a [`Type::Record`].
-    fn of_name(name: &str) -> Type {
+    fn of_name(name: &str) -> Type<'t> {
         match name {
             "me" => Type::Record(ME),
             "exports" => Type::List(Box::new(Type::Record(EXPORT))),
@@ -57,16 +102,27 @@ impl Type {
         }
     }
 
-    fn either(self, other: Type) -> Type {
+    fn either(self, other: Self) -> Type<'t> {
         if self == other { self } else { Type::Unknown }
     }
 
     /// The type of the items that a loop over this value gets.
-    fn item(self) -> Type {
+    fn item(self) -> Type<'t> {
         match self {
             Type::List(item) => *item,
+            Type::Site(path) => Type::below(path, None),
+            Type::Pairs(path) => Type::Pair(path),
             Type::Labels | Type::Record(_) => Type::Text,
             _ => Type::Unknown,
+        }
+    }
+
+    fn below(mut path: Path<'t>, key: Option<&'t str>) -> Self {
+        path.push(key);
+        match path[..] {
+            [Some("me"), Some("labels")] => Type::Labels,
+            _ if path.len() > FOLLOWED_MAX => Type::Unknown,
+            _ => Type::Site(path),
         }
     }
 
@@ -86,27 +142,55 @@ impl Type {
 }
 
 /// Returns all findings, in the order of their lines.
-pub(super) fn findings(parts: &[Line], scope: Scope) -> Vec<Finding> {
-    let mut found = Lint::run(parts, scope).found;
+pub(super) fn findings(compiled: &Compiled, scope: Scope) -> Vec<Finding> {
+    sorted(compiled, Lint::run(compiled, scope.names()).found)
+}
+
+/// See [`super::SiteTemplate::findings`].
+pub(super) fn of_site(
+    compiled: &Compiled,
+    exported: &[&'static str],
+    is_printed: bool,
+    is_surprising: &dyn Fn(&Path<'_>, Use) -> bool,
+) -> Vec<Finding> {
+    let Lint { mut found, uses, .. } = Lint::run(compiled, exported);
+    let is_printed = is_printed || compiled.single().is_none();
+    let uses = uses.iter().filter(|(.., usage)| is_printed || *usage != Use::Printed);
+    let uses = uses.filter(|(_, path, usage)| is_surprising(path, *usage));
+    found.extend(uses.map(|(line, _, usage)| Finding::warning(*line, usage.warning())));
+    sorted(compiled, found)
+}
+
+/// See [`super::SiteTemplate::alias`].
+pub(super) fn alias(compiled: &Compiled) -> Option<Path<'_>> {
+    let mut lint = Lint { dialect: compiled.dialect, ..Lint::default() };
+    if let Type::Site(path) = lint.expr(compiled.single()?) { Some(path) } else { None }
+}
+
+fn sorted(compiled: &Compiled, mut found: Vec<Finding>) -> Vec<Finding> {
+    found.extend_from_slice(&compiled.warnings);
     found.sort();
     found.dedup();
     found
 }
 
 /// Returns the first unknown variable that no `default` or `is defined` guards.
-pub(super) fn unknown_variable(parts: &[Line], scope: Scope) -> Option<AtLine<CompileError>> {
-    Lint::run(parts, scope).unknown
+pub(super) fn unknown_variable(compiled: &Compiled, scope: Scope) -> Option<AtLine<CompileError>> {
+    Lint::run(compiled, scope.names()).unknown
 }
 
 /// Whether the result may depend on the host.
-pub(super) fn reads_me(parts: &[Line]) -> bool {
-    Lint::run(parts, Scope::Host).reads_me
+pub(super) fn reads_me(compiled: &Compiled) -> bool {
+    Lint::run(compiled, Scope::Host.names()).reads_me
 }
 
 #[derive(Default)]
 struct Lint<'t> {
+    dialect: Dialect,
+    /// The uses of the site's values, each with its line.
+    uses: Vec<(usize, Path<'t>, Use)>,
     /// The variables. If a name appears more than once, its last entry counts.
-    names: Vec<(&'t str, Type)>,
+    names: Vec<(&'t str, Type<'t>)>,
     line: usize,
     /// Whether the current expression is the operand of `default` or `is defined`.
     is_guarded: bool,
@@ -120,16 +204,75 @@ struct Lint<'t> {
 }
 
 impl<'t> Lint<'t> {
-    fn run(parts: &'t [Line], scope: Scope) -> Self {
-        let names = scope.names().iter().map(|name| (*name, Type::of_name(name))).collect();
-        let is_value = matches!(parts, [(_, Part::Put(_))]);
-        let mut lint = Lint { names, is_value, ..Lint::default() };
-        lint.parts(parts);
+    fn run(compiled: &'t Compiled, names: &[&'static str]) -> Self {
+        let dialect = compiled.dialect;
+        let names = names.iter().filter(|name| dialect == Dialect::Plain || **name != "me");
+        let names = names.map(|name| (*name, Type::of_name(name))).collect();
+        let mut lint =
+            Lint { dialect, names, is_value: compiled.single().is_some(), ..Lint::default() };
+        lint.parts(&compiled.parts);
         lint
     }
 
+    /// Reports what only plain files lack. A site reports its errors for each host.
     fn report(&mut self, always_fails: bool, message: impl Into<String>) {
-        self.found.push(Finding { line: self.line, message: message.into(), always_fails });
+        if self.dialect == Dialect::Plain {
+            self.found.push(Finding { line: self.line, message: message.into(), always_fails });
+        }
+    }
+
+    fn warn(&mut self, message: &str) {
+        if self.dialect != Dialect::Site2 {
+            self.found.push(Finding::warning(self.line, message));
+        }
+    }
+
+    fn used(&mut self, value: &Type<'t>, usage: Use) {
+        if let Type::Site(path) = value {
+            self.uses.push((self.line, path.clone(), usage));
+        }
+    }
+
+    fn assign(&mut self, target: &'t Target, value: Type<'t>) {
+        match (target, value) {
+            (Target::Name(name), value) => self.names.push((name, value)),
+            (Target::Several(both), Type::Pair(path)) if let [key, value] = &both[..] => {
+                self.assign(key, Type::Unknown);
+                self.assign(value, Type::below(path, None));
+            }
+            (Target::Several(all), _) => all.iter().for_each(|it| self.assign(it, Type::Unknown)),
+            (Target::Attribute(..) | Target::Imports(_), _) => {}
+        }
+    }
+
+    fn scoped(&mut self, parts: &'t [Line]) {
+        let outer = self.names.len();
+        let line = self.line;
+        self.parts(parts);
+        self.names.truncate(outer);
+        self.line = line;
+    }
+
+    /// The type that a filter of a site gives.
+    fn site_pipe(&mut self, name: &str, of: Type<'t>, given: &'t [Option<Expr>]) -> Type<'t> {
+        match (name, of, given) {
+            ("ternary", of, _) => self.used(&of, Use::Switch),
+            (
+                "selectattr" | "rejectattr",
+                Type::Site(path),
+                [Some(Expr::Is(Value::Str(keys))), None, ..],
+            ) => {
+                let keys = [None].into_iter().chain(keys.split('.').map(Some));
+                self.used(&Type::Site(path.into_iter().chain(keys).collect()), Use::Switch);
+            }
+            ("items" | "dictsort", Type::Site(path), _) => return Type::Pairs(path),
+            ("first" | "last", of, _) => return of.item(),
+            ("default" | "list" | "sort" | "unique" | "values", of @ Type::Site(_), _) => {
+                return of;
+            }
+            _ => {}
+        }
+        Type::Unknown
     }
 
     fn parts(&mut self, parts: &'t [Line]) {
@@ -139,18 +282,20 @@ impl<'t> Lint<'t> {
                 Part::Text(_) => {}
                 Part::Put(expr) => {
                     let value = self.expr(expr);
+                    self.used(&value, Use::Printed);
                     if matches!(value, Type::List(_) | Type::Labels | Type::Record(_))
                         && !self.is_value
                     {
                         self.report(true, "a list or a map needs `| join` or `| tojson`");
                     }
                 }
-                Part::Set(name, expr) => {
+                Part::Scope(_, body) => self.scoped(body),
+                Part::Set(target, expr) => {
                     let value = self.expr(expr);
-                    self.names.push((name, value));
+                    self.assign(target, value);
                 }
                 Part::If(test, then, none) => {
-                    let ((_, skips), outer) = (self.condition(test), self.names.len());
+                    let ((_, skips), outer) = (self.condition(test, Use::Switch), self.names.len());
                     let mut set = Vec::new();
                     for (branch, is_skipped) in [then, none].into_iter().zip(skips) {
                         self.branch(is_skipped, |lint| lint.parts(branch));
@@ -161,9 +306,9 @@ impl<'t> Lint<'t> {
                 Part::For(all) => {
                     let (guards, outer) = (self.guards, self.names.len());
                     let item = self.expr(&all.list).item();
-                    self.names.push((&all.name, item));
+                    self.assign(&all.target, item);
                     if let Some(filter) = &all.filter {
-                        self.expr(filter);
+                        self.condition(filter, Use::Switch);
                     }
                     self.names.push(("loop", Type::Record(LOOP)));
                     self.branch(self.guards > guards, |lint| lint.parts(&all.body));
@@ -177,9 +322,10 @@ impl<'t> Lint<'t> {
 
     /// Checks a condition. Also returns whether it may guard its branch for true, and its branch
     /// for false.
-    fn condition(&mut self, test: &'t Expr) -> (Type, [bool; 2]) {
+    fn condition(&mut self, test: &'t Expr, usage: Use) -> (Type<'t>, [bool; 2]) {
         let guards = self.guards;
         let value = self.expr(test);
+        self.used(&value, usage);
         let skips = value.truth().map_or([self.guards > guards; 2], |truth| [!truth, truth]);
         (value, skips)
     }
@@ -197,7 +343,7 @@ impl<'t> Lint<'t> {
     }
 
     /// The type of an expression whose value is needed.
-    fn expr(&mut self, expr: &'t Expr) -> Type {
+    fn expr(&mut self, expr: &'t Expr) -> Type<'t> {
         match self.operand(expr) {
             Type::Undefined if !self.is_guarded => Type::Unknown,
             // `if me.facts` and `'os' in me.facts` are guards too.
@@ -209,31 +355,56 @@ impl<'t> Lint<'t> {
         }
     }
 
-    fn guarded(&mut self, expr: &'t Expr) -> Type {
+    fn guarded(&mut self, expr: &'t Expr) -> Type<'t> {
         let before = std::mem::replace(&mut self.is_guarded, true);
         let value = self.operand(expr);
         self.is_guarded = before;
         value
     }
 
-    fn operand(&mut self, expr: &'t Expr) -> Type {
+    fn operand(&mut self, expr: &'t Expr) -> Type<'t> {
         match expr {
             Expr::Is(value) => Type::of(value),
-            Expr::Name(name) => self.name(name),
-            Expr::List(_) | Expr::Map(_) => Type::Unknown,
+            Expr::Name(name) | Expr::Local(name) => self.name(name),
+            Expr::List(_)
+            | Expr::Map(_)
+            | Expr::Blank
+            | Expr::Chain(..)
+            | Expr::Change(..)
+            | Expr::Macro(_)
+            | Expr::Call(_)
+            | Expr::Output(_)
+            | Expr::Module(_) => {
+                expr.operands().into_iter().for_each(|operand| drop(self.expr(operand)));
+                let outer = self.names.len();
+                if let Expr::Macro(definition) = expr {
+                    self.names
+                        .extend(definition.takes.iter().map(|(it, _)| (&**it, Type::Unknown)));
+                }
+                self.scoped(expr.body());
+                self.names.truncate(outer);
+                Type::Unknown
+            }
             Expr::Item(of) => self.item(expr, of),
-            Expr::Not(of) => Type::Bool(self.expr(of).truth().map(|truth| !truth)),
+            Expr::Not(of) => {
+                Type::Bool(self.condition(of, Use::Switch).0.truth().map(|truth| !truth))
+            }
             Expr::If(of) => {
                 let [test, then, none] = &**of;
-                let (_, skips) = self.condition(test);
+                let (_, skips) = self.condition(test, Use::Switch);
                 let then = self.branch(skips[0], |lint| lint.expr(then));
                 then.either(self.branch(skips[1], |lint| lint.expr(none)))
             }
             Expr::Both(op @ (Op::And | Op::Or), of) => {
-                let (left, skips) = self.condition(&of[0]);
+                let (left, skips) =
+                    self.condition(&of[0], if *op == Op::Or { Use::Fallback } else { Use::Switch });
                 let decides = left.truth() == Some(*op == Op::Or);
                 let right = self.branch(skips[usize::from(*op == Op::Or)], |it| it.expr(&of[1]));
-                if decides { left } else { left.either(right) }
+                match right {
+                    _ if decides => left,
+                    Type::Site(_) => right,
+                    _ => left.either(right),
+                }
             }
             Expr::Both(op, of) => self.both(*op, of),
             Expr::Defined(of) => Type::Bool((self.guarded(of) == Type::Undefined).then_some(false)),
@@ -241,13 +412,14 @@ impl<'t> Lint<'t> {
                 (Type::Undefined, _, Expr::Is(Value::Bool(truth))) => Type::Bool(Some(*truth)),
                 (Type::Undefined, fallback, _) => fallback,
                 // `me.labels.port | default(80)` is a text whenever the label is set.
-                (Type::Text, ..) => Type::Text,
+                (value @ (Type::Text | Type::Site(_)), ..) => value,
                 (value, fallback, _) => value.either(fallback),
             },
             Expr::Pipe(pipe, of, given) => {
                 let of = self.expr(of);
                 given.iter().flatten().for_each(|argument| drop(self.expr(argument)));
                 match pipe.name {
+                    name if self.dialect != Dialect::Plain => self.site_pipe(name, of, given),
                     _ if of == Type::Undefined => of,
                     "bool" => Type::Bool(None),
                     "int" if given.iter().any(Option::is_some) => Type::Unknown,
@@ -264,7 +436,10 @@ impl<'t> Lint<'t> {
     }
 
     /// The types of a value and of its fallback. The fallback cannot fail while the value exists.
-    fn with_fallback(&mut self, [value, fallback]: &'t [Expr; 2]) -> (Type, Type, &'t Expr) {
+    fn with_fallback(
+        &mut self,
+        [value, fallback]: &'t [Expr; 2],
+    ) -> (Type<'t>, Type<'t>, &'t Expr) {
         let (value, count) = (self.guarded(value), self.found.len());
         let other = self.expr(fallback);
         for found in &mut self.found[count..] {
@@ -273,10 +448,16 @@ impl<'t> Lint<'t> {
         (value, other, fallback)
     }
 
-    fn name(&mut self, name: &str) -> Type {
+    fn name(&mut self, name: &'t str) -> Type<'t> {
         self.reads_me |= name == "me";
+        if self.dialect != Dialect::Plain && self.names.len() > FOLLOWED_MAX {
+            return Type::Unknown;
+        }
         if let Some((_, value)) = self.names.iter().rev().find(|(own, _)| *own == name) {
             return value.clone();
+        }
+        if self.dialect != Dialect::Plain {
+            return Type::Site(vec![Some(name)]);
         }
         if !self.is_guarded && self.unknown.is_none() {
             let error = CompileError::UnknownVariable(name.to_owned());
@@ -286,7 +467,7 @@ impl<'t> Lint<'t> {
         self.undefined(name, diag::nearest(name, known))
     }
 
-    fn undefined(&mut self, path: &str, meant: Option<&str>) -> Type {
+    fn undefined(&mut self, path: &str, meant: Option<&str>) -> Type<'t> {
         self.guards += usize::from(self.is_guarded);
         let state = if self.is_guarded { "never defined" } else { "undefined" };
         let hint = meant.map(|name| format!("; did you mean `{name}`?")).unwrap_or_default();
@@ -294,7 +475,7 @@ impl<'t> Lint<'t> {
         Type::Undefined
     }
 
-    fn item(&mut self, whole: &Expr, [of, key]: &'t [Expr; 2]) -> Type {
+    fn item(&mut self, whole: &Expr, [of, key]: &'t [Expr; 2]) -> Type<'t> {
         let value = self.expr(of);
         self.expr(key);
         let is_negative = matches!(key, Expr::Both(Op::Minus, sides)
@@ -305,6 +486,8 @@ impl<'t> Lint<'t> {
         }
         match (value, key) {
             (Type::Undefined, _) => Type::Undefined,
+            (Type::Site(path), Expr::Is(Value::Str(key))) => Type::below(path, Some(key)),
+            (Type::Site(path), _) => Type::below(path, None),
             (Type::Record(keys), Expr::Is(Value::Str(key))) if keys.contains(&key.as_str()) => {
                 Type::of_name(key)
             }
@@ -315,11 +498,11 @@ impl<'t> Lint<'t> {
             | (Type::List(_), Expr::Is(Value::Str(_))) => self.undefined(&whole.to_string(), None),
             (Type::Labels, _) => Type::Text,
             (Type::List(item), _) => *item,
-            (Type::Unknown | Type::Record(_), _) => Type::Unknown,
+            _ => Type::Unknown,
         }
     }
 
-    fn both(&mut self, op: Op, sides: &'t [Expr; 2]) -> Type {
+    fn both(&mut self, op: Op, sides: &'t [Expr; 2]) -> Type<'t> {
         let (left, right) = (self.expr(&sides[0]), self.expr(&sides[1]));
         let is_defaulted = sides.iter().any(|side| matches!(side, Expr::Default(_)));
         let (op, right) = match (op, right) {
@@ -333,14 +516,16 @@ impl<'t> Lint<'t> {
         let is_sum = matches!(op, Op::Plus | Op::Minus | Op::Times | Op::Over | Op::Rest);
         match (op, left.scalar().zip(right.scalar())) {
             (_, None) => {}
-            (Op::Equal, Some((a, b))) if a != b => self.report(
-                false,
-                format!("{a} never equals {b}; labels are strings, so convert with {convert}"),
-            ),
-            (Op::Less, _) if left == right && sides.iter().any(is_number) => self.report(
-                false,
-                "strings are ordered by their characters, so \"9\" is above \"10\"; use `| int`",
-            ),
+            (Op::Equal, Some((a, b)))
+                if a != b && (self.dialect == Dialect::Plain || has(&Type::Text)) =>
+            {
+                let help = format!("labels are strings, so convert with {convert}");
+                self.warn(&format!("{a} never equals {b}; {help}"));
+            }
+            (Op::Less | Op::Greater, _) if left == right && sides.iter().any(is_number) => {
+                let why = "strings are ordered by their characters";
+                self.warn(&format!("{why}, so \"9\" is above \"10\"; use `| int`"));
+            }
             (Op::Less, _) if left == right && left.scalar() != Type::Bool(None).scalar() => {}
             (_, Some((a, b))) if (is_sum || op == Op::Less) && (&left, &right) != INTS => {
                 let help = match op {
@@ -354,14 +539,19 @@ impl<'t> Lint<'t> {
             _ => {}
         }
         match op {
-            Op::Join => Type::Text,
+            Op::Join => {
+                self.used(&left, Use::Printed);
+                self.used(&right, Use::Printed);
+                Type::Text
+            }
+            _ if self.dialect != Dialect::Plain => Type::Unknown,
             _ if is_sum => Type::Int,
             _ => Type::Bool(None),
         }
     }
 }
 
-const INTS: (&Type, &Type) = (&Type::Int, &Type::Int);
+const INTS: (&Type<'_>, &Type<'_>) = (&Type::Int, &Type::Int);
 
 #[cfg(test)]
 mod tests {

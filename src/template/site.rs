@@ -1,13 +1,18 @@
-//! The templates of a site (`language: 2`). They read variables, parameters, outputs and facts, and
+//! The templates of a site. They read variables, parameters, outputs and facts, and
 //! all templates of one expansion share a budget.
 
 use std::collections::BTreeSet;
 
-use super::eval::{Run, wrong};
-use super::parse::{self, Expr, Line, Part};
+use super::compiled::Compiled;
+use super::eval::{Run, STEP, wrong};
+use super::parse::literal;
+use super::tree::{Expr, Part};
 use super::vars::{Map, Val};
-use super::{AtLine, CompileError, TemplateError};
-use crate::spec::{Bindings, Named, Value};
+use super::{
+    AtLine, CompileError, Declared, Dialect, Finding, Includes, Named, Origin, Path, Read,
+    TemplateError, Texts, Use, Value, lint,
+};
+use crate::diag::{Diagnostic, Sources};
 
 /// The work that one expansion may do, in the units of [`Run`]. This takes about 3 s.
 const EXPANSION_BUDGET: usize = 1 << 30;
@@ -15,6 +20,8 @@ const EXPANSION_BUDGET: usize = 1 << 30;
 const TEMPLATE_BUDGET: usize = 1 << 27;
 /// The cost of each byte that stays in memory. So the results have at most 256 MiB together.
 const KEPT_BYTE: usize = 4;
+/// How many findings of one kind a template gets. Finding the place of each reads the whole text.
+const FINDINGS_MAX: usize = 100;
 
 /// The values that the template of a site can read.
 #[derive(Clone, Copy)]
@@ -24,12 +31,37 @@ pub(crate) struct Bound<'a> {
     pub(crate) outputs: &'a Named,
     pub(crate) me: &'a Named,
     pub(crate) item: Option<&'a Value>,
+    /// The parameters whose default loses to a variable of the same name, sorted.
+    pub(crate) overruled: &'a [String],
+    /// Empty outside of a role.
+    pub(crate) role: &'a str,
 }
 
 impl<'a> Bound<'a> {
-    pub(crate) fn of(bindings: &'a Bindings) -> Self {
-        let Bindings { vars, params, outputs, me, item, .. } = bindings;
-        Bound { vars, params, outputs, me, item: item.as_ref() }
+    /// Only an item.
+    pub(crate) fn of_item(item: &'a Value) -> Self {
+        static NONE: Named = Named::new();
+        let item = Some(item);
+        Bound {
+            vars: &NONE,
+            params: &NONE,
+            outputs: &NONE,
+            me: &NONE,
+            item,
+            overruled: &[],
+            role: "",
+        }
+    }
+
+    /// The root below which a bare name finds its value, if both have the name.
+    pub(crate) fn winner(self, name: &str) -> &'static str {
+        let is_overruled = self.overruled.binary_search_by(|it| it.as_str().cmp(name)).is_ok();
+        if is_overruled { "vars" } else { "params" }
+    }
+
+    /// The parameter or the variable that a bare name means.
+    pub(super) fn declared(self, name: &str) -> Option<&'a Value> {
+        self.below(self.winner(name))?.get(name).or_else(|| self.vars.get(name)).map(|it| &**it)
     }
 
     /// The values below a name such as `vars`.
@@ -45,21 +77,22 @@ impl<'a> Bound<'a> {
 
     pub(super) fn get(self, name: &str) -> Option<Val<'a>> {
         match name {
-            "item" => self.item.map(Val::of),
+            "item" => self.item.map(Val::from),
             _ => self.below(name).map(|named| Val::Map(Map::Named(named))),
         }
     }
 }
 
-/// A name that a template reads, with the literal keys after it: `me.facts.ip` has two keys.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Read {
-    pub(crate) root: String,
-    pub(crate) keys: Vec<String>,
-    /// Where the name starts in the template's source, in bytes.
-    pub(crate) offset: usize,
-    /// Whether the template only asks if the name has a value, as in `vars.a is defined`.
-    pub(crate) is_only_tested: bool,
+/// The form in which the caller needs the result of exactly one `{{ … }}`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wanted {
+    /// The value keeps its type.
+    Value,
+    /// Like `Value`, but as in Ansible, a text that spells a boolean, a list or a map becomes one.
+    Variable,
+    /// A text, or `omit`.
+    Content,
+    Text,
 }
 
 /// The budget of an expansion, and what its templates did.
@@ -69,11 +102,18 @@ pub(crate) struct Work {
     pub(crate) trail: BTreeSet<(usize, bool)>,
     /// The lines of the last template whose result cannot be meant, each with a warning.
     pub(crate) surprises: BTreeSet<(usize, &'static str)>,
+    /// The surprises of all templates, with their places.
+    pub(crate) warnings: Vec<Diagnostic>,
 }
 
 impl Default for Work {
     fn default() -> Self {
-        Work { left: EXPANSION_BUDGET, trail: BTreeSet::new(), surprises: BTreeSet::new() }
+        Work {
+            left: EXPANSION_BUDGET,
+            trail: BTreeSet::new(),
+            surprises: BTreeSet::new(),
+            warnings: Vec::new(),
+        }
     }
 }
 
@@ -88,11 +128,12 @@ impl Work {
     }
 }
 
-fn export_field(expr: &Expr) -> Option<&str> {
+fn export_field(expr: &Expr, dialect: Dialect) -> Option<&str> {
     let is_fields = |of: &Expr| match of {
         Expr::Name(name) => name == "fields",
         Expr::Item(of) => match &**of {
-            [Expr::Name(root), Expr::Is(Value::Str(key))] => {
+            [Expr::Local(_), Expr::Is(Value::Str(key))] => key == "fields",
+            [Expr::Name(root), Expr::Is(Value::Str(key))] if dialect == Dialect::Site2 => {
                 key == "fields" && !["vars", "params", "outputs", "item"].contains(&&**root)
             }
             _ => false,
@@ -104,10 +145,17 @@ fn export_field(expr: &Expr) -> Option<&str> {
             [of, Expr::Is(Value::Str(name))] if is_fields(of) => Some(name),
             _ => None,
         },
-        Expr::Pipe(_, _, given) => given.iter().flatten().find_map(|argument| match argument {
-            Expr::Is(Value::Str(path)) => path.strip_prefix("fields.")?.split('.').next(),
-            _ => None,
-        }),
+        Expr::Pipe(_, _, given) => given
+            .iter()
+            .flatten()
+            .flat_map(|it| match it {
+                Expr::List(_) | Expr::Map(_) if dialect == Dialect::Site3 => it.operands(),
+                _ => vec![it],
+            })
+            .find_map(|argument| match argument {
+                Expr::Is(Value::Str(path)) => path.strip_prefix("fields.")?.split('.').next(),
+                _ => None,
+            }),
         _ => None,
     }
 }
@@ -115,25 +163,66 @@ fn export_field(expr: &Expr) -> Option<&str> {
 /// A compiled template or expression of a site.
 #[derive(Clone, Debug)]
 pub(crate) struct SiteTemplate {
-    parts: Vec<Line>,
+    compiled: Compiled,
+    pub(crate) texts: Texts,
+    /// The values of the site that the template reads. [`SiteTemplate::resolve`] finds them.
     pub(crate) reads: Vec<Read>,
 }
 
 impl SiteTemplate {
-    /// Compiles a text with `{{ … }}` in it. The caller checks the names in `reads`.
-    pub(crate) fn new(source: &str) -> Result<Self, AtLine<CompileError>> {
-        parse::of_site(source, false).map(|(parts, reads)| SiteTemplate { parts, reads })
+    /// Compiles the first of `texts`. An error returns them, because its line refers to them.
+    pub(crate) fn new(
+        mut texts: Texts,
+        origin: Origin<'_>,
+        dialect: Dialect,
+        includes: &mut dyn Includes,
+    ) -> Result<Self, (Texts, AtLine<CompileError>)> {
+        match Compiled::of_site(&mut texts, origin, dialect, includes) {
+            Ok(compiled) => Ok(SiteTemplate { compiled, texts, reads: Vec::new() }),
+            Err(error) => Err((texts, error)),
+        }
     }
 
-    /// Compiles an expression, as in `if`.
-    pub(crate) fn expression(source: &str) -> Result<Self, AtLine<CompileError>> {
-        parse::of_site(source, true).map(|(parts, reads)| SiteTemplate { parts, reads })
+    /// Resolves and checks the names. Returns the errors and warnings.
+    pub(crate) fn resolve(&mut self, declared: Declared<'_>, sources: &Sources) -> Vec<Diagnostic> {
+        let mut all: Vec<Diagnostic> = Vec::new();
+        for read in std::mem::take(&mut self.compiled.reads) {
+            let Err(found) = declared.resolve(&read, &mut self.reads) else { continue };
+            let is_new = all.iter().all(|other| other.message != found.message);
+            if found.is_error() || (is_new && all.len() < FINDINGS_MAX) {
+                all.push(Diagnostic { span: self.texts.place_of(&read, sources), ..found });
+            }
+            if all.len() > FINDINGS_MAX {
+                break;
+            }
+        }
+        all
+    }
+
+    /// Finds the likely mistakes. `is_surprising` says whether some host may have a value at a path
+    /// that gets the warning of a use. `exported` are the names that a collect rule adds.
+    pub(crate) fn findings(
+        &self,
+        exported: &[&'static str],
+        is_printed: bool,
+        is_surprising: &dyn Fn(&Path<'_>, Use) -> bool,
+    ) -> Vec<Finding> {
+        let mut found = lint::of_site(&self.compiled, exported, is_printed, is_surprising);
+        found.truncate(FINDINGS_MAX);
+        found
+    }
+
+    /// The value of the site that the template only passes on, as in `{{ vars.a }}`.
+    pub(crate) fn alias(&self) -> Option<Path<'_>> {
+        lint::alias(&self.compiled)
     }
 
     /// The names after `fields`, which are fields of an export. `e.fields.any` and
     /// `join(",", "fields.any")` both give `any`.
     pub(crate) fn export_fields(&self) -> BTreeSet<&str> {
-        let (mut parts, mut exprs) = (Vec::from_iter(&self.parts), Vec::new());
+        let mut parts = Vec::from_iter(&self.compiled.parts);
+        let mut exprs = Vec::new();
+        let mut names = BTreeSet::new();
         while let Some((_, part)) = parts.pop() {
             match part {
                 Part::Text(_) => {}
@@ -146,47 +235,75 @@ impl SiteTemplate {
                     exprs.extend(all.filter.iter().chain([&all.list]));
                     parts.extend(all.body.iter().chain(&all.none));
                 }
+                Part::Scope(_, body) => parts.extend(body),
             }
-        }
-        let mut names = BTreeSet::new();
-        while let Some(expr) = exprs.pop() {
-            names.extend(export_field(expr));
-            exprs.extend(expr.operands());
+            while let Some(expr) = exprs.pop() {
+                names.extend(export_field(expr, self.compiled.dialect));
+                exprs.extend(expr.operands());
+                parts.extend(expr.body());
+            }
         }
         names
     }
 
     /// The fixed text at the start and at the end of every result.
     pub(crate) fn ends(&self) -> [&str; 2] {
-        [self.parts.first(), self.parts.last()].map(|part| match part {
+        let Compiled { parts, final_breaks, .. } = &self.compiled;
+        [parts.first(), parts.last().filter(|_| *final_breaks == 0)].map(|part| match part {
             Some((_, Part::Text(text))) => text.as_str(),
             _ => "",
         })
     }
 
-    /// Evaluates the template. Exactly one `{{ … }}` keeps its type, unless `as_text` is set.
+    fn result<'v>(&'v self, run: &mut Run<'v>, wanted: Wanted) -> Result<Value, TemplateError> {
+        let single = self.compiled.single().filter(|_| wanted != Wanted::Text);
+        let value = match single.map(|expr| run.value(expr)).transpose()? {
+            None => Value::Str(run.text(&self.compiled, false)?),
+            Some(value) if wanted == Wanted::Content && value.as_str().is_none() => {
+                Value::Str(run.printed(&value)?.into_owned())
+            }
+            Some(value) => {
+                run.weigh_result(&value)?;
+                run.keep(&value, &mut usize::MAX.clone())?
+            }
+        };
+        let (Value::Str(text), Wanted::Variable) = (&value, wanted) else { return Ok(value) };
+        if let [(_, Part::Put(Expr::Pipe(last, ..)))] = &self.compiled.parts[..]
+            && last.fixes_text()
+        {
+            return Ok(value);
+        }
+        let breaks = self.compiled.final_breaks.min(1);
+        Ok(match &text[..text.len() - breaks] {
+            word @ ("True" | "False") => Value::Bool(word == "True"),
+            text if text.starts_with(['[', '{']) => {
+                run.pay(text.len().saturating_mul(4 * STEP))?;
+                literal::collection(text).unwrap_or(value)
+            }
+            _ => value,
+        })
+    }
+
+    /// Evaluates the template.
     pub(crate) fn evaluate(
         &self,
         bound: Bound<'_>,
-        as_text: bool,
+        wanted: Wanted,
         work: &mut Work,
     ) -> Result<Value, AtLine<TemplateError>> {
         let budget = work.left.min(TEMPLATE_BUDGET);
-        let mut run = Run::with(Some(bound), budget);
-        let result = match self.parts.as_slice() {
-            _ if budget == 0 => Err(wrong("the site needs too much time or memory")),
-            [(_, Part::Put(expr))] if !as_text => run.value(expr).and_then(|value| {
-                run.weigh_result(&value)?;
-                run.keep(&value, &mut usize::MAX.clone())
-            }),
-            parts => run.text(parts, false).map(Value::Str),
+        let mut run = Run::new(self.compiled.dialect, Some(bound), budget);
+        let result = match budget {
+            0 => Err(wrong("the site needs too much time or memory")),
+            _ => self.result(&mut run, wanted),
         };
         work.left -= budget - run.left;
         if let Ok(Value::Str(text)) = &result {
             work.keep(text.len());
         }
         work.trail.append(&mut run.trail);
-        work.surprises = std::mem::take(&mut run.surprises);
+        work.surprises.clear();
+        work.surprises.extend(run.surprises.iter().take(FINDINGS_MAX));
         result.map_err(|error| AtLine { line: run.line, error })
     }
 }

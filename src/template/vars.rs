@@ -2,12 +2,17 @@
 //! values are borrowed. Template syntax inside a value is treated as plain text.
 
 use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use indexmap::{Equivalent, IndexMap};
+
+use super::tree::Macro;
+use super::{Dict, Named};
 use crate::ident::HostName;
 use crate::seal::PrivateKey;
-use crate::spec::{Fields, Named, Value};
+use crate::spec::{Fields, Value};
 
 /// The host on which a rule is evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,21 +90,86 @@ impl<'a> Vars<'a> {
 /// A value during evaluation. Cloning does not copy the content.
 #[derive(Clone, Debug)]
 pub(super) enum Val<'v> {
+    None,
     Bool(bool),
+    /// See [`super::Value::Word`].
+    Word(bool),
     Int(i64),
+    /// A finite number.
+    Float(f64),
     /// A string borrowed from the template or its variables.
     Text(&'v str),
+    /// See [`super::Value::Date`].
+    Date(&'v str),
     /// A string created during evaluation.
     Made(Rc<str>),
     /// A relative path that the `subpath` filter has checked.
     Subpath(Rc<str>),
-    /// A list borrowed from the template or its variables.
+    /// A list borrowed from the template or the site.
+    Values(&'v [super::Value]),
+    /// A list borrowed from an export.
     Items(&'v [Value]),
     /// A list created during evaluation.
     List(Rc<[Val<'v>]>),
     Map(Map<'v>),
     /// A map created during evaluation.
-    Entries(Rc<BTreeMap<&'v str, Val<'v>>>),
+    Entries(Rc<Entries<'v>>),
+    /// A list that prints in round brackets.
+    Tuple(Rc<[Val<'v>]>),
+    /// Stands for a name without a value. Nearly every use of it is an error.
+    Undefined(Rc<str>),
+    /// The result of `a if false`. It is undefined, but serves as an empty text or list.
+    Blank,
+    Omit,
+    /// `loop` in language 3: the current iteration and all items.
+    Loop(u32, Rc<[Val<'v>]>),
+    /// A namespace or a module, with the index of the frame that has its names.
+    Namespace(usize),
+    /// A macro, with the index of the frame that defines it.
+    Macro(&'v Macro, usize),
+}
+
+pub(super) type Entries<'v> = IndexMap<Key<'v>, Val<'v>>;
+
+/// The key of a map. It is a [`Scalar`].
+#[derive(Clone, Debug)]
+pub(super) struct Key<'v>(pub(super) Val<'v>);
+
+impl PartialEq for Key<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.scalar() == other.0.scalar()
+    }
+}
+
+impl Eq for Key<'_> {}
+
+impl Hash for Key<'_> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.scalar().inspect(|scalar| scalar.hash(state));
+    }
+}
+
+impl Equivalent<Key<'_>> for Scalar<'_> {
+    fn equivalent(&self, key: &Key<'_>) -> bool {
+        key.0.scalar() == Some(*self)
+    }
+}
+
+impl<'v> From<&'v super::Value> for Val<'v> {
+    fn from(value: &'v super::Value) -> Self {
+        use super::Value;
+        match value {
+            Value::None => Val::None,
+            Value::Date(text) => Val::Date(text),
+            Value::Bool(value) => Val::Bool(*value),
+            Value::Word(value) => Val::Word(*value),
+            Value::Int(number) => Val::Int(*number),
+            Value::Float(number) => Val::Float(number.0),
+            Value::Str(text) => Val::Text(text),
+            Value::List(items) => Val::Values(items),
+            Value::Map(map) => Val::Map(Map::Dict(map)),
+        }
+    }
 }
 
 /// A borrowed map.
@@ -107,6 +177,7 @@ pub(super) enum Val<'v> {
 pub(super) enum Map<'v> {
     Values(&'v BTreeMap<String, Value>),
     Named(&'v Named),
+    Dict(&'v Dict),
     Texts(&'v BTreeMap<String, String>),
     Fields(&'v Fields),
     Export(&'v Subject<'v>),
@@ -115,8 +186,8 @@ pub(super) enum Map<'v> {
     Turn(usize, usize),
 }
 
-/// A string, a number or a boolean. Only these types can be compared and printed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A string, a number or a boolean. Before language 3, only these can be compared and printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Scalar<'v> {
     Bool(bool),
     Int(i64),
@@ -136,19 +207,31 @@ impl<'v> Val<'v> {
 
     pub(super) fn scalar(&self) -> Option<Scalar<'_>> {
         match self {
-            Val::Bool(value) => Some(Scalar::Bool(*value)),
+            Val::Bool(value) | Val::Word(value) => Some(Scalar::Bool(*value)),
             Val::Int(value) => Some(Scalar::Int(*value)),
-            Val::Text(text) => Some(Scalar::Text(text)),
+            Val::Text(text) | Val::Date(text) => Some(Scalar::Text(text)),
             Val::Made(text) | Val::Subpath(text) => Some(Scalar::Text(text)),
-            Val::Items(_) | Val::List(_) | Val::Map(_) | Val::Entries(_) => None,
+            _ => None,
         }
     }
 
-    /// The keys of a map, sorted. `None` for any other value.
-    pub(super) fn keys(&self) -> Option<Box<dyn Iterator<Item = &'v str> + '_>> {
+    pub(super) fn as_str(&self) -> Option<&str> {
+        if let Scalar::Text(text) = self.scalar()? { Some(text) } else { None }
+    }
+
+    pub(super) fn count(count: usize) -> Self {
+        Val::Int(count.try_into().unwrap_or(i64::MAX))
+    }
+
+    pub(super) fn is_undefined(&self) -> bool {
+        matches!(self, Val::Undefined(_) | Val::Blank)
+    }
+
+    /// The keys of a map, in its order. `None` for any other value.
+    pub(super) fn keys(&self) -> Option<Box<dyn Iterator<Item = Val<'v>> + '_>> {
         match self {
             Val::Map(map) => Some(map.keys()),
-            Val::Entries(entries) => Some(Box::new(entries.keys().copied())),
+            Val::Entries(entries) => Some(Box::new(entries.keys().map(|key| key.0.clone()))),
             _ => None,
         }
     }
@@ -158,14 +241,24 @@ impl<'v> Val<'v> {
     }
 
     pub(super) fn is_list(&self) -> bool {
-        matches!(self, Val::Items(_) | Val::List(_))
+        self.list_length().is_some()
+    }
+
+    pub(super) fn list_length(&self) -> Option<usize> {
+        match self {
+            Val::Values(items) => Some(items.len()),
+            Val::Items(items) => Some(items.len()),
+            Val::List(items) | Val::Tuple(items) => Some(items.len()),
+            _ => None,
+        }
     }
 
     /// Whether the value counts as true. Only `false`, zero and empty values count as false.
     pub(super) fn is_true(&self) -> bool {
         match self {
-            Val::Items(items) => !items.is_empty(),
-            Val::List(items) => !items.is_empty(),
+            _ if let Some(length) = self.list_length() => length > 0,
+            Val::None | Val::Blank | Val::Undefined(_) => false,
+            Val::Float(number) => *number != 0.0,
             Val::Map(_) | Val::Entries(_) => self.keys().is_some_and(|mut it| it.next().is_some()),
             scalar => !matches!(
                 scalar.scalar(),
@@ -177,10 +270,18 @@ impl<'v> Val<'v> {
     /// The type of the value, for messages.
     pub(super) fn named(&self) -> &'static str {
         match self {
-            Val::Bool(_) => "true or false",
+            Val::None => "null",
+            Val::Float(_) => "a fraction",
+            Val::Undefined(_) | Val::Blank => "no value",
+            Val::Omit => "`omit`",
+            Val::Loop(..) => "`loop`",
+            Val::Namespace(_) => "a namespace",
+            Val::Macro(..) => "a macro",
+            Val::Tuple(_) => "a tuple",
+            Val::Bool(_) | Val::Word(_) => "true or false",
             Val::Int(_) => "a number",
-            Val::Text(_) | Val::Made(_) | Val::Subpath(_) => "a string",
-            Val::Items(_) | Val::List(_) => "a list",
+            Val::Text(_) | Val::Date(_) | Val::Made(_) | Val::Subpath(_) => "a string",
+            Val::Items(_) | Val::Values(_) | Val::List(_) => "a list",
             Val::Map(_) | Val::Entries(_) => "a map",
         }
     }
@@ -188,10 +289,11 @@ impl<'v> Val<'v> {
 
 impl<'v> Map<'v> {
     pub(super) fn get(self, key: &str) -> Option<Val<'v>> {
-        let number = |number: usize| Some(Val::Int(i64::try_from(number).unwrap_or(i64::MAX)));
+        let number = |number: usize| Some(Val::count(number));
         match (self, key) {
             (Map::Values(map), _) => map.get(key).map(Val::of),
-            (Map::Named(map), _) => map.get(key).map(|value| Val::of(value)),
+            (Map::Named(map), _) => map.get(key).map(|value| Val::from(&**value)),
+            (Map::Dict(map), _) => map.get(Scalar::Text(key)).map(Val::from),
             (Map::Texts(map), _) => map.get(key).map(|text| Val::Text(text)),
             (Map::Fields(fields), _) => fields.get(key).map(Val::of),
             (Map::Export(one), "name") => Some(Val::Text(one.name)),
@@ -213,17 +315,22 @@ impl<'v> Map<'v> {
         }
     }
 
-    pub(super) fn keys(self) -> Box<dyn Iterator<Item = &'v str> + 'v> {
+    pub(super) fn keys(self) -> Box<dyn Iterator<Item = Val<'v>> + 'v> {
         match self {
-            Map::Values(map) => Box::new(map.keys().map(String::as_str)),
-            Map::Named(map) => Box::new(map.keys().map(String::as_str)),
-            Map::Texts(map) => Box::new(map.keys().map(String::as_str)),
-            Map::Fields(fields) => Box::new(fields.keys()),
+            Map::Values(map) => Box::new(map.keys().map(|key| Val::Text(key))),
+            Map::Named(map) => Box::new(map.keys().map(|key| Val::Text(key))),
+            Map::Texts(map) => Box::new(map.keys().map(|key| Val::Text(key))),
+            Map::Fields(fields) => Box::new(fields.keys().map(Val::Text)),
+            Map::Dict(map) => Box::new(map.iter().map(|(key, _)| key.into())),
             Map::Export(_) => Box::new(
-                ["channel", "fields", "host", "host_labels", "kind", "labels", "name"].into_iter(),
+                ["channel", "fields", "host", "host_labels", "kind", "labels", "name"]
+                    .into_iter()
+                    .map(Val::Text),
             ),
-            Map::Me(_) => Box::new(["facts", "host", "labels"].into_iter()),
-            Map::Turn(..) => Box::new(["first", "index", "index0", "last", "length"].into_iter()),
+            Map::Me(_) => Box::new(["facts", "host", "labels"].into_iter().map(Val::Text)),
+            Map::Turn(..) => {
+                Box::new(["first", "index", "index0", "last", "length"].into_iter().map(Val::Text))
+            }
         }
     }
 }

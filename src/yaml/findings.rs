@@ -26,7 +26,7 @@ pub(crate) struct Findings {
     /// Whether a part of a template that can only fail is an error. An agent only warns, because
     /// the template may never reach that part, and stored graph files must stay valid.
     is_strict: bool,
-    /// Whether the values come from a site (`language: 2`), whose templates are already checked.
+    /// Whether the values come from a site, whose templates are already checked.
     pub(crate) is_expanded: bool,
 }
 

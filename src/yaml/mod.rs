@@ -38,7 +38,7 @@ pub const TEXT_BYTES_MAX: usize = 32 << 20;
 /// checks cover the syntax, keys, field values, duplicate names, edges to missing resources, and
 /// cycles. The program is returned only if there are no errors; warnings are allowed.
 ///
-/// A file that starts with `language: 2` is an error here. [`crate::expand`] reads such files.
+/// A file that starts with `language` is an error here. [`crate::expand`] reads such files.
 pub fn parse(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
     parse_with(kind::all(), text)
 }

@@ -39,7 +39,7 @@ fn facts_outlive_the_agent_until_a_decommission() {
     let (runtime, store) =
         (tokio::runtime::Runtime::new().expect("threads"), EtcdStore::new(endpoints));
     let stored = || runtime.block_on(store.range("/quorate/1/f/h2")).expect("a store").entries;
-    let has_facts = |row: &Value| row["language"] == 2;
+    let has_facts = |row: &Value| row["language"] == 3;
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("Linux");
     assert_eq!(row(&hosts[0], "h2", has_facts)["facts"]["kernel"], kernel.trim());
 
@@ -64,7 +64,7 @@ fn upgraded_voter_grants_the_right_to_store_facts() {
     voter.until("a founder", |report| up(report) == 1);
     let token = voter.cluster(&["token"]).out;
     client.start(&["--no-server", "--seeds", &url, "--token", token.trim()]);
-    row(&voter, "h2", |row| row["language"] == 2);
+    row(&voter, "h2", |row| row["language"] == 3);
     let files = voter.cluster(&["auth", "enable", "--json"]).json()["certificate"].take();
     let read = |path: &Value| std::fs::read_to_string(path.as_str().expect("a path")).expect("PEM");
     let access = Access::new(None);
@@ -88,7 +88,7 @@ fn upgraded_voter_grants_the_right_to_store_facts() {
 
     assert_eq!(voter.end_with(Signal::SIGTERM), Some(0));
     voter.join_secured(None, &[]);
-    row(&voter, "h2", |row| row["language"] == 2);
+    row(&voter, "h2", |row| row["language"] == 3);
 }
 
 /// Prepares the agent's own network and its own `os-release`.

@@ -1,4 +1,4 @@
-//! Tests deploys of sites (`language: 2`): plans, groups, outputs and secrets.
+//! Tests deploys of sites: plans, groups, outputs and secrets.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -131,6 +131,19 @@ fn site_is_not_stored_for_an_older_agent() {
     cluster.deploy(&["--on", "group:nwe"]).exits(1).says("the groups are new");
     cluster.deploy(&["--on", "group:new"]).exits(0);
     assert_eq!(HOSTS.map(|host| cluster.file(host, "f").is_some()), [true, true, false]);
+}
+
+#[test]
+fn agent_of_language_2_gets_only_sites_of_that_language() {
+    let mut cluster = Cluster::new();
+    cluster.kill("h3");
+    store_facts(&cluster, "h3", &FactsRecord { language: 2, ..FactsRecord::default() });
+    write(&cluster, "site.yaml", "language: 3\ngraph: site\nresources: {noop: [{name: a}]}\n");
+    let (output, written) = cluster.written_during(|| cluster.deploy(&[]));
+    output.exits(1).says("the agent on h3 does not know language 3");
+    assert_eq!(written, [""; 0]);
+    site(&cluster, "resources: {noop: [{name: a}]}\n");
+    cluster.deploy(&["--wait", "0"]).says("deploy 1  stored");
 }
 
 #[test]

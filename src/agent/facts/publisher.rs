@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::exchange::Site;
 use crate::exchange::site::hosts::{HostRecord, host_key};
-use crate::facts::{self, Ability, Facts, FactsRecord, LANGUAGE};
+use crate::facts::{self, Ability, Facts, FactsRecord, NEWEST_LANGUAGE};
 use crate::ident::HostName;
 use crate::store::follow::{FollowEvent, follow};
 use crate::store::{Change, Compare, Entry, Op, Store, StoreError, Txn};
@@ -48,7 +48,11 @@ pub(super) async fn run(
                 was_lost = is_lost;
             }
             () = sleep_until(not_before), if is_due && !is_decommissioned => {
-                let record = FactsRecord { language: LANGUAGE, abilities: Ability::OWN.into(), facts: (**facts.borrow()).clone() };
+                let record = FactsRecord {
+                    language: NEWEST_LANGUAGE,
+                    abilities: Ability::OWN.into(),
+                    facts: (**facts.borrow()).clone(),
+                };
                 let result = write(&*store, &host, record.encode()).await;
                 match &result {
                     Err(error @ StoreError::Refused(_)) if !has_warned => {

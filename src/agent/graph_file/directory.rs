@@ -1,4 +1,4 @@
-//! Gives a site (`language: 2`) the files of its directory on this machine.
+//! Gives a site the files of its directory on this machine.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

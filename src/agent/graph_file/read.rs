@@ -36,7 +36,7 @@ pub(crate) struct ParsedFile {
     pub(crate) deploy: Option<RunningDeploy>,
     /// What the host knew about its deploys when it took the file.
     pub(crate) history: Arc<crate::undo::History>,
-    /// Set if the file is a site (`language: 2`). The program is then the site's last expansion.
+    /// Set if the file is a site. The program is then the site's last expansion.
     pub(crate) site: Option<LoadedSite>,
 }
 

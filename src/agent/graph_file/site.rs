@@ -1,18 +1,19 @@
-//! A site (`language: 2`) in a running agent. The agent expands it again whenever a label, a fact
+//! A site in a running agent. The agent expands it again whenever a label, a fact
 //! or an output changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use super::read::{Destination, FileRefused, ParsedFile, duplicate_name};
 use super::{age, warn_each};
+use crate::agent::private_files;
 use crate::deploy::sealed::Sealed;
 use crate::diag::{Diagnostic, Sources, Span};
 use crate::expand::{Expansion, Host, Memo, OUTPUT, Private, Reading, SecretHolders, Source};
 use crate::facts::Facts;
-use crate::graph::Program;
+use crate::graph::{Graph, Program};
 use crate::ident::ResourceId;
 use crate::kind::undo::digest;
 use crate::matching::ThisHost;
@@ -176,6 +177,13 @@ impl ParsedFile {
             (None, Some(site)) => site.digest.get_or_init(|| of_site(&site.source)).clone(),
             (None, None) => Arc::default(),
         }
+    }
+
+    /// The files that an edit of `graph` must create for their owner alone.
+    pub(crate) fn private_files(&self, graph: &Graph) -> BTreeSet<PathBuf> {
+        let is_new = self.site.as_ref().is_some_and(|site| site.source.language() >= 3);
+        let holders = self.secret_holders().filter(|_| is_new);
+        holders.map(|it| private_files::of(graph, &self.program, it)).unwrap_or_default()
     }
 
     /// The parts of a site that contain secrets.

@@ -285,6 +285,7 @@ impl Agent {
         }
         let running = &self.executor.running.graph;
         if is_new || graph != *running {
+            self.executor.notes.set_private_files(self.graph_file.source.private_files(&graph));
             self.executor.run_graph(graph).await;
         }
         // A resource that is applied already must run once more to enter the ledger.

@@ -42,6 +42,12 @@ impl Message {
         Message { degrades: true, ..Message::new(ReasonCode::Xc14, &text) }
     }
 
+    /// Reports a template of a rule whose result may not be meant.
+    pub(super) fn surprise(rule: &super::rule::CompiledRule) -> Option<Self> {
+        let text = format!("in a template of the rule {}, {}", rule.declared.id, rule.warning()?);
+        Some(Message { degrades: false, ..Message::new(ReasonCode::Xc05, &text) })
+    }
+
     /// Reports an export that is not applied.
     pub(super) fn of(held: &HeldExport) -> Self {
         Message {

@@ -405,6 +405,10 @@ impl Context<'_> {
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
         held.sort();
         messages.extend(held.iter().map(Message::of));
+        messages.extend(self.rules.all.iter().filter_map(|rule| match rule {
+            Rule::Full(rule) => Message::surprise(rule),
+            _ => None,
+        }));
         messages.sort();
         messages.dedup();
         let (messages, problems) = messages::split(messages);

@@ -22,7 +22,8 @@ use crate::matching::{
     Filter, Globs, Scope, Template, TemplateError, ThisHost, Vars, literal_prefix,
 };
 use crate::spec::rule::{Conflict, Take};
-use crate::spec::{Bindings, Fields, FullRule, Value};
+use crate::spec::{Fields, FullRule, Value};
+use crate::template::Bindings;
 
 /// A rule with compiled patterns and templates. It is compiled again only if the rule changes.
 pub(super) struct CompiledRule {
@@ -92,6 +93,13 @@ impl CompiledRule {
                 && *self.declared == FullRule { span: self.declared.span, ..rule.clone() }
         };
         Arc::ptr_eq(&self.declared, rule) || same(rule)
+    }
+
+    /// The first warning of a template for any export so far. It stays until the rule changes.
+    pub(super) fn warning(&self) -> Option<&'static str> {
+        let mut fields = self.set.iter().chain(self.gather.iter().flatten());
+        let found = fields.find_map(|(_, field)| field.warning());
+        found.or_else(|| self.filter.warning()).or_else(|| self.name.as_ref()?.warning())
     }
 
     /// Hides the reason why a resource cannot be built, if it could quote a secret or an output.
@@ -222,6 +230,15 @@ impl FieldTemplate {
             FieldTemplate::Text(template) => template.is_literal(),
             FieldTemplate::List(items) => items.iter().all(FieldTemplate::is_literal),
             FieldTemplate::Map(entries) => entries.iter().all(|(_, value)| value.is_literal()),
+        }
+    }
+
+    fn warning(&self) -> Option<&'static str> {
+        match self {
+            FieldTemplate::Is(_) => None,
+            FieldTemplate::Text(template) => template.warning(),
+            FieldTemplate::List(items) => items.iter().find_map(FieldTemplate::warning),
+            FieldTemplate::Map(entries) => entries.iter().find_map(|(_, value)| value.warning()),
         }
     }
 

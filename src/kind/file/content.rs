@@ -185,7 +185,8 @@ fn fill(path: &Path, job: &Job<'_>) -> Result<Material<'static>, Trouble> {
     let limit = template::TEXT_BYTES_MAX as u64;
     let read = file.take(limit + 1).read_to_end(&mut text);
     read.map_err(|error| lacking("template", path, &error))?;
-    let content = template::fill(&text, job.host, job.labels)
+    let warn = |warning| job.in_graph.warn(&format!("in the template {shown}, {warning}"));
+    let content = template::fill_and_warn(&text, job.host, job.labels, warn)
         .map_err(|why| Trouble::Failed(format!("cannot render the template {shown}: {why}")))?;
     Ok(Material::Read { content: content.into_bytes(), mode: found.mode() })
 }

@@ -59,6 +59,7 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
         state_dir,
         cancel,
         outbox: &cx.outbox,
+        in_graph: &cx.in_graph,
         recorder: cx.recorder.as_deref(),
         validation: cx.validation.as_deref(),
     };

@@ -10,7 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ident::HostName;
 use crate::kind::confine::ConfinedPath;
-use crate::kind::{MoveAnnouncer, OpenDirectories, PathsInGraph, Recorder, SentValues, Validation};
+use crate::kind::{
+    InGraph, MoveAnnouncer, OpenDirectories, PathsInGraph, Recorder, SentValues, Validation,
+};
 
 /// The settings and shared handles that one run of a `file` resource needs.
 pub(super) struct Job<'a> {
@@ -28,6 +30,7 @@ pub(super) struct Job<'a> {
     pub(super) state_dir: &'a Path,
     pub(super) cancel: &'a CancellationToken,
     pub(super) outbox: &'a SentValues,
+    pub(super) in_graph: &'a InGraph,
     pub(super) recorder: Option<&'a Recorder>,
     pub(super) validation: Option<&'a Validation>,
 }

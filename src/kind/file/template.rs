@@ -8,18 +8,35 @@ use crate::matching::{AtLine, CompileError, Finding, Scope, Template, ThisHost, 
 /// The maximum size of a template, in bytes. [`Template::new`] has the same limit.
 pub(crate) const TEXT_BYTES_MAX: usize = 64 << 10;
 
+/// The agent remembers only a few warnings of a resource, and would log further ones at each run.
+const WARNINGS_MAX: usize = 5;
+
 /// Renders the template for this host. `labels` is `None` until the host's labels are known.
 pub(crate) fn fill(
     text: &[u8],
     host: &HostName,
     labels: Option<&BTreeMap<String, String>>,
 ) -> Result<String, String> {
+    fill_and_warn(text, host, labels, drop)
+}
+
+/// Like [`fill`]. Passes the first warnings to `warn`.
+pub(super) fn fill_and_warn(
+    text: &[u8],
+    host: &HostName,
+    labels: Option<&BTreeMap<String, String>>,
+    warn: impl Fn(AtLine<String>),
+) -> Result<String, String> {
     if labels.is_none() && decode(text)?.contains("labels") {
         return Err("the labels of this host are not known yet".to_owned());
     }
     let me =
         ThisHost { labels: labels.cloned().unwrap_or_default(), ..ThisHost::new(host.clone()) };
-    compile(text)?.render(&Vars::of_host(&me)).text.map_err(|why| why.to_string())
+    let template = compile(text)?;
+    let rendered = template.render(&Vars::of_host(&me));
+    let warnings = template.parser_warnings().iter().cloned().chain(rendered.surprises);
+    warnings.take(WARNINGS_MAX).for_each(|it| warn(AtLine { line: it.line, error: it.message }));
+    rendered.text.map_err(|why| why.to_string())
 }
 
 /// Identifies the branches of the template that this host takes.

@@ -5,24 +5,30 @@
 //! and the evaluation fails if the budget is used up. The budget is sized to keep any evaluation
 //! within 64 MiB and 50 ms, whatever the input.
 //!
-//! Existing values are never copied. Expressions cannot compare or concatenate lists and maps. A
-//! list or map literal cannot contain variables, so `[x, x]` is an error. Otherwise a template
-//! could repeat `set x = [x, x]` and double the size of `x` each time. The templates of a site
-//! (`language: 2`) may do both, and pay for the whole size of the result.
+//! Existing values are never copied. In a plain file, a list or map literal cannot contain
+//! variables, so `[x, x]` is an error. Otherwise a template could repeat `set x = [x, x]` and
+//! double the size of `x` each time. The templates of a site pay for the whole size of such a list.
+
+mod older;
+mod operators;
+mod print;
+mod site3;
+mod statements;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::filters::plain as filters;
-use super::parse::{Expr, Line, Loop, Op, Part};
-use super::vars::{Exports, Map, Scalar, Val, Vars};
-use super::{Bound, TemplateError};
-use crate::spec::Value;
+pub(super) use self::operators::{Number, finite, overflow};
+use self::statements::Frame;
+use super::tree::Expr;
+use super::value::Float;
+use super::vars::{Entries, Exports, Key, Map, Scalar, Val, Vars};
+use super::{Bound, Dialect, TemplateError, Use, Value, built_in};
 
 /// The limit on the work for evaluating one template or expression. One unit is the work of copying
 /// or comparing one byte.
-const BUDGET: usize = 16 << 20;
+pub(super) const BUDGET: usize = 16 << 20;
 /// How many units of [`BUDGET`] one evaluation step costs. Reading or creating one list item costs
 /// the same.
 pub(super) const STEP: usize = 32;
@@ -36,6 +42,7 @@ pub(super) const RESULT_BYTES_MAX: usize = 1 << 20;
 /// towards the size limit of a result.
 const ITEM_BYTES: usize = 64;
 const TOO_MUCH: &str = "the output is larger than 1 MiB";
+const PARTLY_OMITTED: &str = "`omit` leaves a whole field unset, not a part of it";
 
 /// How deeply the lists and maps that a template creates can be nested.
 const DEPTH_MAX: usize = 64;
@@ -47,6 +54,20 @@ pub(super) fn wrong(why: impl Into<String>) -> TemplateError {
     TemplateError::Other(why.into())
 }
 
+/// The error for a value of another type. It never shows the value, which may be secret.
+pub(super) fn expected(what: &str, found: &Val<'_>) -> TemplateError {
+    match found {
+        Val::Undefined(name) => TemplateError::Undefined(name.to_string()),
+        Val::Omit => wrong(PARTLY_OMITTED),
+        _ => wrong(format!("expected {what}, found {}", found.named())),
+    }
+}
+
+/// Fails for a name without a value.
+pub(super) fn defined(value: &Val<'_>) -> Result<(), TemplateError> {
+    if let Val::Undefined(_) = value { Err(expected("a value", value)) } else { Ok(()) }
+}
+
 /// The error for an operation on values of these types.
 pub(super) fn mismatch(left: &str, right: &str) -> String {
     format!("this comparison or calculation does not work with {left} and {right}")
@@ -56,12 +77,22 @@ pub(super) fn mismatch(left: &str, right: &str) -> String {
 pub(super) struct Run<'v> {
     pub(super) left: usize,
     vars: Option<&'v Vars<'v>>,
-    /// The values of the site. Only with them does the evaluation follow the rules of language 2.
-    pub(super) bound: Option<Bound<'v>>,
+    pub(super) dialect: Dialect,
+    bound: Option<Bound<'v>>,
     exports: Val<'v>,
-    /// The names defined by `set` and `for`. If a name appears more than once, its last value is
-    /// used.
-    named: Vec<(&'v str, Val<'v>)>,
+    /// The locals. The first frame is the top of the template.
+    frames: Vec<Frame<'v>>,
+    /// The index of the frame that gets new locals.
+    frame: usize,
+    /// How many frames stay to the end, because a macro or a namespace refers to the last of them.
+    pinned: usize,
+    /// How many macros, and how many statements and expressions, are being evaluated.
+    calls: usize,
+    depth: usize,
+    /// The arguments of the current filter, as the template has them.
+    arguments: &'v [Option<Expr>],
+    /// The regular expressions that were compiled last.
+    pub(super) patterns: Vec<Rc<super::filters::Pattern>>,
     /// The text that the template has written so far.
     out: String,
     /// Whether the template renders a file path. If so, each inserted value must be a single path
@@ -71,6 +102,8 @@ pub(super) struct Run<'v> {
     pub(super) line: usize,
     /// The lines whose result differs from Jinja's or cannot be meant, each with a warning.
     pub(super) surprises: BTreeSet<(usize, &'static str)>,
+    /// The first of them, apart from those that only compare an older dialect with Jinja.
+    pub(super) first_warning: Option<&'static str>,
     /// If set, gets a text for each condition and its result.
     pub(super) branches: Option<BTreeSet<String>>,
     /// The line and the result of each condition in a site's template.
@@ -79,24 +112,32 @@ pub(super) struct Run<'v> {
 
 impl<'v> Run<'v> {
     /// Starts an evaluation that reads neither exports nor a [`Vars`].
-    pub(super) fn with(bound: Option<Bound<'v>>, budget: usize) -> Self {
+    pub(super) fn new(dialect: Dialect, bound: Option<Bound<'v>>, budget: usize) -> Self {
         Run {
             left: budget,
             vars: None,
             bound,
             exports: Val::Items(&[]),
-            named: Vec::new(),
+            dialect,
+            frames: vec![Frame::top()],
+            frame: 0,
+            pinned: 1,
+            calls: 0,
+            depth: 0,
+            arguments: &[],
+            patterns: Vec::new(),
             out: String::new(),
             path: false,
             line: 1,
             surprises: BTreeSet::new(),
+            first_warning: None,
             branches: None,
             trail: BTreeSet::new(),
         }
     }
 
-    pub(super) fn new(vars: &'v Vars<'v>, bound: Option<Bound<'v>>) -> Result<Self, TemplateError> {
-        let mut run = Run { vars: Some(vars), ..Run::with(bound, BUDGET) };
+    pub(super) fn reading(self, vars: &'v Vars<'v>) -> Result<Self, TemplateError> {
+        let mut run = Run { vars: Some(vars), ..self };
         if let Exports::All(all) = &vars.exports {
             run.pay(all.len().saturating_mul(STEP))?;
             run.exports = Val::List(all.iter().map(|one| Val::Map(Map::Export(one))).collect());
@@ -104,34 +145,25 @@ impl<'v> Run<'v> {
         Ok(run)
     }
 
-    /// Renders a template. If `path` is set, each inserted value must be a single path segment.
-    pub(super) fn text(&mut self, parts: &'v [Line], path: bool) -> Result<String, TemplateError> {
-        self.path = path;
-        self.write(parts).map_err(|error| match error {
-            TemplateError::Omitted => wrong("`omit` leaves a whole field unset, not a part of it"),
-            other => other,
-        })?;
-        Ok(std::mem::take(&mut self.out))
-    }
-
     /// Records a warning about the current line.
     pub(super) fn surprise(&mut self, warning: &'static str) {
         self.surprises.insert((self.line, warning));
+        if self.dialect == Dialect::Site3 {
+            self.first_warning.get_or_insert(warning);
+        }
     }
 
     /// Whether a value counts as true in a condition.
-    fn holds(&mut self, value: &Val<'v>) -> bool {
-        if let Some(Scalar::Text(text)) = value.scalar()
-            && !text.is_empty()
-            && filters::switch(text) == Some(false)
-        {
-            self.surprise("a text such as \"false\", \"no\" or \"0\" counts as true; add `| bool`");
+    pub(super) fn holds(&mut self, value: &Val<'v>, usage: Use) -> Result<bool, TemplateError> {
+        if usage.surprises(value) {
+            self.surprise(usage.warning());
+            self.first_warning.get_or_insert(usage.warning());
         }
-        value.is_true()
+        defined(value).map(|()| value.is_true())
     }
 
     fn is_true(&mut self, test: &'v Expr) -> Result<bool, TemplateError> {
-        let holds = self.value(test).map(|value| self.holds(&value))?;
+        let holds = self.value(test).and_then(|value| self.holds(&value, Use::Switch))?;
         if let Some(branches) = &mut self.branches {
             branches.insert(format!("{} {test:?} {holds}", self.line));
         }
@@ -147,189 +179,125 @@ impl<'v> Run<'v> {
         left.map(drop).ok_or_else(|| wrong("evaluation needs too much time or memory"))
     }
 
-    fn write(&mut self, parts: &'v [Line]) -> Result<(), TemplateError> {
-        for (line, part) in parts {
-            self.line = *line;
-            self.pay(STEP)?;
-            match part {
-                Part::Text(text) => self.push(text)?,
-                Part::Put(expr) => {
-                    let value = self.value(expr)?;
-                    let text = written(scalar(&value)?);
-                    self.pay(text.len().saturating_mul(SLOW))?;
-                    let is_limited = self.path && !self.is_of_site(expr);
-                    if is_limited && !matches!(value, Val::Subpath(_)) && !is_segment(&text) {
-                        return Err(TemplateError::Segment(short(&text)));
-                    }
-                    self.push(&text)?;
-                }
-                Part::Set(name, expr) => {
-                    let value = self.value(expr)?;
-                    self.named.push((name, value));
-                }
-                Part::If(test, then, none) => {
-                    let chosen = if self.is_true(test)? { then } else { none };
-                    self.write(chosen)?;
-                }
-                Part::For(all) => self.turns(all)?,
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether the expression reads only values of the site, and so nothing from an export.
-    fn is_of_site(&self, expr: &Expr) -> bool {
-        let Some(bound) = self.bound else { return false };
-        match expr {
-            Expr::Name(name) => {
-                bound.get(name).is_some() && self.named.iter().all(|(own, _)| own != name)
-            }
-            _ => expr.operands().into_iter().all(|operand| self.is_of_site(operand)),
-        }
-    }
-
-    /// Sets the variable of a loop, or both variables of `for key, value`.
-    fn assign(&mut self, all: &'v Loop, item: &Val<'v>) -> Result<(), TemplateError> {
-        let Some(second) = &all.second else {
-            self.named.push((&all.name, item.clone()));
-            return Ok(());
-        };
-        match item.is_list().then(|| self.items(item)).transpose()?.as_deref() {
-            Some([key, value]) => {
-                self.named.extend([(&*all.name, key.clone()), (second, value.clone())]);
-                Ok(())
-            }
-            _ => Err(wrong("a loop with two variables needs pairs; write `| items` after a map")),
-        }
-    }
-
-    fn push(&mut self, text: &str) -> Result<(), TemplateError> {
-        if self.out.len() + text.len() > RESULT_BYTES_MAX {
-            return Err(wrong(TOO_MUCH));
-        }
-        self.pay(text.len())?;
-        self.out.push_str(text);
-        Ok(())
-    }
-
-    fn turns(&mut self, all: &'v Loop) -> Result<(), TemplateError> {
-        let (list, outer) = (self.value(&all.list)?, self.named.len());
-        let mut items = self.items(&list)?;
-        if let Some(filter) = &all.filter {
-            let mut kept = Vec::new();
-            for item in items.iter() {
-                self.assign(all, item)?;
-                if self.is_true(filter)? {
-                    self.pay(STEP)?;
-                    kept.push(item.clone());
-                }
-                self.named.truncate(outer);
-            }
-            items = kept.into();
-        }
-        for (at, item) in items.iter().enumerate() {
-            self.pay(STEP)?;
-            self.assign(all, item)?;
-            self.named.push(("loop", Val::Map(Map::Turn(at, items.len()))));
-            self.write(&all.body)?;
-            self.named.truncate(outer);
-        }
-        if items.is_empty() { self.write(&all.none) } else { Ok(()) }
-    }
-
     /// The value of an expression.
     pub(super) fn value(&mut self, expr: &'v Expr) -> Found<'v> {
-        self.pay(STEP)?;
-        match expr {
-            Expr::Is(value) => Ok(Val::of(value)),
-            Expr::Name(name) => self.name(name),
-            Expr::Item(of) => {
-                let (of, key) = (self.value(&of[0])?, self.value(&of[1])?);
-                let found = self.item(&of, scalar(&key)?)?;
-                found.ok_or_else(|| TemplateError::Undefined(expr.to_string()))
-            }
-            Expr::Not(of) => Ok(Val::Bool(!self.is_true(of)?)),
-            Expr::If(of) => {
-                let [test, then, none] = &**of;
-                let chosen = if self.is_true(test)? { then } else { none };
-                self.value(chosen)
-            }
-            Expr::Both(op @ (Op::And | Op::Or), of) => {
-                let left = self.value(&of[0])?;
-                // `a or b` also serves as a fallback for an empty text, so it gets no warning.
-                let decides = if *op == Op::Or { left.is_true() } else { !self.holds(&left) };
-                if decides { Ok(left) } else { self.value(&of[1]) }
-            }
-            Expr::Both(op, of) => {
-                let (left, right) = (self.value(&of[0])?, self.value(&of[1])?);
-                self.both(*op, &left, &right)
-            }
-            Expr::Defined(of) => match self.value(of) {
-                Err(TemplateError::Undefined(_)) => Ok(Val::Bool(false)),
-                found => found.map(|_| Val::Bool(true)),
-            },
-            Expr::Default(of) => match self.value(&of[0]) {
-                Err(TemplateError::Undefined(_)) => self.value(&of[1]),
-                found => found,
-            },
-            Expr::Pipe(pipe, of, given) => {
-                let of = self.value(of)?;
-                let given = given.iter().map(|one| one.as_ref().map(|one| self.value(one)));
-                let given = given.map(Option::transpose).collect::<Result<Vec<_>, _>>()?;
-                (pipe.run)(self, &of, &given)
-            }
-            Expr::List(items) => {
-                let items = items.iter().map(|item| self.value(item));
-                let list = Val::List(items.collect::<Result<_, _>>()?);
-                self.weigh(&list, DEPTH_MAX).map(|()| list)
-            }
-            Expr::Map(entries) => {
-                let entries = entries.iter().map(|(key, value)| Ok((&**key, self.value(value)?)));
-                let map = Val::Entries(Rc::new(entries.collect::<Result<_, TemplateError>>()?));
-                self.weigh(&map, DEPTH_MAX).map(|()| map)
-            }
-        }
+        self.lazy(expr).and_then(|value| defined(&value).map(|()| value))
     }
 
-    /// Pays for every part of a new list or map, and limits its depth.
-    pub(super) fn weigh(&mut self, value: &Val<'v>, depth: usize) -> Result<(), TemplateError> {
+    /// Like [`Run::value`], but in language 3 the result can be [`Val::Undefined`].
+    fn lazy(&mut self, expr: &'v Expr) -> Found<'v> {
         self.pay(STEP)?;
-        if value.scalar().is_some() {
-            return Ok(());
+        if self.dialect != Dialect::Site3 {
+            return self.older_value(expr);
+        }
+        self.descend()?;
+        let value = self.site3_value(expr);
+        self.depth -= 1;
+        value
+    }
+
+    fn list_of(&mut self, items: &'v [Expr]) -> Found<'v> {
+        let items = items.iter().map(|item| self.lazy(item));
+        let list = Val::List(items.collect::<Result<_, _>>()?);
+        self.weighed(list)
+    }
+
+    fn map_of(&mut self, entries: &'v [[Expr; 2]]) -> Found<'v> {
+        let mut map = Entries::with_capacity(entries.len());
+        for [key, value] in entries {
+            if let (Expr::Is(key), Dialect::Site2) = (key, self.dialect) {
+                map.insert(Key(key.into()), self.lazy(value)?);
+                continue;
+            }
+            let key = self.value(key)?;
+            map.insert(self.key(key)?, self.lazy(value)?);
+        }
+        if self.dialect == Dialect::Site2 {
+            map.sort_by(|a, _, b, _| a.0.scalar().cmp(&b.0.scalar()));
+        }
+        self.weighed(Val::Entries(Rc::new(map)))
+    }
+
+    /// Checks the key of a new entry, and pays for the entry.
+    pub(super) fn key(&mut self, key: Val<'v>) -> Result<Key<'v>, TemplateError> {
+        let scalar =
+            key.scalar().ok_or_else(|| expected("a text or a whole number as key", &key))?;
+        self.pay(4 * STEP + written(scalar).len())?;
+        Ok(Key(key))
+    }
+
+    /// The keys and values of a map.
+    pub(super) fn entries(&mut self, of: &Val<'v>) -> Result<Vec<[Val<'v>; 2]>, TemplateError> {
+        let mut entries = Vec::new();
+        for key in of.keys().ok_or_else(|| expected("a map", of))? {
+            self.pay(2 * STEP)?;
+            entries.extend(self.item(of, scalar(&key)?)?.map(|value| [key, value]));
+        }
+        Ok(entries)
+    }
+
+    /// Pays for a new value, and limits its depth.
+    pub(super) fn weighed(&mut self, value: Val<'v>) -> Found<'v> {
+        self.weigh(&value, DEPTH_MAX, self.dialect != Dialect::Site3).map(|()| value)
+    }
+
+    /// Pays for every part of a list or a map, and limits its depth.
+    fn weigh(
+        &mut self,
+        value: &Val<'v>,
+        depth: usize,
+        with_borrowed: bool,
+    ) -> Result<(), TemplateError> {
+        self.pay(STEP)?;
+        match value {
+            Val::List(_) | Val::Tuple(_) | Val::Entries(_) => {}
+            Val::Items(_) | Val::Values(_) | Val::Map(_) if with_borrowed => {}
+            Val::Loop(..) => return Err(expected("an attribute such as `loop.index`", value)),
+            _ => return Ok(()),
         }
         let too_deep = || wrong(format!("the value is nested deeper than {DEPTH_MAX} levels"));
         let depth = depth.checked_sub(1).ok_or_else(too_deep)?;
-        self.values(value)?.iter().try_for_each(|inner| self.weigh(inner, depth))
+        self.values(value)?.iter().try_for_each(|inner| self.weigh(inner, depth, with_borrowed))
     }
 
     /// Pays for a result, and limits its depth.
     pub(super) fn weigh_result(&mut self, value: &Val<'v>) -> Result<(), TemplateError> {
-        self.weigh(value, DEPTH_MAX)
+        self.weigh(value, DEPTH_MAX, true)
     }
 
     /// The items of a list, or the values of a map.
     pub(super) fn values(&mut self, of: &Val<'v>) -> Result<Rc<[Val<'v>]>, TemplateError> {
         let Some(keys) = of.keys() else { return self.items(of) };
-        keys.filter_map(|key| self.item(of, Scalar::Text(key)).transpose()).collect()
+        keys.filter_map(|key| self.item(of, key.scalar()?).transpose()).collect()
     }
 
-    fn name(&mut self, name: &'v str) -> Found<'v> {
-        self.pay(self.named.len().saturating_mul(SLOW))?;
-        if let Some((_, value)) = self.named.iter().rev().find(|(own, _)| *own == name) {
-            return Ok(value.clone());
-        }
-        match self.bound.map(|bound| bound.get(name)) {
-            Some(Some(value)) => return Ok(value),
-            Some(None) if name == "omit" => return Err(TemplateError::Omitted),
-            _ => {}
-        }
-        let found = self.vars.and_then(|vars| match (name, &vars.exports) {
+    fn name(&mut self, name: &str) -> Result<Option<Val<'v>>, TemplateError> {
+        let found =
+            self.local(name)?.or_else(|| self.bound?.get(name)).or_else(|| self.exported(name));
+        let (None, Some(bound)) = (&found, self.bound) else { return Ok(found) };
+        Ok(match (name, self.dialect) {
+            ("omit", Dialect::Site3) => Some(Val::Omit),
+            ("omit", _) => return Err(TemplateError::Omitted),
+            (built_in::FACTS_NAME, Dialect::Site3) => {
+                let facts = built_in::facts(bound);
+                self.pay(facts.len() * 4 * STEP)?;
+                Some(Val::Entries(Rc::new(facts)))
+            }
+            (_, Dialect::Site3) => {
+                bound.declared(name).map(Val::from).or_else(|| built_in::value(name, bound))
+            }
+            _ => None,
+        })
+    }
+
+    /// The value of a name in [`Vars`].
+    fn exported(&self, name: &str) -> Option<Val<'v>> {
+        self.vars.and_then(|vars| match (name, &vars.exports) {
             ("me", _) => Some(Val::Map(Map::Me(vars.me))),
             ("exports", Exports::All(_)) => Some(self.exports.clone()),
-            (_, Exports::One(one)) => Map::Export(one).get(name),
+            (_, Exports::One(export)) => Map::Export(export).get(name),
             _ => None,
-        });
-        found.ok_or_else(|| TemplateError::Undefined(name.to_owned()))
+        })
     }
 
     /// Looks up a key in a map, or an index in a list.
@@ -338,7 +306,7 @@ impl<'v> Run<'v> {
         of: &Val<'v>,
         key: Scalar<'_>,
     ) -> Result<Option<Val<'v>>, TemplateError> {
-        let counts_back = self.bound.is_some();
+        let counts_back = self.dialect != Dialect::Plain;
         let place = |at: i64, length: usize| {
             let back = || length.checked_add_signed(isize::try_from(at).ok()?);
             usize::try_from(at).ok().or_else(|| back().filter(|_| counts_back)).unwrap_or(length)
@@ -351,10 +319,17 @@ impl<'v> Run<'v> {
             }
             (Val::Entries(entries), Scalar::Text(key)) => {
                 self.pay(key.len().saturating_mul(SLOW))?;
-                entries.get(key).cloned()
+                entries.get(&Scalar::Text(key)).cloned()
+            }
+            (Val::Entries(entries), _) => entries.get(&key).cloned(),
+            (Val::Map(Map::Dict(map)), _) => map.get(key).map(Val::from),
+            (Val::Values(items), Scalar::Int(at)) => {
+                items.get(place(at, items.len())).map(Val::from)
             }
             (Val::Items(items), Scalar::Int(at)) => items.get(place(at, items.len())).map(Val::of),
-            (Val::List(items), Scalar::Int(at)) => items.get(place(at, items.len())).cloned(),
+            (Val::List(items) | Val::Tuple(items), Scalar::Int(at)) => {
+                items.get(place(at, items.len())).cloned()
+            }
             _ => None,
         })
     }
@@ -362,88 +337,32 @@ impl<'v> Run<'v> {
     /// The items of a list, or the keys of a map.
     pub(super) fn items(&mut self, of: &Val<'v>) -> Result<Rc<[Val<'v>]>, TemplateError> {
         match of {
-            Val::List(items) => Ok(Rc::clone(items)),
+            Val::List(items) | Val::Tuple(items) => {
+                // The filters of language 3 rely on this to pay for reading the items.
+                self.pay(if self.dialect == Dialect::Site3 { items.len() * STEP } else { 0 })?;
+                Ok(Rc::clone(items))
+            }
+            Val::Values(items) => {
+                self.pay(items.len().saturating_mul(STEP))?;
+                Ok(items.iter().map(Val::from).collect())
+            }
+            Val::Blank => Ok(Rc::default()),
+            _ if let Some(text) = of.as_str()
+                && self.dialect == Dialect::Site3 =>
+            {
+                self.pay(text.len().saturating_mul(3 * STEP))?;
+                Ok(text.split_inclusive(|_| true).map(|letter| Val::Made(letter.into())).collect())
+            }
             Val::Items(items) => {
                 self.pay(items.len().saturating_mul(STEP))?;
                 Ok(items.iter().map(Val::of).collect())
             }
             Val::Map(_) | Val::Entries(_) => {
-                let keys = of
-                    .keys()
-                    .into_iter()
-                    .flatten()
-                    .map(|key| self.pay(STEP).map(|()| Val::Text(key)));
+                let keys = of.keys().into_iter().flatten().map(|key| self.pay(STEP).map(|()| key));
                 Ok(keys.collect::<Result<Vec<_>, _>>()?.into())
             }
-            one => Err(wrong(format!("expected a list, found {}", one.named()))),
+            other => Err(expected("a list", other)),
         }
-    }
-
-    /// The result of an operation on two values.
-    pub(super) fn both(&mut self, op: Op, a: &Val<'v>, b: &Val<'v>) -> Found<'v> {
-        let number = |made: Option<i64>| {
-            made.map(Val::Int).ok_or_else(|| wrong("integer overflow or division by zero"))
-        };
-        if op == Op::In && !matches!(b.scalar(), Some(Scalar::Text(_))) {
-            return self.is_in(a, b).map(Val::Bool);
-        }
-        let joins = op == Op::Plus && self.bound.is_some();
-        if joins && a.is_list() && b.is_list() {
-            let parts = [self.items(a)?, self.items(b)?];
-            self.pay((parts[0].len() + parts[1].len()).saturating_mul(STEP))?;
-            return Ok(Val::List(parts.concat().into()));
-        }
-        let (left, right) = (scalar(a)?, scalar(b)?);
-        let is_text = matches!((left, right), (Scalar::Text(_), Scalar::Text(_)));
-        let op = if joins && is_text { Op::Join } else { op };
-        if let (Op::Over | Op::Rest, Scalar::Int(a), Scalar::Int(b @ ..0)) = (op, left, right)
-            && a.checked_rem(b) != Some(0)
-        {
-            self.surprise("Jinja rounds differently when it divides by a negative number");
-        }
-        match (op, left, right) {
-            (Op::Equal, Scalar::Text(a), Scalar::Text(b)) if a.len() != b.len() => {
-                Ok(Val::Bool(false))
-            }
-            (Op::Equal | Op::Less, Scalar::Text(x), Scalar::Text(y)) => {
-                self.pay(x.len().min(y.len()))?;
-                Ok(Val::Bool(if op == Op::Less { x < y } else { x == y }))
-            }
-            (Op::Equal, a, b) => Ok(Val::Bool(a == b)),
-            (Op::Less, Scalar::Int(a), Scalar::Int(b)) => Ok(Val::Bool(a < b)),
-            (Op::In, Scalar::Text(part), Scalar::Text(whole)) => {
-                self.pay((part.len() + whole.len()).saturating_mul(SLOW))?;
-                Ok(Val::Bool(whole.contains(part)))
-            }
-            (Op::StartingWith | Op::EndingWith, Scalar::Text(text), Scalar::Text(part)) => {
-                self.pay(part.len())?;
-                let starts = op == Op::StartingWith;
-                Ok(Val::Bool(if starts { text.starts_with(part) } else { text.ends_with(part) }))
-            }
-            (Op::Join, a, b) => {
-                let (a, b) = (written(a), written(b));
-                self.made(a.len() + b.len(), || format!("{a}{b}"))
-            }
-            (Op::Plus, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_add(b)),
-            (Op::Minus, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_sub(b)),
-            (Op::Times, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_mul(b)),
-            (Op::Over, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_div_euclid(b)),
-            (Op::Rest, Scalar::Int(a), Scalar::Int(b)) => number(a.checked_rem_euclid(b)),
-            _ => Err(wrong(mismatch(a.named(), b.named()))),
-        }
-    }
-
-    fn is_in(&mut self, one: &Val<'v>, all: &Val<'v>) -> Result<bool, TemplateError> {
-        if all.is_map() {
-            return Ok(self.item(all, scalar(one)?)?.is_some());
-        }
-        for item in self.items(all)?.iter() {
-            self.pay(STEP)?;
-            if item.scalar().is_some() && self.both(Op::Equal, one, item)?.is_true() {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     /// Creates a text by calling `make`. The cost is first deducted from the budget. The parameter
@@ -453,19 +372,19 @@ impl<'v> Run<'v> {
         Ok(Val::Made(make().into()))
     }
 
-    /// Makes a deep copy of `value` as an owned [`Value`]. Fails if the copy would exceed
-    /// [`RESULT_BYTES_MAX`].
-    pub(super) fn kept(&mut self, value: &Val<'v>) -> Result<Value, TemplateError> {
-        self.keep(value, &mut RESULT_BYTES_MAX.clone())
-    }
-
-    /// Like [`Run::kept`], for a result of at most `room` bytes.
+    /// Makes a deep copy of a value, of at most `room` bytes. A list or a map leaves out `omit`.
     pub(super) fn keep(
         &mut self,
         value: &Val<'v>,
         room: &mut usize,
     ) -> Result<Value, TemplateError> {
         Ok(match (value, value.scalar()) {
+            (Val::None, _) => Value::None,
+            (Val::Date(text), _) => Value::Date((*text).to_owned()),
+            (Val::Word(value), _) => Value::Word(*value),
+            (Val::Float(number), _) => Value::Float(Float(*number)),
+            (Val::Blank, _) => "".into(),
+            (Val::Omit, _) => return Err(TemplateError::Omitted),
             (_, Some(Scalar::Bool(value))) => Value::Bool(value),
             (_, Some(Scalar::Int(value))) => Value::Int(value),
             (_, Some(Scalar::Text(text))) => {
@@ -473,18 +392,20 @@ impl<'v> Run<'v> {
                 Value::Str(text.to_owned())
             }
             (Val::Map(_) | Val::Entries(_), None) => {
-                let mut entries = BTreeMap::new();
+                let mut entries = Vec::new();
                 for key in value.keys().into_iter().flatten() {
-                    self.take(room, ITEM_BYTES + key.len())?;
-                    if let Some(one) = self.item(value, Scalar::Text(key))? {
-                        entries.insert(key.to_owned(), self.keep(&one, room)?);
+                    self.take(room, ITEM_BYTES)?;
+                    if let Some(inner) =
+                        self.item(value, scalar(&key)?)?.filter(|it| !matches!(it, Val::Omit))
+                    {
+                        entries.push((self.keep(&key, room)?, self.keep(&inner, room)?));
                     }
                 }
-                Value::Map(entries)
+                Value::Map(entries.into_iter().collect())
             }
             (list, None) => {
                 let mut items = Vec::new();
-                for item in self.items(list)?.iter() {
+                for item in self.items(list)?.iter().filter(|it| !matches!(it, Val::Omit)) {
                     self.take(room, ITEM_BYTES)?;
                     items.push(self.keep(item, room)?);
                 }
@@ -501,8 +422,7 @@ impl<'v> Run<'v> {
 
 /// Converts a value to a scalar, which can be compared and printed. Fails for lists and maps.
 pub(super) fn scalar<'s>(value: &'s Val<'_>) -> Result<Scalar<'s>, TemplateError> {
-    let why = || wrong(format!("expected text or a number, found {}", value.named()));
-    value.scalar().ok_or_else(why)
+    value.scalar().ok_or_else(|| expected("text or a number", value))
 }
 
 pub(super) fn written(value: Scalar<'_>) -> Cow<'_, str> {

@@ -1,4 +1,4 @@
-//! The filters that expressions can use after `|`.
+//! The filters of plain files, which language 2 has too.
 //!
 //! An evaluation may do only a limited amount of work, called its budget. Before a filter reads or
 //! creates data, it subtracts the cost from the budget. A filter never increases the nesting depth
@@ -8,27 +8,17 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use crate::spec::Value;
-use crate::template::TemplateError;
-use crate::template::eval::{Found, Run, SLOW, STEP, is_segment, scalar, short, written, wrong};
-use crate::template::parse::Op;
+use super::{Given, Kind, Pipe, pipe};
+use crate::template::eval::{
+    Found, RESULT_BYTES_MAX, Run, SLOW, STEP, is_segment, scalar, short, written, wrong,
+};
+use crate::template::tree::Op;
 use crate::template::vars::{Scalar, Val};
-
-/// A filter: its name, the names of its arguments, and how many arguments are required.
-#[derive(Debug)]
-pub(crate) struct Pipe {
-    pub(crate) name: &'static str,
-    pub(crate) takes: &'static [&'static str],
-    pub(crate) needs: usize,
-    pub(crate) run: Function,
-}
-
-pub(super) type Given<'g, 'v> = &'g [Option<Val<'v>>];
-pub(super) type Function = for<'v> fn(&mut Run<'v>, &Val<'v>, Given<'_, 'v>) -> Found<'v>;
+use crate::template::{Dialect, TemplateError, Use, Value};
 
 /// All filters except `default`. The parser treats `default` separately, because that filter
 /// accepts undefined values.
-pub(crate) static PIPES: [Pipe; 20] = [
+pub(super) static FILTERS: &[Pipe] = &[
     pipe("basename", &[], 0, |run, of, _| remade(run, of, basename)),
     pipe("bool", &[], 0, boolean),
     pipe("dirname", &[], 0, |run, of, _| remade(run, of, dirname)),
@@ -44,44 +34,16 @@ pub(crate) static PIPES: [Pipe; 20] = [
     }),
     pipe("replace", &["from", "to"], 2, replace),
     pipe("selectattr", &["attribute", "test", "value"], 1, |run, of, by| select(run, of, by, true)),
-    pipe("slug", &[], 0, |run, of, _| remade(run, of, slug)),
     pipe("sort", &["attribute", "reverse"], 0, sort),
-    pipe("subpath", &[], 0, subpath),
     pipe("tojson", &[], 0, tojson),
     pipe("trim", &["characters"], 0, trim),
     pipe("unique", &["attribute"], 0, unique),
     pipe("upper", &[], 0, |run, of, _| remade(run, of, str::to_uppercase)),
 ];
 
-pub(super) const fn pipe(
-    name: &'static str,
-    takes: &'static [&'static str],
-    needs: usize,
-    run: Function,
-) -> Pipe {
-    Pipe { name, takes, needs, run }
-}
-
-impl Pipe {
-    /// Finds a filter. A site's template has more of them.
-    pub(crate) fn find(name: &str, is_site: bool) -> Option<&'static Pipe> {
-        Pipe::all(is_site).find(|pipe| pipe.name == name)
-    }
-
-    pub(crate) fn all(is_site: bool) -> impl Iterator<Item = &'static Pipe> {
-        PIPES.iter().chain(super::site2::PIPES.iter().filter(move |_| is_site))
-    }
-
-    /// Describes the filter's arguments, for use in an error message.
-    pub(crate) fn usage(&self) -> String {
-        match self.takes {
-            [] => format!("the filter `{}` takes no arguments", self.name),
-            takes => {
-                format!("the filter `{}` takes the arguments ({})", self.name, takes.join(", "))
-            }
-        }
-    }
-}
+/// The filters for paths, which all dialects have.
+pub(super) static PATHS: &[Pipe] =
+    &[pipe("slug", &[], 0, |run, of, _| remade(run, of, slug)), pipe("subpath", &[], 0, subpath)];
 
 /// Converts an optional argument of a filter to a string. Fails if the argument is a list or a map.
 pub(super) fn text<'g>(given: &'g Option<Val<'_>>) -> Result<Option<Cow<'g, str>>, TemplateError> {
@@ -131,7 +93,7 @@ fn integer<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'
     number.map(Val::Int).or_else(|| given[0].clone()).ok_or_else(|| wrong(why))
 }
 
-fn basename(text: &str) -> String {
+pub(super) fn basename(text: &str) -> String {
     text.rsplit('/').next().unwrap_or_default().to_owned()
 }
 
@@ -250,7 +212,7 @@ fn join<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> 
 /// item.
 fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     let name = text(&given[0])?;
-    let filter = name.as_ref().and_then(|name| Pipe::find(name, run.bound.is_some()));
+    let filter = name.as_ref().and_then(|name| Pipe::find(Kind::Filter, name, run.dialect));
     let filter = filter.filter(|filter| filter.needs == 0);
     if filter.is_none() && name.is_some() {
         return Err(wrong("the filter that you passed to `map` is unknown, or needs arguments"));
@@ -273,7 +235,7 @@ fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     }
     let made = Val::List(made.into());
     // Filters of a site, such as `items`, can nest lists.
-    if run.bound.is_some() {
+    if run.dialect == Dialect::Site2 {
         run.weigh_result(&made)?;
     }
     Ok(made)
@@ -281,7 +243,8 @@ fn map<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
 
 fn select<'v>(run: &mut Run<'v>, of: &Val<'v>, by: Given<'_, 'v>, wanted: bool) -> Found<'v> {
     let test = text(&by[1])?;
-    let is_equality = run.bound.is_some() && matches!(test.as_deref(), Some("equalto" | "=="));
+    let is_equality =
+        run.dialect == Dialect::Site2 && matches!(test.as_deref(), Some("equalto" | "=="));
     let op = if is_equality { Some(Op::Equal) } else { test.as_deref().and_then(Op::test) };
     let name = || short(test.as_deref().unwrap_or("defined"));
     if op.is_none() && !matches!(test.as_deref(), None | Some("defined")) {
@@ -300,7 +263,7 @@ fn select<'v>(run: &mut Run<'v>, of: &Val<'v>, by: Given<'_, 'v>, wanted: bool) 
         let holds = match (attribute(run, item, &by[0])?, op, &by[2]) {
             (None, ..) => false,
             (Some(found), Some(op), Some(value)) => run.both(op, &found, value)?.is_true(),
-            (Some(found), ..) => found.is_true() || test.is_some(),
+            (Some(found), ..) => test.is_some() || run.holds(&found, Use::Switch)?,
         };
         if holds == wanted {
             kept.push(item.clone());
@@ -333,7 +296,7 @@ fn sort<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> 
     if !all.iter().filter_map(|(key, _)| folded(key)).is_sorted() {
         run.surprise("`sort` puts capital letters first, but Jinja ignores the case");
     }
-    if given[1].as_ref().is_some_and(Val::is_true) {
+    if super::flag(run, &given[1], false)? {
         all.reverse();
     }
     Ok(Val::List(all.into_iter().map(|(_, item)| item).collect()))
@@ -363,19 +326,23 @@ fn folded(key: &Val<'_>) -> Option<String> {
 }
 
 fn tojson<'v>(run: &mut Run<'v>, of: &Val<'v>, _: Given<'_, 'v>) -> Found<'v> {
-    let text = json(&run.kept(of)?).to_string();
+    let text = json(run, of)?.to_string();
     run.pay(4 * STEP + text.len().saturating_mul(SLOW))?;
     Ok(Val::Made(text.into()))
 }
 
-pub(super) fn json(value: &Value) -> serde_json::Value {
-    match value {
-        Value::Bool(value) => (*value).into(),
-        Value::Int(value) => (*value).into(),
-        Value::Str(text) => text.as_str().into(),
-        Value::List(items) => items.iter().map(json).collect(),
-        Value::Map(map) => {
-            serde_json::Value::Object(map.iter().map(|(k, v)| (k.clone(), json(v))).collect())
+pub(super) fn json<'v>(
+    run: &mut Run<'v>,
+    of: &Val<'v>,
+) -> Result<serde_json::Value, TemplateError> {
+    fn convert(value: Value) -> serde_json::Value {
+        match value {
+            Value::Bool(value) => value.into(),
+            Value::Int(value) => value.into(),
+            Value::List(items) => items.into_iter().map(convert).collect(),
+            Value::Map(map) => map.into_iter().map(|(k, v)| (k.into_text(), convert(v))).collect(),
+            text => text.into_text().into(),
         }
     }
+    run.keep(of, &mut RESULT_BYTES_MAX.clone()).map(convert)
 }

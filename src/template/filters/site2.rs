@@ -7,12 +7,13 @@ use base64::Engine as _;
 use regex::RegexBuilder;
 use serde::Serialize as _;
 
-use super::plain::{Given, Pipe, json, pipe, remade, text};
+use super::plain::{json, remade, text};
+use super::{Given, Pipe, flag, pipe};
 use crate::template::TemplateError;
 use crate::template::eval::{Found, Run, SLOW, STEP, scalar, written, wrong};
 use crate::template::vars::{Scalar, Val};
 
-pub(crate) static PIPES: [Pipe; 14] = [
+pub(super) static FILTERS: &[Pipe] = &[
     pipe("b64encode", &[], 0, |run, of, _| {
         remade(run, of, |text| base64::engine::general_purpose::STANDARD.encode(text))
     }),
@@ -34,10 +35,10 @@ pub(crate) static PIPES: [Pipe; 14] = [
 ];
 
 /// The function `range`. Its first argument takes the place of a filter's input.
-pub(crate) static RANGE: Pipe = pipe("range", &["end", "step"], 0, range);
+pub(super) static FUNCTIONS: &[Pipe] = &[pipe("range", &["end", "step"], 0, range)];
 
 /// The test `version`.
-pub(crate) static VERSION: Pipe = pipe("version", &["version", "operator"], 1, version);
+pub(super) static TESTS: &[Pipe] = &[pipe("version", &["version", "operator"], 1, version)];
 
 /// The cost of compiling a usual regular expression.
 const REGEX_PRICE: usize = 20_000;
@@ -70,7 +71,7 @@ fn items<'v>(run: &mut Run<'v>, of: &Val<'v>, _: Given<'_, 'v>) -> Found<'v> {
 }
 
 /// Quotes a text as one word for a POSIX shell.
-fn quote(text: &str) -> String {
+pub(super) fn quote(text: &str) -> String {
     let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "@%+=:,./-_".contains(c));
     if is_plain && !text.is_empty() {
         return text.to_owned();
@@ -96,7 +97,7 @@ fn comment<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'
 
 fn indent<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     let width = number(&given[0])?.unwrap_or(4);
-    let first = given[1].as_ref().is_some_and(Val::is_true);
+    let first = flag(run, &given[1], false)?;
     let body = written(scalar(of)?);
     let line = |(at, line): (usize, &str)| {
         let stays = (at == 0 && !first) || line.trim_end_matches(['\r', '\n']).is_empty();
@@ -169,7 +170,7 @@ fn replacement(python: &str) -> String {
 
 fn to_json<'v>(run: &mut Run<'v>, of: &Val<'v>, indent: Option<usize>) -> Found<'v> {
     run.weigh_result(of)?;
-    let value = json(&run.kept(of)?);
+    let value = json(run, of)?;
     let text = indent.map_or_else(
         || value.to_string(),
         |width| {
@@ -185,12 +186,12 @@ fn to_json<'v>(run: &mut Run<'v>, of: &Val<'v>, indent: Option<usize>) -> Found<
 
 fn to_yaml<'v>(run: &mut Run<'v>, of: &Val<'v>, _: Given<'_, 'v>) -> Found<'v> {
     run.weigh_result(of)?;
-    let text = serde_yaml::to_string(&json(&run.kept(of)?));
+    let text = serde_yaml::to_string(&json(run, of)?);
     let text = text.map_err(|_| wrong("`to_yaml` cannot write this value"))?;
     run.made(4 * STEP + text.len().saturating_mul(SLOW), || text)
 }
 
-fn range<'v>(run: &mut Run<'v>, first: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
+pub(super) fn range<'v>(run: &mut Run<'v>, first: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {
     let (start, end) = match &given[0] {
         Some(end) => (integer(first)?, integer(end)?),
         None => (0, integer(first)?),
@@ -210,15 +211,20 @@ fn version<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'
     let (left, right) = (written(scalar(of)?), text(&given[0])?.unwrap_or_default());
     run.pay((left.len() + right.len()).saturating_mul(STEP))?;
     let order = version_parts(&left).cmp(&version_parts(&right));
-    Ok(Val::Bool(match text(&given[1])?.as_deref().unwrap_or("==") {
-        "<" | "lt" => order == Ordering::Less,
-        "<=" | "le" => order != Ordering::Greater,
-        ">" | "gt" => order == Ordering::Greater,
-        ">=" | "ge" => order != Ordering::Less,
-        "==" | "=" | "eq" => order == Ordering::Equal,
-        "!=" | "<>" | "ne" => order != Ordering::Equal,
+    Ok(Val::Bool(comparison(text(&given[1])?.as_deref().unwrap_or("=="))?(order)))
+}
+
+/// Reads the operator of the test `version`.
+pub(super) fn comparison(operator: &str) -> Result<fn(Ordering) -> bool, TemplateError> {
+    Ok(match operator {
+        "<" | "lt" => Ordering::is_lt,
+        "<=" | "le" => Ordering::is_le,
+        ">" | "gt" => Ordering::is_gt,
+        ">=" | "ge" => Ordering::is_ge,
+        "==" | "=" | "eq" => Ordering::is_eq,
+        "!=" | "<>" | "ne" => Ordering::is_ne,
         _ => return Err(wrong("the test `version` takes `<`, `<=`, `==`, `!=`, `>=` or `>`")),
-    }))
+    })
 }
 
 /// The numbers and words of a version, without zeros at the end: `12.0` equals `12`.

@@ -23,7 +23,7 @@ use crate::yaml::{expect, scalar};
 pub(super) const KEYS: [&str; 5] = ["graph", "comment", "resources", "edges", "collect"];
 
 /// The help for a key that only a site has.
-const NEEDS_LANGUAGE: &str = "write `language: 2` as the first key of the file";
+const NEEDS_LANGUAGE: &str = "write `language: 3` as the first key of the file";
 
 /// Converts a YAML document to a [`Program`], and reports all mistakes to `sink`.
 pub(super) fn read(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Program {

@@ -118,7 +118,7 @@ fn schema_with(kinds: &[&Kind]) -> Value {
     // In mgmt, `remote` runs graphs over SSH. This feature does not exist in quorate, so quorate
     // ignores the key with a warning.
     schema["properties"]["remote"] = json!({"deprecated": true, "description": "has no effect"});
-    schema["properties"]["language"] = json!({"enum": [2, "2"],
+    schema["properties"]["language"] = json!({"enum": [2, 3, "2", "3"],
         "description": "makes the file a site; `quorate schema --of site` describes its keys"});
     schema
 }

@@ -1,4 +1,4 @@
-//! The JSON Schemas of a site (`language: 2`) and of a role. Both extend that of a graph file.
+//! The JSON Schemas of a site and of a role. Both extend that of a graph file.
 
 use serde_json::{Value, json};
 
@@ -93,7 +93,7 @@ fn or_template(schema: &mut Value) {
 
 fn file_key(key: &str) -> Value {
     match key {
-        "language" => json!({"enum": [2, "2"],
+        "language" => json!({"enum": [2, 3, "2", "3"],
             "description": "must be the first key; with 2, every string is a template"}),
         "vars" => {
             reference("values", "all variables with their defaults, or the path of a YAML file")

@@ -18,7 +18,7 @@ use crate::graph::{Program, ResourceSpec};
 use crate::ident::{HostName, ResourceId};
 use crate::kind::UNDO_FIELDS;
 use crate::kind::file::template;
-use crate::matching::{Finding, Scope, Template, ThisHost, Vars};
+use crate::matching::ThisHost;
 use crate::spec::{CollectRule, UndoPolicy, Value};
 use crate::yaml;
 
@@ -231,7 +231,9 @@ impl Parts {
         let mut found = Vec::from_iter(too_old(&needs, &me.host, known));
         for resource in resources.filter(|one| one.exists_on(me)) {
             found.extend(self.wrong_type(resource));
-            found.extend(export_surprises(resource, me));
+            let warning =
+                |text| Diagnostic::warning(resource.span, format!("{}: {text}", resource.id));
+            found.extend(resource.export_surprises(me).into_iter().map(warning));
             let Some(path) = template_of(resource) else { continue };
             let name = self.origins.get(path).and_then(BTreeSet::first);
             let Some((name, text)) = name.zip(self.inputs.get(path)) else { continue };
@@ -259,18 +261,6 @@ impl Parts {
             Some(Diagnostic::error(resource.place(Some(field)), message).with_help(help))
         })
     }
-}
-
-/// Warns where the templates in `export.set` give this host a result that cannot be meant.
-fn export_surprises(resource: &ResourceSpec, me: &ThisHost) -> Vec<Diagnostic> {
-    let values = resource.export.iter().flat_map(|export| export.terms.set.values());
-    let templates = values.filter_map(|value| match value {
-        Value::Str(text) if text.contains('{') => Template::new(text, Scope::Host).ok(),
-        _ => None,
-    });
-    let surprises = templates.flat_map(|template| template.render(&Vars::of_host(me)).surprises);
-    let message = |found: Finding| format!("{}: in `export.set`, {}", resource.id, found.message);
-    surprises.map(|found| Diagnostic::warning(resource.span, message(found))).collect()
 }
 
 /// The paths in these fields of a resource, each with its field.

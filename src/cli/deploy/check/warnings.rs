@@ -85,7 +85,7 @@ fn exposed_secret(part: &Part) -> Option<String> {
         resources.find(|one| one.export.as_ref().is_some_and(|it| !it.terms.seal.is_empty()))?;
     Some(format!(
         "warning: {}:{}: `seal` does not protect {} here, because every host can read every file \
-         of a deploy; use `language: 2` with `secrets` or an `output`\n",
+         of a deploy; use `language: 3` with `secrets` or an `output`\n",
         shown(&part.name),
         first.place(None).line,
         shown(&first.id.to_string())

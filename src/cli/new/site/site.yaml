@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=schema/site.json
-language: 2                       # must be the first key; every string is now a template
+language: 3                       # must be the first key; every string is now a template
 graph: site
 gone: remove                      # undo a resource when it leaves the site
 rollback: undo                    # a rollback undoes the changes of its deploy
@@ -9,7 +9,7 @@ groups:
   web: ["*"]                      # every host for now; later, for example, ["web*"]
   small: ["web07*", "test*"]
 
-# Every variable, with its default. Templates read them as `vars.NAME`.
+# Every variable, with its default. Templates read them by name.
 vars:
   root: /tmp/quorate-demo         # this site writes only below this directory
   workers: "{{ me.facts.cpus }}"  # a fact: each host finds it out by itself

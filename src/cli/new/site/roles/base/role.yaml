@@ -2,8 +2,8 @@
 # What every host gets.
 resources:
   file:
-  - name: "{{ vars.root }}/"      # a path that ends in a slash is a directory
+  - name: "{{ root }}/"      # a path that ends in a slash is a directory
     state: exists
-  - name: "{{ vars.root }}/motd"
+  - name: "{{ root }}/motd"
     content: |
       Welcome to {{ me.host }}, which runs Linux {{ me.facts.kernel }}.

@@ -2,12 +2,12 @@
 # The configuration of a web server. A real role would also have a `pkg` and a `svc`.
 resources:
   file:
-  - name: "{{ vars.root }}/server.conf"
+  - name: "{{ root }}/server.conf"
     template: server.conf         # a file in the directory of this role
 
   # One file for each entry of the map. For a list, `item` is the entry itself.
-  - name: "{{ vars.root }}/{{ item.key }}.conf"
-    for_each: vars.ports
+  - name: "{{ root }}/{{ item.key }}.conf"
+    for_each: ports
     content: |
       listen {{ item.value }}
-    before: "file[{{ vars.root }}/server.conf]"
+    before: "file[{{ root }}/server.conf]"

@@ -1,0 +1,37 @@
+//! Finds the files into which a `line` or a `setting` puts a secret. From language 3 on, an edit
+//! creates such a file for its owner alone.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use crate::expand::SecretHolders;
+use crate::graph::{Graph, Origin, Program, Vertex};
+use crate::kind::str_field;
+use crate::secrets;
+use crate::spec::CollectRule;
+
+/// The paths decide, because an edit without a secret may run first and create the file.
+pub(super) fn of(graph: &Graph, program: &Program, holders: &SecretHolders) -> BTreeSet<PathBuf> {
+    // A collected resource does not name its rule, so each rule for its kind counts.
+    let mut kinds = BTreeSet::new();
+    for rule in program.collect.iter().filter(|_| holders.has_rule) {
+        if let CollectRule::Full(rule) = rule
+            && rule.bindings().is_some_and(|it| it.is_hidden)
+        {
+            match &rule.gather {
+                Some(gather) => kinds.extend([gather.id.kind()]),
+                None => kinds.extend(rule.kinds.iter().map(|kind| kind.as_str())),
+            }
+        }
+    }
+    let has_secret = |vertex: &Vertex| {
+        let text = str_field(&vertex.fields, "content").or(str_field(&vertex.fields, "value"));
+        holders.resources.contains(&vertex.id)
+            || (vertex.origin != Origin::Local && kinds.contains(vertex.id.kind()))
+            || vertex.receives.values().any(|receive| receive.from.kind() == "password")
+            || text.is_some_and(|text| secrets::hide(text) != text)
+    };
+    let edits = graph.vertices.values().filter(|it| matches!(it.id.kind(), "line" | "setting"));
+    let path = |edit: &Vertex| str_field(&edit.fields, "file").unwrap_or(edit.id.name()).into();
+    edits.filter(|edit| has_secret(edit)).map(|edit| path(edit)).collect()
+}

@@ -1,0 +1,189 @@
+//! The values of a site that a collect rule takes along, and their place inside the rule.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use super::compiled::Compiled;
+use super::value::Float;
+use super::{AtLine, Bound, CompileError, Dialect, Includes, Named, Origin, SiteTemplate};
+use super::{Texts, Value};
+use crate::diag::Span;
+use crate::spec::{FullRule, Value as Field};
+
+/// The key in [`FullRule::set`] that holds the bindings. No kind has such a field, so no file can
+/// set it. A field of `FullRule` would break the programs that build a rule with a struct literal.
+const KEY: &str = "(site)";
+
+/// The values of a site that the templates of one collect rule read. The rule compiles and
+/// evaluates its templates later, when the exports are known.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Bindings {
+    dialect: Dialect,
+    vars: Named,
+    params: Named,
+    outputs: Named,
+    me: Named,
+    item: Option<Value>,
+    overruled: Vec<String>,
+    role: String,
+    /// The text of each template file, by its path in the site.
+    files: Named,
+    /// Whether a value comes from a secret or an output, so that no message may show a result.
+    pub(crate) is_hidden: bool,
+}
+
+impl fmt::Debug for Bindings {
+    /// Omits the values, because they may be secret.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Bindings").finish_non_exhaustive()
+    }
+}
+
+impl Bindings {
+    pub(crate) fn new(dialect: Dialect) -> Self {
+        Bindings { dialect, ..Bindings::default() }
+    }
+
+    /// Adds the values and the files that a template reads.
+    pub(crate) fn add(&mut self, template: &SiteTemplate, bound: Bound<'_>) {
+        for read in &template.reads {
+            let kept = match read.root.as_str() {
+                "vars" => &mut self.vars,
+                "params" => &mut self.params,
+                "outputs" => &mut self.outputs,
+                "me" => &mut self.me,
+                "item" => {
+                    self.item = bound.item.cloned();
+                    continue;
+                }
+                _ => continue,
+            };
+            let Some(all) = bound.below(&read.root) else { continue };
+            match read.keys.first() {
+                Some(key) => kept.extend(all.get(key).map(|value| (key.clone(), value.clone()))),
+                None => kept.clone_from(all),
+            }
+        }
+        if self.dialect == Dialect::Site3 {
+            self.overruled = bound.overruled.to_vec();
+            self.role = bound.role.to_owned();
+            let files = template.texts.files();
+            self.files.extend(files.map(|(path, text)| (path.to_owned(), Arc::new(text.into()))));
+        }
+    }
+
+    pub(super) fn bound(&self) -> Bound<'_> {
+        let Bindings { vars, params, outputs, me, item, overruled, role, .. } = self;
+        Bound { vars, params, outputs, me, item: item.as_ref(), overruled, role }
+    }
+
+    /// Compiles a text of the rule as the site has compiled it.
+    pub(super) fn compile(
+        &self,
+        source: &str,
+        origin: Origin<'_>,
+    ) -> Result<(Compiled, Texts), AtLine<CompileError>> {
+        let wanted = Value::from(source);
+        let file = self.files.iter().find(|(_, text)| ***text == wanted);
+        let file = file.filter(|_| origin == Origin::Field);
+        let origin = file.map_or(origin, |(path, _)| Origin::File(path));
+        let mut texts = Texts::new(source, origin, Span::default());
+        Ok((Compiled::of_site(&mut texts, origin, self.dialect, &mut &*self)?, texts))
+    }
+}
+
+impl Includes for &Bindings {
+    fn role(&self) -> &str {
+        &self.role
+    }
+
+    fn text_of(&mut self, path: &str) -> Option<(String, Span)> {
+        Some((Value::clone(self.files.get(path)?).into_text(), Span::default()))
+    }
+}
+
+/// Writes a value as a field. A type that fields lack becomes a map with its name as the only key.
+fn pack(value: &Value) -> Field {
+    let tagged = |tag: &str, inner| Field::Map(BTreeMap::from([(tag.to_owned(), inner)]));
+    match value {
+        Value::None => Field::Map(BTreeMap::new()),
+        Value::Bool(value) => Field::Bool(*value),
+        Value::Word(value) => tagged("word", Field::Bool(*value)),
+        Value::Int(number) => Field::Int(*number),
+        Value::Float(number) => tagged("float", Field::Int(number.0.to_bits().cast_signed())),
+        Value::Date(text) => tagged("date", Field::Str(text.clone())),
+        Value::Str(text) => Field::Str(text.clone()),
+        Value::List(items) => Field::List(items.iter().map(pack).collect()),
+        Value::Map(map) => {
+            tagged("map", Field::List(map.iter().flat_map(<[_; 2]>::from).map(pack).collect()))
+        }
+    }
+}
+
+fn unpack(field: &Field) -> Value {
+    match field {
+        Field::List(items) => Value::List(items.iter().map(unpack).collect()),
+        Field::Map(tagged) => match tagged.values().next() {
+            Some(Field::Str(text)) => Value::Date(text.clone()),
+            Some(Field::Bool(value)) => Value::Word(*value),
+            Some(Field::Int(bits)) => Value::Float(Float(f64::from_bits(bits.cast_unsigned()))),
+            Some(Field::List(flat)) => {
+                let pairs = flat.as_chunks().0.iter();
+                Value::Map(pairs.map(|[key, value]| (unpack(key), unpack(value))).collect())
+            }
+            _ => Value::None,
+        },
+        scalar => scalar.into(),
+    }
+}
+
+impl FullRule {
+    /// Makes this the rule of a site, whose templates read these values.
+    pub(crate) fn bind(&mut self, bindings: Bindings) {
+        let map =
+            |named: Named| Field::Map(named.into_iter().map(|(k, v)| (k, pack(&v))).collect());
+        let maps = [bindings.vars, bindings.params, bindings.outputs, bindings.me, bindings.files];
+        let parts = [
+            Field::Int(bindings.dialect.language().into()),
+            Field::Bool(bindings.is_hidden),
+            Field::Str(bindings.role),
+            Field::List(bindings.overruled.into_iter().map(Field::Str).collect()),
+        ];
+        let parts = parts.into_iter().chain(maps.map(map)).chain(bindings.item.iter().map(pack));
+        self.set.insert(KEY.to_owned(), Field::List(parts.collect()));
+    }
+
+    /// The values that [`FullRule::bind`] has stored. `None` if the rule is not part of a site.
+    pub(crate) fn bindings(&self) -> Option<Arc<Bindings>> {
+        use Field::{Bool, Int, List, Str};
+        let List(parts) = self.set.get(KEY)? else { return None };
+        let [Int(language), Bool(is_hidden), Str(role), List(overruled), rest @ ..] = &parts[..]
+        else {
+            return None;
+        };
+        let (maps, item) = rest.split_first_chunk()?;
+        let [vars, params, outputs, me, files] = maps.each_ref().map(|part| match part {
+            Field::Map(map) => map.iter().map(|(k, v)| (k.clone(), unpack(v).into())).collect(),
+            _ => Named::new(),
+        });
+        Some(Arc::new(Bindings {
+            dialect: Dialect::of_site(*language)?,
+            vars,
+            params,
+            outputs,
+            me,
+            item: item.first().map(unpack),
+            overruled: overruled.iter().map(|name| unpack(name).into_text()).collect(),
+            role: role.clone(),
+            files,
+            is_hidden: *is_hidden,
+        }))
+    }
+
+    /// The fields that the rule sets, without its bindings.
+    pub(crate) fn settings(&self) -> BTreeMap<String, Field> {
+        let fields = self.set.iter().filter(|(name, _)| *name != KEY);
+        fields.map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+}
