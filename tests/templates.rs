@@ -1,16 +1,20 @@
 //! Checks that evaluating an expression or template stays within the limits, for any source text
 //! and any exports. The limits are 64 MiB of memory and, in a release build, 50 ms of CPU time.
+//! The template of a site has 256 MiB and 3 s.
 //!
 //! `QUORATE_CASES=N` tries N random templates. A failure prints the template.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
+use quorate::expand::{Files, Host, Memo, Roles, Source};
+use quorate::facts::Facts;
 use quorate::ident::HostName;
 use quorate::matching::{Scope, Subject, Template, ThisHost, Vars};
 use quorate::spec::{Fields, Value};
@@ -18,6 +22,9 @@ use quorate::spec::{Fields, Value};
 const MEMORY_MAX: u64 = 64 << 20;
 /// The time limit of one evaluation. It is higher in debug builds, which are much slower.
 const TIME_MAX: Duration = Duration::from_millis(if cfg!(debug_assertions) { 2000 } else { 50 });
+
+/// The peak memory belongs to the process, so only one test can measure it at a time.
+static MEASURING: Mutex<()> = Mutex::new(());
 
 /// Templates that used to take seconds and gigabytes to evaluate.
 const GREEDY: &[&str] = &[
@@ -152,13 +159,19 @@ fn grown(letter: char, depth: usize, choices: &mut impl Iterator<Item = usize>) 
     form.chars().map(|letter| grown(letter, below, choices)).collect()
 }
 
+/// The time and the memory that `work` uses.
+fn measure(work: impl FnOnce()) -> (Duration, u64) {
+    std::fs::write("/proc/self/clear_refs", "5").expect("the peak memory can be reset");
+    let before = processor();
+    let memory = kilobytes("VmRSS");
+    work();
+    (processor() - before, kilobytes("VmHWM").saturating_sub(memory) << 10)
+}
+
 /// Evaluates a template. Returns the time and memory used, or an error if either exceeds its limit.
 fn evaluate(source: &str, vars: &Vars<'_>) -> Result<(Duration, u64), String> {
-    std::fs::write("/proc/self/clear_refs", "5").expect("the peak memory can be reset");
-    let (before, memory) = (processor(), kilobytes("VmRSS"));
-    drop(Template::new(source, Scope::Gather).map(|template| template.value(vars)));
-    let took = processor() - before;
-    let grown = kilobytes("VmHWM").saturating_sub(memory) << 10;
+    let (took, grown) =
+        measure(|| drop(Template::new(source, Scope::Gather).map(|template| template.value(vars))));
     match took > TIME_MAX || grown > MEMORY_MAX {
         true => Err(format!("{took:?} and {grown} bytes for {source}")),
         false => Ok((took, grown)),
@@ -167,6 +180,7 @@ fn evaluate(source: &str, vars: &Vars<'_>) -> Result<(Duration, u64), String> {
 
 #[test]
 fn evaluation_stays_within_64_mib_and_50_ms() {
+    let _alone = MEASURING.lock();
     let host = HostName::parse("web1").expect("a name");
     let (labels, large, small) = (BTreeMap::new(), fields(1 << 20), fields(100));
     let subject = Subject {
@@ -204,4 +218,158 @@ fn evaluation_stays_within_64_mib_and_50_ms() {
     });
     println!("at most {:?} and {} bytes", most.get().0, most.get().1);
     found.unwrap_or_else(|why| panic!("{why}"));
+}
+
+/// A site with one template. The file `N` includes the file `N - 1` ten times.
+struct OneTemplate(String);
+
+impl Files for OneTemplate {
+    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
+        Ok(match path.parse::<u32>() {
+            Ok(0) => Vec::new(),
+            Ok(number) => format!("{{% include '{}' %}}", number - 1).repeat(10).into(),
+            Err(_) => self.0.clone().into(),
+        })
+    }
+
+    fn roles(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn locate(&self, path: &str) -> Result<String, String> {
+        Ok(path.to_owned())
+    }
+}
+
+/// Checks that a site rejects a template within its limits, with an error that has these words.
+fn assert_stopped(language: u32, source: &str, words: &str) {
+    let _alone = MEASURING.lock();
+    let site =
+        format!("language: {language}\ngraph: g\nresources: {{file: [{{name: /f, template: t}}]}}");
+    let me = ThisHost::new(HostName::parse("web1").expect("a name"));
+    let (took, grown) = measure(|| {
+        let reading =
+            Source::read("site.yaml", site, Arc::new(OneTemplate(source.into())), Roles::Used);
+        let host = Host { me: &me, facts: &Facts::default(), private: None };
+        let found = reading
+            .source
+            .map_or(reading.findings, |it| it.for_host(host, &mut Memo::default()).findings);
+        assert!(
+            found.iter().any(|it| it.is_error() && it.message.contains(words)),
+            "{source}: {found:?}"
+        );
+    });
+    println!("{took:.1?} and {} MiB for {source:.200}", grown >> 20);
+    assert!(took <= 60 * TIME_MAX && grown <= 4 * MEMORY_MAX, "{source}");
+}
+
+const SPENT: &str = "too much time or memory";
+
+#[test]
+fn sites_stop_templates_that_grow() {
+    for language in [2, 3] {
+        assert_stopped(language, "{{ range(999999999999) | length }}", SPENT);
+        assert_stopped(language, "{{ 'a\\nb' | indent(999999999999) }}", SPENT);
+        assert_stopped(
+            language,
+            &("{% set a = 'a' %}".to_owned() + &"{% set a = a ~ a %}".repeat(60)),
+            SPENT,
+        );
+    }
+    for expression in [
+        "'a' * n",
+        "[1] * n",
+        "'a' | center(n)",
+        "'a'.zfill(n)",
+        "[[1]] | to_json(indent=n)",
+        "('%' ~ n ~ 's') % 1",
+        "'a' | comment(prefix_count=n)",
+        "range(9999) | product(range(9999))",
+        "('a' * 99999) | replace('a', 'b' * 99999)",
+        "range(9999) | join('a' * 99999)",
+    ] {
+        assert_stopped(3, &format!("{{% set n = 2 ** 62 %}}{{{{ {expression} }}}}"), SPENT);
+    }
+    assert_stopped(3, "{% include '12' %}", "included files");
+}
+
+#[test]
+fn deep_templates_fit_into_the_stack() {
+    let nested =
+        |start: &str, core: &str, end: &str, times| start.repeat(times) + core + &end.repeat(times);
+    for body in [
+        "{{ m() }}".to_owned(),
+        nested("{% for a in [1] %}", "{{ m() }}", "{% endfor %}", 31),
+        nested("{% filter trim %}", "{{ m() }}", "{% endfilter %}", 31),
+        nested("{% block b %}", "", "{% endblock %}", 99),
+        format!("{{{{ {} }}}}", nested("[", "m()", "]", 40)),
+        format!("{{{{ {} }}}}", nested("1 | d(", "m()", ")", 40)),
+        format!("{{{{ {} }}}}", nested("", "m()", " ~ 1", 250)),
+        format!("{{{{ 'a' | map({}'upper') }}}}", "'map', ".repeat(999)),
+    ] {
+        assert_stopped(
+            3,
+            &format!("{{% macro m() %}}{body}{{% endmacro %}}{{{{ m() }}}}"),
+            "nested",
+        );
+    }
+    for deeper in ["[ns.a]", "ns.a | batch(1)", "ns.a | zip", "dict(a=ns.a)"] {
+        let turns =
+            format!("{{% for i in range(99999) %}}{{% set ns.a = {deeper} %}}{{% endfor %}}");
+        assert_stopped(3, &format!("{{% set ns = namespace(a=[1]) %}}{turns}"), "nested");
+    }
+    assert_stopped(3, "{% include '99' %}", "nested");
+}
+
+mod long {
+    use super::{SPENT, assert_stopped};
+
+    /// Repeats each expression until the budget ends, and keeps its results.
+    #[test]
+    fn filters_and_macros_pay_for_their_work() {
+        let start = "{% set t = 'é <\\n\\x01' * 9999 %}{% set l = range(9999) %}{% set all = [] %}\
+                     {% set m = dict(l | zip(l)) %}{% macro f(n) %}{{ f(n - 1) ~ f(n - 1) if n }}\
+                     {% endmacro %}";
+        for expression in [
+            "f(30)",
+            "namespace(a=t)",
+            "t | list",
+            "t | title",
+            "t.split()",
+            "t[::-1]",
+            "t | comment",
+            "t | trim(t)",
+            "t | urlencode",
+            "t | hash",
+            "t is version(t)",
+            "t | regex_findall('')",
+            "t | regex_replace('(?s).*x|.', '')",
+            "t is search('(?s).{999}x')",
+            "'' is match('(?i)[\\\\w]{9}' ~ i)",
+            "([t] * 9999) | string",
+            "([t] * 9999) | tojson",
+            "([t] * 9999) | to_yaml",
+            "([l] * 9999) | flatten",
+            "([t] * 9999) | sort",
+            "l | sort",
+            "l | batch(1) | unique",
+            "l | union(l)",
+            "l | select('in', l)",
+            "l | map('to_yaml')",
+            "l | batch(1) | sum(start=[])",
+            "l | map(attribute='a.b')",
+            "l | map('round', 9)",
+            "m | dict2items",
+            "m | combine(m)",
+            "m | dictsort",
+            "m == m",
+            "m | to_json | from_json",
+            "'%.300f' % 1e300",
+        ] {
+            let turns =
+                format!("{{% for i in l %}}{{% for j in l %}}{{{{ all.append({expression}) }}}}");
+            println!("{expression}");
+            assert_stopped(3, &format!("{start}{turns}{{% endfor %}}{{% endfor %}}"), SPENT);
+        }
+    }
 }

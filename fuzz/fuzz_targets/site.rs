@@ -1,4 +1,4 @@
-//! Reads any text as a site (`language: 2`), and expands it for several hosts. Lines of `====`
+//! Reads any text as a site, and expands it for several hosts. Lines of `====`
 //! separate the files: `site.yaml`, the roles `a` and `b`, a template, and `data.yaml`.
 //!
 //! Checks that all findings can be printed, that a memo does not change a preview, and that no

@@ -3,13 +3,16 @@
 //! path segments.
 //!
 //! A line `%%` splits the fuzzer's input in two. The first part is the template. The second part is
-//! used as the text that another host exports.
+//! used as the text that another host exports, and as each file that a site's template includes.
 
 #![no_main]
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
+use quorate::expand::{Files, Host, Memo, Roles, Source};
+use quorate::facts::Facts;
 use quorate::ident::HostName;
 use quorate::matching::{Expression, Scope, Subject, Template, ThisHost, Vars};
 use quorate::spec::{Fields, Value};
@@ -51,7 +54,39 @@ fuzz_target!(|text: &str| {
     if let Ok(path) = path.path(&vars) {
         assert_eq!(path.split('/').count(), 4, "{path:?}");
     }
+    for language in [2, 3] {
+        let files = Arc::new(Texts([source, theirs].map(str::to_owned)));
+        let site = format!("language: {language}\n{SITE}");
+        let reading = Source::read("site.yaml", site, files, Roles::Used);
+        reading.sources.render(&reading.findings, false);
+        let Some(site) = reading.source else { continue };
+        let host = Host { me: &me, facts: &Facts::default(), private: None };
+        let [first, second] = [(); 2].map(|()| site.for_host(host, &mut Memo::default()));
+        reading.sources.render(&first.findings, false);
+        assert_eq!((first.program, first.findings), (second.program, second.findings));
+    }
 });
+
+const SITE: &str = "graph: g
+vars: {t: 'a é', n: 1.5, l: [1, no, ~], m: {b: [x], 1: {}}}
+resources: {file: [{name: /f, template: main}]}";
+
+/// The template of a site, and the text of every other file.
+struct Texts([String; 2]);
+
+impl Files for Texts {
+    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
+        Ok(self.0[usize::from(path != "main")].clone().into())
+    }
+
+    fn roles(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn locate(&self, path: &str) -> Result<String, String> {
+        Ok(path.to_owned())
+    }
+}
 
 /// Checks that two evaluations give the same value, and that the value is within the limits.
 fn bounded(template: &Template, vars: &Vars<'_>) {

@@ -111,7 +111,7 @@ const ROWS: [Row; 7] = [
     },
     Row {
         name: "site",
-        about: "the cost of `language: 2` on one host, and of a plan for many hosts",
+        about: "the cost of a site on one host, and of a plan for many hosts",
         run: |agent, args| {
             let json = args.engine.json.as_deref();
             let rounds = args.rounds.unwrap_or(SITE_ROUNDS);

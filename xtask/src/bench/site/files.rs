@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 
-use super::Bench;
+use super::{Bench, Options};
 use crate::bench::table::{Row, ms};
 use crate::bench::timed::{Figure, median, timed};
 
@@ -18,7 +18,7 @@ use crate::bench::timed::{Figure, median, timed};
 pub(super) enum Spelling {
     /// One by one, without `language`.
     Plain,
-    /// One by one, with `language: 2`.
+    /// One by one, with `language`.
     Literal,
     /// With one `for_each`.
     Loop,
@@ -37,7 +37,13 @@ fn line(number: &str) -> String {
 }
 
 /// Writes `site.yaml` into `folder`, and returns its path. The graph fills `folder/target`.
-pub(super) fn prepare(spelling: Spelling, count: usize, folder: &Path) -> anyhow::Result<PathBuf> {
+pub(super) fn prepare(
+    spelling: Spelling,
+    options: &Options,
+    folder: &Path,
+) -> anyhow::Result<PathBuf> {
+    let count = options.files;
+    let first_line = format!("language: {}\n", options.language);
     let target = folder.join("target");
     fs::create_dir_all(&target)?;
     let resource = |number: &str| {
@@ -47,9 +53,9 @@ pub(super) fn prepare(spelling: Spelling, count: usize, folder: &Path) -> anyhow
     let each = || (0..count).map(|number| resource(&number.to_string())).collect();
     let (language, resources): (_, String) = match spelling {
         Spelling::Plain => ("", each()),
-        Spelling::Literal => ("language: 2\n", each()),
+        Spelling::Literal => (&*first_line, each()),
         Spelling::Loop => {
-            ("language: 2\n", format!("{}    for_each: range({count})\n", resource("{{ item }}")))
+            (&*first_line, format!("{}    for_each: range({count})\n", resource("{{ item }}")))
         }
     };
     let file = folder.join("site.yaml");
@@ -75,7 +81,7 @@ fn run_twice(bench: &Bench, spelling: Spelling, count: usize) -> anyhow::Result<
     let mut command: Vec<OsString> = vec![bench.agent.clone().into(), "run".into()];
     command.extend(["--prefix".into(), folder.join("state").into()]);
     command.extend(["--no-watch", "--converged-timeout", "0", "yaml"].map(OsString::from));
-    command.push(prepare(spelling, count, &folder)?.into());
+    command.push(prepare(spelling, &bench.options, &folder)?.into());
     let first = timed(&command, &folder.join("log1"))?;
     let changed = inspect(count, &folder)?;
     let second = timed(&command, &folder.join("log2"))?;

@@ -21,8 +21,7 @@ pub(super) const TIMEOUT: u32 = 30;
 const ROLES: [(&str, usize); 6] =
     [("base", 2), ("metrics", 1), ("logs", 1), ("web", 2), ("database", 2), ("balancer", 2)];
 
-const SITE: &str = r#"language: 2
-graph: fleet
+const SITE: &str = r#"graph: fleet
 groups:
   fleet: ["node*"]
 vars:
@@ -129,13 +128,19 @@ fn role(name: &str, services: usize) -> Value {
 }
 
 /// Writes the site into `folder`. With `collects`, it also has an export and a collect rule.
-pub(super) fn write(folder: &Path, collects: bool, timeout: u32) -> anyhow::Result<()> {
+pub(super) fn write(
+    folder: &Path,
+    collects: bool,
+    timeout: u32,
+    language: u32,
+) -> anyhow::Result<()> {
+    let spelt = |text: &str| text.replace("vars.", if language == 2 { "vars." } else { "" });
     for (name, services) in ROLES {
         let folder = folder.join("roles").join(name);
         fs::create_dir_all(&folder)?;
-        fs::write(folder.join("role.yaml"), format!("{:#}\n", role(name, services)))?;
-        fs::write(folder.join("main.conf"), TEMPLATE)?;
+        fs::write(folder.join("role.yaml"), spelt(&format!("{:#}\n", role(name, services))))?;
+        fs::write(folder.join("main.conf"), spelt(TEMPLATE))?;
     }
     let site = SITE.replace("TIMEOUT", &timeout.to_string()) + if collects { EXCHANGE } else { "" };
-    Ok(fs::write(folder.join("site.yaml"), site)?)
+    Ok(fs::write(folder.join("site.yaml"), format!("language: {language}\n{site}"))?)
 }

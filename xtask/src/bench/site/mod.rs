@@ -1,4 +1,4 @@
-//! `cargo xtask bench site`: measures what `language: 2` costs on one host (`files`), and how long
+//! `cargo xtask bench site`: measures what a site costs on one host (`files`), and how long
 //! `quorate deploy plan` takes for many hosts (`plan`). `fleet` generates the site of these hosts.
 
 mod files;
@@ -26,6 +26,10 @@ pub(super) struct Options {
     #[arg(long, value_delimiter = ',', default_values_t = [250, 500, 1_000])]
     #[arg(value_name = "NUMBERS", value_parser = clap::value_parser!(u16).range(1..=10_000))]
     hosts: Vec<u16>,
+    /// For `bench site`: the `language` of the sites; in 3, their templates use bare names
+    #[arg(long, default_value_t = 3, value_name = "NUMBER")]
+    #[arg(value_parser = clap::value_parser!(u32).range(2..=3))]
+    language: u32,
     /// For `bench site`: measure nothing; write the sites and the hosts to this new directory
     #[arg(long, value_name = "DIRECTORY")]
     pub(super) write_sites: Option<PathBuf>,
@@ -98,10 +102,10 @@ pub(super) fn write_sites(options: &Options, folder: &Path) -> anyhow::Result<Ex
     fs::create_dir(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     let folder = fs::canonicalize(folder)?;
     for (name, spelling) in files::SPELLINGS {
-        files::prepare(spelling, options.files as usize, &folder.join(name))?;
+        files::prepare(spelling, options, &folder.join(name))?;
     }
-    fleet::write(&folder.join("fleet"), false, fleet::TIMEOUT)?;
-    fleet::write(&folder.join("fleet-collect"), true, fleet::TIMEOUT)?;
+    fleet::write(&folder.join("fleet"), false, fleet::TIMEOUT, options.language)?;
+    fleet::write(&folder.join("fleet-collect"), true, fleet::TIMEOUT, options.language)?;
     let hosts: Vec<_> = (0..options.most_hosts()).map(fleet::host).collect();
     fs::write(folder.join("hosts.json"), json!({"v": 1, "hosts": hosts}).to_string())?;
     println!(

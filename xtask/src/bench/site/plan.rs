@@ -86,7 +86,7 @@ fn records(number: usize) -> [Value; 3] {
         "deploy": {"follows": true}});
     [
         ("h", json!({"v": 1, "labels": host["labels"]})),
-        ("f", json!({"v": 1, "language": 2, "facts": host["facts"]})),
+        ("f", json!({"v": 1, "language": 3, "facts": host["facts"]})),
         ("conv", report),
     ]
     .map(|(prefix, value)| {
@@ -114,11 +114,11 @@ fn first_and_changed(bench: &Bench, count: usize, collects: bool) -> anyhow::Res
     command.extend(["deploy".into(), "plan".into(), site.clone().into()]);
     command.extend(["--prefix".into(), real.state().into()]);
 
-    fleet::write(&site, collects, fleet::TIMEOUT)?;
+    fleet::write(&site, collects, fleet::TIMEOUT, bench.options.language)?;
     verify(&command, count, fleet::RESOURCES)?;
     let first = measure(bench, &command, &folder.join("first.log"))?;
     real.store(&programs, &site)?;
-    fleet::write(&site, collects, fleet::TIMEOUT + 1)?;
+    fleet::write(&site, collects, fleet::TIMEOUT + 1, bench.options.language)?;
     verify(&command, count, fleet::READERS)?;
     Ok([first, measure(bench, &command, &folder.join("change.log"))?])
 }
