@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=schema/site.json
-language: 2
+language: 3
 graph: shop
 groups:
   prod: [h1, h2]

@@ -2,12 +2,12 @@ params:
   threads: 2
 resources:
   file:
-  - name: "{{ vars.root }}/worker-{{ params.name }}.conf"
+  - name: "{{ root }}/worker-{{ params.name }}.conf"
     content: |
       bind {{ me.facts.ip }}
-      threads {{ params.threads }}
+      threads {{ threads }}
     notify: exec[restart-{{ params.name }}]
   exec:
   - name: restart-{{ params.name }}
-    cmd: touch {{ vars.root }}/{{ params.name }}.restarted
+    cmd: touch {{ root }}/{{ params.name }}.restarted
     refreshonly: true

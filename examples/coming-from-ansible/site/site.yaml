@@ -1,11 +1,11 @@
-language: 2
+language: 3
 graph: site
 vars:
-  workers: 2
+  app_workers: 2
   shops: {books: 8001, music: 8002}
 overrides:
 - hosts: [h1]
-  set: {workers: 8}
+  set: {app_workers: 8}
 roles:
 - role: app
-  params: {dir: /tmp/app}
+  params: {app_dir: /tmp/app}

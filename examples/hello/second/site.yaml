@@ -1,4 +1,4 @@
-language: 2
+language: 3
 graph: hello-second
 vars:
   notice: open from 9 to 18
@@ -8,7 +8,7 @@ resources:
     state: exists
   - name: notice
     path: /tmp/hello-{{ me.host }}/notice
-    content: "{{ vars.notice }}"
+    content: "{{ notice }}"
     notify: exec[health]
   - name: hello-{{ me.host }}
     path: /tmp/hello-{{ me.host }}/{{ me.host }}

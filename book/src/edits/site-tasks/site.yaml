@@ -1,4 +1,4 @@
-language: 2
+language: 3
 graph: everyday
 groups:
   web: [h2, h3]

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=schema/site.json
-language: 2
+language: 3
 graph: shop
 groups:
   prod: [h1, h2]
@@ -19,4 +19,4 @@ overrides:
 roles:
 - base
 - {role: web, hosts: {groups: web}, after: "role:base"}
-- {role: worker, for_each: vars.queues, name: "{{ item }}", params: {thread: 4}}
+- {role: worker, for_each: queues, name: "{{ item }}", params: {thread: 4}}

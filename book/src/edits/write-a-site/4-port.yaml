@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=schema/site.json
-language: 2
+language: 3
 graph: shop
 groups:
   prod: [h1, h2]
@@ -21,6 +21,6 @@ roles:
 - {role: web, hosts: {groups: web}, after: "role:base"}
 - role: worker
   hosts: {groups: prod}
-  for_each: vars.queues
+  for_each: queues
   name: "{{ item }}"
   params: {threads: 4}

@@ -1,18 +1,17 @@
-params:
-  dir: /etc/app
+params: defaults/main.yml
 resources:
   file:
-  - name: "{{ params.dir }}/"
+  - name: "{{ app_dir }}/"
     state: exists
-  - name: "{{ params.dir }}/app.conf"
-    template: app.conf
+  - name: "{{ app_dir }}/app.conf"
+    template: templates/app.conf.j2
     mode: "0640"
     notify: exec[reload]
-  - name: "{{ params.dir }}/{{ item.key }}.conf"
-    for_each: vars.shops
+  - name: "{{ app_dir }}/{{ item.key }}.conf"
+    for_each: shops
     content: "listen {{ item.value }}\n"
     notify: exec[reload]
   exec:
   - name: reload
-    cmd: touch {{ params.dir }}/reloaded
+    cmd: touch {{ app_dir }}/reloaded
     refreshonly: true

@@ -2,5 +2,5 @@ resources:
   file:
   - name: /etc/app.conf
     content: |
-      port = {{ vars.app_port }}
-      log_level = {{ vars.log_level }}
+      port = {{ app_port }}
+      log_level = {{ log_level }}

@@ -4,10 +4,10 @@ resources:
   file:
   - {name: /etc/nginx/conf.d/, state: exists, recurse: true, purge: true}
   - name: /etc/nginx/conf.d/{{ item }}.conf
-    for_each: vars.sites
+    for_each: sites
     content: |
       server {
           listen 80;
-          server_name {{ item }}.{{ vars.domain }};
-          location / { proxy_pass http://127.0.0.1:{{ vars.app_port }}; }
+          server_name {{ item }}.{{ domain }};
+          location / { proxy_pass http://127.0.0.1:{{ app_port }}; }
       }

@@ -7,10 +7,10 @@ resources:
   svc: [{name: nginx, state: running, startup: enabled, notify: "exec[health]"}]
   exec:
   - name: health
-    cmd: curl -fsS --retry 3 --retry-connrefused 127.0.0.1:{{ params.port }}
+    cmd: curl -fsS --retry 3 --retry-connrefused 127.0.0.1:{{ port }}
     after: pkg[curl]
   value:
   - name: backend
-    any: "{{ me.facts.ip }}:{{ params.port }}"
+    any: "{{ me.facts.ip }}:{{ port }}"
     export: true
     after: exec[health]
