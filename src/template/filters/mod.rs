@@ -39,7 +39,10 @@ pub(super) enum Kind {
     Function,
 }
 
-static TABLE: &[(Kind, &[Dialect], &[&[Pipe]])] = &[
+/// Some lists of one kind, with the dialects that have them.
+type Row = (Kind, &'static [Dialect], &'static [&'static [Pipe]]);
+
+static TABLE: &[Row] = &[
     (Kind::Filter, &[Plain, Site2], &[plain::FILTERS]),
     (Kind::Filter, &[Plain, Site2, Site3], &[plain::PATHS]),
     (Kind::Filter, &[Site2], &[site2::FILTERS]),
