@@ -57,6 +57,7 @@ pub mod exchange;
 pub mod expand;
 #[doc(hidden)]
 pub mod facts;
+mod fleet;
 pub mod graph;
 pub mod ident;
 mod journal;

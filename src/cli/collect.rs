@@ -15,7 +15,7 @@ use super::check;
 use super::connection::{Connection, Target, block_on};
 use super::inventory::Listed;
 use super::remote::Hosts;
-use super::site;
+use super::request;
 use crate::agent::requests::socket;
 use crate::agent::requests::socket::{Accept, Accepted, Topic};
 use crate::agent::status::Status;
@@ -247,21 +247,21 @@ fn explain_current_exports(
     graph: &Path,
     host: &str,
 ) -> Result<Vec<Explained>, Failure> {
-    let text = site::exports(connection).map_err(|error| error.sentence)?;
+    let text = request::exports(connection).map_err(|error| error.sentence)?;
     let mut site = document::parse(&text)
         .map_err(|why| Some(format!("{}: {why}", super::UNEXPECTED_ANSWER)))?;
     let known = |answer| match answer {
         Answer::Hosts(hosts) => Some(hosts),
         _ => None,
     };
-    let hosts = site::read(connection, &Request::Hosts).ok().and_then(known).unwrap_or_default();
+    let hosts = request::read(connection, &Request::Hosts).ok().and_then(known).unwrap_or_default();
     for row in hosts {
         let HostRow { host, labels, decommissioned, .. } = row;
         if let Ok(host) = HostName::parse(&host) {
             site.hosts.insert(host, HostInfo { labels, decommissioned, ..HostInfo::default() });
         }
     }
-    let policy = match site::read(connection, &Request::Policy) {
+    let policy = match request::read(connection, &Request::Policy) {
         Ok(Answer::Policy(PolicyView { policy: Some(policy), .. })) => {
             Policy::decode(policy.to_string().as_bytes())
         }
@@ -269,7 +269,7 @@ fn explain_current_exports(
     };
     let all =
         Request::Exports { from: None, channel: None, kind: None, name: None, in_full: false };
-    let proved = match site::read(connection, &all) {
+    let proved = match request::read(connection, &all) {
         Ok(Answer::Exports(found)) => {
             found.rows.iter().filter(|row| row.proved).map(|row| row.revision).min()
         }

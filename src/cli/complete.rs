@@ -15,7 +15,7 @@ use clap_complete::Shell;
 use super::agents::Which;
 use super::connection::Connection;
 use super::deploy;
-use super::site::read;
+use super::request::read;
 use crate::exchange::requests::{Answer, Request};
 
 /// How long shell completion waits for host names, export names or deploy numbers.

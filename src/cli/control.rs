@@ -8,7 +8,7 @@ use serde_json::json;
 use super::cluster::parse_duration;
 use super::connection::operator;
 use super::remote::{self, Hosts, plain};
-use super::site::finish;
+use super::request::finish;
 use crate::questions::Query;
 
 const EXIT_CODES: &str = "\

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::remote::{self, Hosts};
-use super::site::{CommandError, finish};
+use super::request::{CommandError, finish};
 use crate::questions::{CopyText, Query};
 
 const HELP: &str = "\

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::cluster::parse_duration;
 use super::remote::{self, Hosts, plain};
-use super::site::{CommandError, finish};
+use super::request::{CommandError, finish};
 use crate::agent::requests::socket;
 use crate::agent::tell;
 use crate::cluster::time;

@@ -7,7 +7,9 @@ use clap::Subcommand;
 
 use super::agents::Which;
 use super::connection::Connection;
-use super::site::{CommandError, EXIT_CODES, ask, document, finish, read, request_change, table};
+use super::request::{
+    CommandError, EXIT_CODES, ask, document, finish, read, request_change, table,
+};
 use crate::agent::tell;
 use crate::exchange::records::record::shown;
 use crate::exchange::requests::{Answer, HostRow, Request};

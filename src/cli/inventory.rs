@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::Deserialize;
 
 use super::agents::Which;
-use super::site::ask;
+use super::request::ask;
 use crate::agent::graph_file::read;
 use crate::agent::requests::socket::Topic;
 use crate::agent::status::Status;

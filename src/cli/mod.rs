@@ -8,7 +8,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+use self::request as site;
 use crate::agent::tell;
+use crate::fleet::UNEXPECTED_ANSWER;
 use crate::questions::Query;
 
 mod agents;
@@ -36,9 +38,9 @@ mod man;
 mod mgmt;
 mod new;
 mod remote;
+mod request;
 mod run;
 mod schema;
-mod site;
 mod state;
 mod status;
 mod tls;
@@ -50,10 +52,6 @@ mod watch;
 pub const EXIT_FAILED: u8 = 1;
 /// The command line is invalid.
 pub const EXIT_USAGE: u8 = 2;
-
-/// The error message that a command prints if it cannot interpret the agent's answer.
-const UNEXPECTED_ANSWER: &str =
-    "unexpected answer from the agent; it may run another version of quorate";
 
 const EXAMPLES: &str = "\
 Examples:

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::listing::{self, Filter, or_dash};
 use super::remote::{self, Answers, Hosts, plain};
-use super::site::{CommandError, finish, table};
+use super::request::{CommandError, finish, table};
 use super::watch;
 use crate::agent::requests::socket::{self, Topic};
 use crate::agent::status::{

@@ -7,7 +7,7 @@ use clap::Subcommand;
 
 use super::{CommandError, EXIT_CODES, print, print_json};
 use crate::cli::agents::Which;
-use crate::cli::site;
+use crate::cli::request;
 use crate::cluster::time;
 use crate::exchange::requests::{Answer, AuthRow, AuthVerb, Request};
 
@@ -91,7 +91,7 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
         Verb::Revoke { name, ask } => (AuthVerb::Revoke { name: name.clone() }, ask),
         Verb::Disable(ask) => (AuthVerb::Disable, ask),
     };
-    let Answer::Auth(row) = site::ask(&asked.which, &Request::Auth(verb))? else {
+    let Answer::Auth(row) = request::ask(&asked.which, &Request::Auth(verb))? else {
         return Err(super::unexpected());
     };
     if let Some(warning) = &row.warning {

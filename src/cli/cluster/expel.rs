@@ -2,7 +2,7 @@
 
 use super::{CommandError, EXIT_CODES, print};
 use crate::cli::agents::Which;
-use crate::cli::site;
+use crate::cli::request;
 use crate::exchange::requests::Request;
 
 const EXAMPLES: &str = "\
@@ -30,7 +30,7 @@ pub(super) struct Args {
 
 /// Runs the command.
 pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
-    print(&site::request_change(
+    print(&request::request_change(
         &args.which,
         &Request::Expel { host: args.host.clone() },
         args.json,

@@ -9,9 +9,9 @@ use clap::Subcommand;
 use serde::Serialize;
 
 use super::agents::Which;
-use super::site;
+use super::request::CommandError;
+use crate::agent::EXIT_DONE;
 use crate::agent::requests::socket;
-use crate::agent::{EXIT_DONE, EXIT_FAILED, EXIT_REFUSED};
 use crate::cluster::requests::{Answer, Request};
 
 mod auth;
@@ -132,28 +132,6 @@ pub(super) fn run(args: &Args) -> ExitCode {
             super::print_error(plain(&end.sentence));
             ExitCode::from(end.code)
         }
-    }
-}
-
-/// A command that failed, with its exit code and message.
-struct CommandError {
-    code: u8,
-    sentence: String,
-}
-
-impl CommandError {
-    fn failed(sentence: impl Into<String>) -> Self {
-        CommandError { code: EXIT_FAILED, sentence: sentence.into() }
-    }
-
-    fn refused(sentence: impl Into<String>) -> Self {
-        CommandError { code: EXIT_REFUSED, sentence: sentence.into() }
-    }
-}
-
-impl From<site::CommandError> for CommandError {
-    fn from(site::CommandError { code, sentence }: site::CommandError) -> Self {
-        CommandError { code, sentence }
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{CommandError, ask_in, print, print_json, unexpected};
 use crate::agent::EXIT_FAILED;
 use crate::cli::connection::{Connection, Target, block_on};
-use crate::cli::site;
+use crate::cli::request;
 use crate::cluster::report::{Report, text};
 use crate::cluster::requests::{Answer, Request};
 use crate::cluster::shell::store_access;
@@ -94,7 +94,7 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
             let silent =
                 format!("no member answers at {}; name another with --seeds", seeds.join(", "));
             let access = args.connection.outside(seeds, port).await?;
-            store_access::report(access).await.ok_or_else(|| site::CommandError::failed(silent))
+            store_access::report(access).await.ok_or_else(|| request::CommandError::failed(silent))
         })?,
     };
     let written = if args.json { print_json(&report)? } else { print(&text::render(&report))? };

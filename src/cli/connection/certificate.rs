@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use crate::agent::Surroundings;
-use crate::cli::site::CommandError;
+use crate::cli::request::CommandError;
 use crate::cluster::shell::Deployer;
 use crate::cluster::tls::Secret;
 use crate::cluster::tls::token::digest;

@@ -12,7 +12,7 @@ use self::certificate::{Remembered, Saved};
 use crate::agent::requests::socket;
 use crate::agent::tell;
 use crate::cli::agents::Which;
-use crate::cli::site::CommandError;
+use crate::cli::request::CommandError;
 use crate::cluster::records::keys;
 use crate::cluster::requests::{Answer, Request, StoreAccess};
 use crate::cluster::shell::store_access::connect;

@@ -8,8 +8,7 @@ mod live;
 mod rollback;
 mod secrets;
 mod show;
-mod site;
-mod source;
+pub(super) mod source;
 mod submit;
 mod undone;
 mod wait;
@@ -24,24 +23,19 @@ use clap::Subcommand;
 
 use self::check::{Change, Checked, Depth, check, host_named};
 use self::secrets::Secrets;
-pub(super) use self::site::{Known, silent};
-use self::site::{read_deploys, read_directory};
 use self::source::Source;
 use super::agents::Which;
 use super::connection::{Connected, Connection};
-use super::site::CommandError;
+use super::request::CommandError;
 use crate::agent::tell;
 use crate::deploy::progress::{HostState, KnownHost};
 use crate::deploy::{DeployRecord, Deploys, Directory, Step};
+pub(super) use crate::fleet::known::{Known, silent};
+use crate::fleet::known::{read_deploys, read_directory};
+use crate::fleet::{EXIT_HOSTS, EXIT_INTERRUPTED, known as site, lock};
 use crate::ident::{HostName, counted, listed, shown};
 use crate::matching::Globs;
 use crate::store::Store;
-
-/// The exit code if the deploy is stored, but did not succeed on some host. The host failed,
-/// rejected the deploy, went offline, or was not ready in time.
-const EXIT_HOSTS: u8 = 6;
-/// The exit code after Ctrl-C.
-const EXIT_INTERRUPTED: u8 = 130;
 
 /// The text that is appended to the error message when the files to deploy contain mistakes.
 const NOTHING_DEPLOYED: &str = "; nothing was deployed";
@@ -313,7 +307,7 @@ pub(super) fn run(args: Args) -> ExitCode {
         tokio::select! {
             done = answer(args) => done,
             _ = tokio::signal::ctrl_c() => {
-                writer::release().await;
+                lock::release().await;
                 let next = "interrupted; `quorate deploy status` shows which deploy the hosts run";
                 Err(CommandError { code: EXIT_INTERRUPTED, sentence: next.to_owned() })
             }
@@ -325,7 +319,7 @@ pub(super) fn run(args: Args) -> ExitCode {
             let written = super::exit_after(std::io::stdout().write_all(text.as_bytes()));
             if code == 0 { written } else { ExitCode::from(code) }
         }
-        Err(error) => super::site::finish(Err(error)),
+        Err(error) => super::request::finish(Err(error)),
     };
     runtime.shutdown_background();
     code

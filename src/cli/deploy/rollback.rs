@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 
 use super::check::{Change, Checked, Depth, check};
-use super::site::{Known, read_deploys};
 use super::undone::Undos;
 use super::wait::wait;
 use super::writer::{Writer, note_failures};
 use super::{Answer, Output, exit_code, failed, now_seconds, secrets, show};
 use crate::agent::tell;
 use crate::cli::connection::Connected;
-use crate::cli::site::CommandError;
+use crate::cli::request::CommandError;
 use crate::deploy::progress::HostState;
 use crate::deploy::{DeployRecord, Deploys, RolledBack};
+use crate::fleet::known::{Known, read_deploys};
 use crate::ident::{HostName, shown};
 
 pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {

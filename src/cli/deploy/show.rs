@@ -9,12 +9,12 @@ use serde_json::{Value as Json, json};
 use super::check::Checked;
 use super::now_seconds;
 use super::secrets::NewReaders;
-use super::site::Known;
 use crate::agent::{status, tell};
-use crate::cli::site::table;
+use crate::cli::request::table;
 use crate::cluster::time;
 use crate::deploy::preview::{Difference, ResourceChange};
 use crate::deploy::progress::{self, HostState, grouped};
+use crate::fleet::known::Known;
 use crate::ident::{HostName, counted, shown, shown_up_to};
 
 /// The width of the first column.

@@ -8,7 +8,6 @@ use serde_json::{Value as Json, json};
 
 use super::check::{Change, Checked, Depth, check};
 use super::secrets::Secrets;
-use super::site::{Known, read_deploys};
 use super::source::Source;
 use super::wait::wait;
 use super::writer::{self, Upload, Writer};
@@ -19,11 +18,12 @@ use super::{
 use crate::agent::status::Status;
 use crate::agent::tell;
 use crate::cli::connection::Connected;
-use crate::cli::site::CommandError;
+use crate::cli::request::CommandError;
 use crate::cli::{remote, status};
 use crate::deploy::progress::HostState;
 use crate::deploy::{self, Changes, Checkout, DeployRecord, Deploys, Submission, rollout};
 use crate::exchange::convergence::FAILED_MAX;
+use crate::fleet::known::{Known, read_deploys};
 use crate::ident::{HostName, shown};
 use crate::questions::Query;
 use crate::undo;

@@ -5,26 +5,19 @@
 //! still holds the lock.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-use tokio::task::AbortHandle;
-
-use super::site::{Known, read_deploys, silent};
-use crate::agent::tell;
-use crate::cli::site::CommandError;
+use crate::cli::request::CommandError;
 use crate::deploy::progress::{self, HostState};
 use crate::deploy::{self, DeployRecord, Deploys, PIECE_BYTES};
-use crate::ident::{HostName, shown};
-use crate::store::{Change, Compare, LeaseId, Op, Snapshot, Store, StoreError, Txn};
+use crate::fleet::known::{Known, read_deploys, silent};
+use crate::fleet::lock::Lock;
+use crate::ident::HostName;
+use crate::store::{Compare, Op, Store, StoreError, Txn};
 
-/// If a command is killed, its lock expires after this time.
-const LEASE: Duration = Duration::from_secs(30);
-/// How long a command waits for the store when it releases the deploy lock.
-const RELEASE: Duration = Duration::from_secs(2);
-/// How often a command renews the lease of the deploy lock while it holds the lock.
-const RENEWAL: Duration = Duration::from_secs(10);
+/// How long a command tries to note the failures of a deploy.
+const NOTE: Duration = Duration::from_secs(2);
 /// How many pieces of a deploy's data are written in one transaction. A piece has up to 500 KiB,
 /// and etcd limits a transaction to 1.5 MiB.
 const PIECES: usize = 2;
@@ -33,95 +26,27 @@ const OPERATIONS: usize = 100;
 /// The maximum number of failed hosts that a record names. Every host reads every record.
 const FAILED_MAX: usize = 20;
 
-/// Identifies the command that holds the lock. Stored as the value of the lock key.
-#[derive(Serialize, Deserialize)]
-struct Holder {
-    by: String,
-    /// A random UUID. It distinguishes two `quorate deploy` processes of the same user.
-    run: String,
-}
-
-/// The lease of the deploy lock, while this process holds the lock. It is global so that
-/// [`release`] can revoke it after Ctrl-C.
-static HELD: Mutex<Option<(Arc<dyn Store>, LeaseId)>> = Mutex::new(None);
-
-/// Releases the deploy lock in the store, if this process holds that lock.
-pub(super) async fn release() {
-    let held = HELD.lock().unwrap_or_else(PoisonError::into_inner).take();
-    if let Some((store, lease)) = held
-        && let Ok(Err(error)) = tokio::time::timeout(RELEASE, store.revoke(lease)).await
-    {
-        tracing::debug!(
-            %error,
-            "cannot release the deploy lock; it will be released when its lease expires"
-        );
-    }
-}
-
 /// Writes deploys while holding the deploy lock.
 pub(super) struct Writer {
     store: Arc<dyn Store>,
-    /// The revision at which this command got the lock.
-    revision: i64,
-    renewal: AbortHandle,
+    lock: Lock,
 }
 
 impl Writer {
     /// Takes the deploy lock. Waits if another command holds it.
     pub(super) async fn lock(store: &Arc<dyn Store>, by: &str) -> Result<Self, CommandError> {
-        let mut is_reported = false;
-        loop {
-            let other = match Writer::try_lock(store, by).await? {
-                Ok(writer) => return Ok(writer),
-                Err(other) => other,
-            };
-            let Some(entry) = other.entries.first() else { continue };
-            if !is_reported {
-                let other = serde_json::from_slice::<Holder>(&entry.value);
-                let other = other.map_or_else(|_| "another command".to_owned(), |one| one.by);
-                tell(format_args!("waiting   for {}, who is deploying\n", shown(&other)));
-                is_reported = true;
-            }
-            wait_for_removal(&**store, &entry.key, other.revision + 1).await?;
-        }
-    }
-
-    /// Takes the lock if it is free. Otherwise, returns `Ok(Err(snapshot))` with a snapshot of the
-    /// lock key. The snapshot is empty if the lock was released right after this attempt.
-    async fn try_lock(
-        store: &Arc<dyn Store>,
-        by: &str,
-    ) -> Result<Result<Self, Snapshot>, CommandError> {
-        let key = deploy::deployer_key();
-        let holder = Holder { by: by.to_owned(), run: uuid::Uuid::new_v4().to_string() };
-        let value = serde_json::to_vec(&holder).map_err(super::failed)?;
-        let lease = store.grant(LEASE).await.map_err(silent)?;
-        *HELD.lock().unwrap_or_else(PoisonError::into_inner) = Some((store.clone(), lease));
-        let put = Op::Put { key: key.clone(), value: value.clone(), lease: Some(lease) };
-        let txn = Txn { when: vec![Compare::Missing(key.clone())], then: vec![put] };
-        store.txn(txn).await.map_err(silent)?;
-        // A failed transaction does not prove that another command holds the lock. If a response is
-        // lost, the store client retries the transaction. The first attempt may already have taken
-        // the lock, and then the retry fails. So read the key to see who holds the lock.
-        let mut found = store.range(&key).await.map_err(silent)?;
-        found.entries.retain(|entry| entry.key == key);
-        let Some(entry) = found.entries.first().filter(|entry| entry.value == value) else {
-            release().await;
-            return Ok(Err(found));
-        };
-        let renewal = tokio::spawn(renew(store.clone(), lease)).abort_handle();
-        Ok(Ok(Writer { store: store.clone(), revision: entry.revision, renewal }))
+        let lock = Lock::take(store, &deploy::deployer_key(), by, "deploying").await?;
+        Ok(Writer { store: store.clone(), lock })
     }
 
     /// Releases the deploy lock.
     pub(super) async fn unlock(self) {
-        self.renewal.abort();
-        release().await;
+        self.lock.unlock().await;
     }
 
     /// Makes these changes if this command still holds the lock.
     async fn write(&self, then: Vec<Op>) -> Result<(), CommandError> {
-        let when = vec![Compare::Revision(deploy::deployer_key(), self.revision)];
+        let when = vec![self.lock.is_held()];
         match self.store.txn(Txn { when, then }).await.map_err(silent)?.applied {
             true => Ok(()),
             false => Err(CommandError::failed(
@@ -239,7 +164,7 @@ pub(super) async fn note_failures(
             let txn = Txn { when, then: vec![put_record(id, &record)] };
             (room > 0).then(|| store.txn(txn))?.await.ok()
         };
-        drop(tokio::time::timeout(RELEASE, note).await);
+        drop(tokio::time::timeout(NOTE, note).await);
     }
 }
 
@@ -253,7 +178,8 @@ pub(super) async fn clean(
     if unused_keys(&**store, known).await?.is_empty() {
         return Ok(());
     }
-    let Ok(writer) = Writer::try_lock(store, by).await? else { return Ok(()) };
+    let Ok(lock) = Lock::try_take(store, &deploy::deployer_key(), by).await? else { return Ok(()) };
+    let writer = Writer { store: store.clone(), lock };
     let deleted = writer.delete_unused(known).await;
     writer.unlock().await;
     deleted
@@ -278,32 +204,4 @@ async fn unused_keys(store: &dyn Store, known: &Known) -> Result<Vec<String>, Co
     // the order of this list. Put the records first, so that no host finds a record without its
     // data.
     Ok(old.iter().map(|id| deploy::key(*id)).chain(unused.map(|entry| entry.key)).collect())
-}
-
-impl Drop for Writer {
-    fn drop(&mut self) {
-        self.renewal.abort();
-    }
-}
-
-async fn renew(store: Arc<dyn Store>, lease: LeaseId) {
-    loop {
-        tokio::time::sleep(RENEWAL).await;
-        if let Err(error) = store.refresh(lease).await {
-            tracing::debug!(%error, "cannot renew the deploy lock");
-        }
-    }
-}
-
-/// Waits until the key is deleted.
-async fn wait_for_removal(store: &dyn Store, key: &str, from: i64) -> Result<(), CommandError> {
-    let mut watch = store.watch(key, from).await.map_err(silent)?;
-    while let Some(batch) = watch.recv().await {
-        let batch = batch.map_err(silent)?;
-        let is_gone = |change: &Change| matches!(change, Change::Delete { key: one } if one == key);
-        if batch.changes.iter().any(is_gone) {
-            return Ok(());
-        }
-    }
-    Ok(())
 }

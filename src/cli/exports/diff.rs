@@ -12,7 +12,7 @@ use crate::agent::status::Status;
 use crate::cli::agents::Which;
 use crate::cli::check;
 use crate::cli::inventory::Listed;
-use crate::cli::site::{CommandError, ask, document};
+use crate::cli::request::{CommandError, ask, document};
 use crate::exchange::Policy;
 use crate::exchange::publish::plan;
 use crate::exchange::publish::plan::{Sealing, WantedExport};

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use super::agents::Which;
 use super::connection::Connection;
 use super::listing::{now_ms, span};
-use super::site::{CommandError, EXIT_CODES, ask, document, finish, table};
+use super::request::{CommandError, EXIT_CODES, ask, document, finish, table};
 use crate::exchange::records::record::{sealed_to, shown};
 use crate::exchange::requests::listing::Row;
 use crate::exchange::requests::{Answer, Listing, Request};
@@ -122,7 +122,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
     finish(match &args.verb {
         Verb::List { from: None, channel: None, kind: None, json: true, connection } => {
             // This output can be passed to `quorate collect explain --exports`.
-            super::site::exports(connection).map(|answer| answer + "\n")
+            super::request::exports(connection).map(|answer| answer + "\n")
         }
         Verb::List { from, channel, kind, json, connection } => {
             let request = Request::Exports {
@@ -132,10 +132,11 @@ pub(super) fn run(args: &Args) -> ExitCode {
                 name: None,
                 in_full: *json,
             };
-            super::site::read(connection, &request).and_then(listing).and_then(|listing| match json
-            {
-                true => document(&serde_json::json!({"v": 1, "exports": listing})),
-                false => Ok(render_table(&listing, now_ms())),
+            super::request::read(connection, &request).and_then(listing).and_then(|listing| {
+                match json {
+                    true => document(&serde_json::json!({"v": 1, "exports": listing})),
+                    false => Ok(render_table(&listing, now_ms())),
+                }
             })
         }
         Verb::Get { export, from, json, which } => get(which, export, from.as_deref(), *json),

@@ -8,7 +8,7 @@ use clap::Subcommand;
 use super::counted;
 use crate::cli::agents::Which;
 use crate::cli::check;
-use crate::cli::site::{CommandError, EXIT_CODES, ask, document, request_change};
+use crate::cli::request::{CommandError, EXIT_CODES, ask, document, request_change};
 use crate::exchange::records::record::shown;
 use crate::exchange::requests::listing::Row;
 use crate::exchange::requests::{Answer, PolicyView, Request};

@@ -15,7 +15,7 @@ use self::git::Tracked;
 pub(super) use self::git::{checkout, lacks};
 use self::walk::{Entry, Listing};
 use super::{NOTHING_DEPLOYED, failed};
-use crate::cli::site::CommandError;
+use crate::cli::request::CommandError;
 use crate::deploy::contents::{Gap, Unwanted};
 use crate::deploy::{
     BYTES_MAX, DeployedFiles, Directory, Input, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits,

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::CommandError;
 use crate::agent::deploys::fetch;
 use crate::agent::exchange;
-use crate::cli::site::CommandError;
 use crate::cluster::etcd::flags::Version;
 use crate::cluster::etcd::users::{self, AuthRecord};
 use crate::cluster::records::keys::{self as records, HostRecord, MemberRecord, PerHost};
@@ -24,29 +24,29 @@ use crate::matching::ThisHost;
 use crate::store::{Compare, Entry, Rejection, Snapshot, Store, StoreError};
 
 /// The deploys and the hosts of a cluster at one moment.
-pub(in crate::cli) struct Known {
-    pub(super) deploys: Deploys,
+pub(crate) struct Known {
+    pub(crate) deploys: Deploys,
     /// The raw store entries from which the field `deploys` was parsed, with their revisions.
     records: Vec<Entry>,
     /// The entry with the [`AcceptedKeys`].
-    pub(super) accepted_keys: Option<Entry>,
-    pub(super) hosts: BTreeMap<HostName, KnownHost>,
+    pub(crate) accepted_keys: Option<Entry>,
+    pub(crate) hosts: BTreeMap<HostName, KnownHost>,
     /// The cluster's settings: host labels, decommissioned hosts and the export policy.
-    pub(super) site: Arc<Site>,
-    pub(super) exports: Exports,
+    pub(crate) site: Arc<Site>,
+    pub(crate) exports: Exports,
     /// Hosts that have received all of `exports` report this digest.
-    pub(super) digest: String,
+    pub(crate) digest: String,
     /// The last facts of each host. An older agent has none.
-    pub(super) facts: BTreeMap<HostName, FactsRecord>,
+    pub(crate) facts: BTreeMap<HostName, FactsRecord>,
     /// The revision at which authentication was enabled.
-    pub(super) auth_since: Option<i64>,
+    pub(crate) auth_since: Option<i64>,
     /// The members whose etcd is known not to enforce permissions.
-    pub(super) unenforced: Vec<HostName>,
+    pub(crate) unenforced: Vec<HostName>,
 }
 
 impl Known {
     /// Reads the deploys, the hosts, the site settings and the exports with one request.
-    pub(in crate::cli) async fn read(store: &dyn Store) -> Result<Self, CommandError> {
+    pub(crate) async fn read(store: &dyn Store) -> Result<Self, CommandError> {
         let site = [hosts_prefix(), policy::key(), users::key()];
         let hosts = [keys::convergence_prefix(), PerHost::Host.all(), records::members()];
         // Read the hosts' states first and the deploys last. A host's state may mention a new
@@ -85,7 +85,7 @@ impl Known {
     }
 
     /// The hosts with these names.
-    pub(super) fn among<'a>(
+    pub(crate) fn among<'a>(
         &self,
         names: impl IntoIterator<Item = &'a HostName>,
     ) -> BTreeMap<HostName, KnownHost> {
@@ -93,12 +93,12 @@ impl Known {
     }
 
     /// The site settings as an agent would know them.
-    pub(in crate::cli) fn site_of_agents(&self) -> Site {
+    pub(crate) fn site_of_agents(&self) -> Site {
         Site { proved: self.auth_since, ..Site::clone(&self.site) }
     }
 
     /// Calls `with` for a host as a site sees it in a preview.
-    pub(super) fn preview<T>(&self, name: &HostName, with: impl FnOnce(Host<'_>) -> T) -> T {
+    pub(crate) fn preview<T>(&self, name: &HostName, with: impl FnOnce(Host<'_>) -> T) -> T {
         let me = ThisHost { labels: self.site.labels(name), ..ThisHost::new(name.clone()) };
         let none = Facts::default();
         let facts = self.facts.get(name).map_or(&none, |record| &record.facts);
@@ -107,7 +107,7 @@ impl Known {
 
     /// Returns conditions for a transaction. They fail if a deploy was added or modified after
     /// `self` was read.
-    pub(super) fn unchanged(&self) -> Vec<Compare> {
+    pub(crate) fn unchanged(&self) -> Vec<Compare> {
         let next = BTreeSet::from([self.deploys.next_id([]), self.next_id()]);
         let missing = next.into_iter().map(|id| Compare::Missing(deploy::key(id)));
         let same = self.records.iter().map(|one| Compare::Revision(one.key.clone(), one.revision));
@@ -115,22 +115,22 @@ impl Known {
     }
 
     /// Returns the ID of each deploy that is running on at least one host.
-    pub(super) fn running(&self) -> BTreeSet<u64> {
+    pub(crate) fn running(&self) -> BTreeSet<u64> {
         self.hosts.values().filter_map(KnownHost::runs).collect()
     }
 
     /// The number for a new deploy.
-    pub(super) fn next_id(&self) -> u64 {
+    pub(crate) fn next_id(&self) -> u64 {
         deploy::rollout::next_id(&self.deploys, &self.hosts)
     }
 
     /// The states of all hosts.
-    pub(super) fn states(&self) -> BTreeMap<HostName, HostState> {
+    pub(crate) fn states(&self) -> BTreeMap<HostName, HostState> {
         progress::states(&self.hosts, &self.deploys, Some(&self.digest))
     }
 }
 
-pub(super) async fn read_deploys(store: &dyn Store) -> Result<Deploys, CommandError> {
+pub(crate) async fn read_deploys(store: &dyn Store) -> Result<Deploys, CommandError> {
     Ok(Deploys::new(&store.range(&deploy::prefix()).await.map_err(silent)?.entries))
 }
 
@@ -178,7 +178,7 @@ fn hosts_of([reports, claims, members]: [Snapshot; 3]) -> BTreeMap<HostName, Kno
 
 /// Updates `hosts` after one key in the store has changed. The key either holds the convergence
 /// state of a host or marks the host as online. `value` is `None` if the key was deleted.
-pub(super) fn update_host(
+pub(crate) fn update_host(
     hosts: &mut BTreeMap<HostName, KnownHost>,
     key: &str,
     value: Option<&[u8]>,
@@ -192,7 +192,7 @@ pub(super) fn update_host(
 }
 
 /// Reads the files of a deploy. The inner error says why they are missing or damaged.
-pub(super) async fn read_directory(
+pub(crate) async fn read_directory(
     store: &dyn Store,
     deploys: &Deploys,
     id: u64,
@@ -205,7 +205,7 @@ pub(super) async fn read_directory(
 }
 
 /// Converts a store error to a command error, and adds the next step for the user.
-pub(in crate::cli) fn silent(error: StoreError) -> CommandError {
+pub(crate) fn silent(error: StoreError) -> CommandError {
     let next = match &error {
         StoreError::Refused(Rejection::PermissionDenied(_)) => {
             "; run this on a voter, or with a token from `quorate cluster token --deployer`"

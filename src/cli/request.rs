@@ -11,11 +11,12 @@ use tokio::sync::watch;
 use super::agents::Which;
 use super::connection::{Connection, Target, block_on};
 use super::deploy::{Known, silent};
+use crate::agent::EXIT_REFUSED;
 use crate::agent::exchange::read_all;
 use crate::agent::requests::site::SiteRequests;
 use crate::agent::requests::socket::{self, Topic};
-use crate::agent::{EXIT_FAILED, EXIT_REFUSED};
 use crate::exchange::requests::{Answer, Request};
+pub(super) use crate::fleet::CommandError;
 
 /// The exit codes of commands that use this module.
 pub(super) const EXIT_CODES: &str = "\
@@ -24,29 +25,6 @@ Exit codes:
   1  no agent answers, or another error occurred
   2  invalid command line
   3  the agent rejected the command";
-
-/// A command that failed, with its exit code and message.
-pub(super) struct CommandError {
-    pub(super) code: u8,
-    pub(super) sentence: String,
-}
-
-impl CommandError {
-    pub(super) fn failed(sentence: impl Into<String>) -> Self {
-        CommandError { code: EXIT_FAILED, sentence: sentence.into() }
-    }
-
-    /// Creates an error without a message. Use it if the command has already printed the message.
-    pub(super) fn already_printed() -> Self {
-        CommandError::failed("")
-    }
-
-    /// The error for an answer that does not match the request. The agent probably runs another
-    /// version.
-    pub(super) fn unexpected() -> Self {
-        CommandError::failed(super::UNEXPECTED_ANSWER)
-    }
-}
 
 /// Sends a request to the selected agent. A rejected request is an error.
 pub(super) fn ask(which: &Which, request: &Request) -> Result<Answer, CommandError> {

@@ -1,0 +1,203 @@
+//! Puts a question to other hosts through the store, and collects their answers.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::CommandError;
+use super::known::silent;
+use super::lock::Lock;
+use crate::agent::exchange::new_key;
+use crate::agent::tell;
+use crate::deploy::PIECE_BYTES;
+use crate::deploy::progress::KnownHost;
+use crate::ident::{HostName, shown_up_to};
+use crate::questions::{self, QUESTION_BYTES_MAX, Query, Question, Willingness};
+use crate::store::{Change, LeaseId, Op, Rejection, Store, StoreError, Txn};
+
+/// The lease of a question lasts this much longer than the wait, for the upload of a directory.
+const SPARE: Duration = Duration::from_secs(20);
+/// After this time, a terminal shows which hosts have not answered.
+const PROGRESS: Duration = Duration::from_secs(1);
+/// The longest text of another host that is printed, in characters.
+const TEXT_MAX: usize = 2_000;
+
+/// Why a host has no answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum NoAnswer {
+    Offline,
+    TooOld,
+    /// The host runs its own graph file, without the flag that allows questions.
+    Unwilling,
+    Late,
+    /// The agent has answered with an error.
+    Failed(String),
+}
+
+/// The answer of each host.
+pub(crate) type Answers<T> = BTreeMap<HostName, Result<T, NoAnswer>>;
+
+impl NoAnswer {
+    /// The name of the state in JSON, and a sentence.
+    pub(crate) fn describe(&self) -> (&'static str, String) {
+        let (state, text) = match self {
+            NoAnswer::Offline => ("offline", "offline"),
+            NoAnswer::TooOld => ("too-old", "too old to answer; upgrade its agent"),
+            NoAnswer::Unwilling => {
+                ("own-file", "runs its own graph file; start its agent with --answer-questions")
+            }
+            NoAnswer::Late => ("late", "no answer in time; try a longer --wait"),
+            NoAnswer::Failed(why) => ("error", why.as_str()),
+        };
+        (state, plain(text))
+    }
+}
+
+/// Makes text from a host safe for a terminal.
+pub(crate) fn plain(text: &str) -> String {
+    let is_direction_mark = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    shown_up_to(text, TEXT_MAX).replace(is_direction_mark, "\u{fffd}")
+}
+
+/// Why a host is not asked at all.
+pub(crate) fn obstacle(host: &KnownHost) -> Option<NoAnswer> {
+    match host.record.as_ref().map(|record| &record.answers) {
+        _ if !host.online => Some(NoAnswer::Offline),
+        Some(None) => Some(NoAnswer::TooOld),
+        Some(Some(answers)) if *answers == Willingness::No => Some(NoAnswer::Unwilling),
+        // An agent that has just started, or runs with --noop, has not said whether it answers.
+        _ => None,
+    }
+}
+
+/// How a question is asked.
+pub(crate) struct Asking<'a> {
+    pub(crate) store: &'a dyn Store,
+    /// How long to wait for the answers.
+    pub(crate) limit: Duration,
+    /// The directory of a dry run.
+    pub(crate) data: &'a [u8],
+    /// The question exists only while this lock is held.
+    pub(crate) lock: Option<&'a Lock>,
+    pub(crate) shows_progress: bool,
+}
+
+impl<'a> Asking<'a> {
+    pub(crate) fn new(store: &'a dyn Store, limit: Duration) -> Self {
+        Asking { store, limit, data: &[], lock: None, shows_progress: false }
+    }
+
+    /// Asks the hosts, whether or not they are online.
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &self,
+        hosts: &[HostName],
+        query: &Query,
+    ) -> Result<Answers<T>, CommandError> {
+        let Asking { store, limit, data, lock, shows_progress } = *self;
+        let id = uuid::Uuid::new_v4().simple().to_string();
+        let mut answers: Answers<T> =
+            hosts.iter().map(|host| (host.clone(), Err(NoAnswer::Late))).collect();
+        let mut open: BTreeMap<_, _> =
+            hosts.iter().map(|host| (questions::answer_key(host, &id), host)).collect();
+        if open.is_empty() {
+            return Ok(answers);
+        }
+        let key = new_key().ok_or_else(|| CommandError::failed("cannot get random numbers"))?;
+        let question = Question {
+            v: 1,
+            hosts: open.values().map(ToString::to_string).collect(),
+            key: key.public().to_string(),
+            seconds: limit.as_secs().max(1),
+            query: json!(query),
+        };
+        let value = json!(question).to_string().into_bytes();
+        if value.len() > QUESTION_BYTES_MAX {
+            return Err(CommandError::failed(
+                "too many hosts for one question; select fewer with --on",
+            ));
+        }
+        let lease = match lock {
+            Some(lock) => lock.lease,
+            None => store.grant(limit + SPARE).await.map_err(silent)?,
+        };
+        let waited = async {
+            upload(store, &id, data, lease).await?;
+            let mut from = put(store, questions::prefix() + &id, &value, lease).await?;
+            let start = Instant::now();
+            let mut shows_progress = shows_progress && std::io::stderr().is_terminal();
+            let mut watch = store.watch(&questions::answers_prefix(), from).await?;
+            while !open.is_empty() {
+                let batch = tokio::select! {
+                    batch = watch.recv() => batch,
+                    () = sleep_until(start + limit) => break,
+                    () = sleep_until(start + PROGRESS), if shows_progress => {
+                        let names: Vec<&str> = open.values().map(|host| host.as_str()).collect();
+                        tell(format_args!("waiting   for {}\n", names.join(", ")));
+                        shows_progress = false;
+                        continue;
+                    }
+                };
+                let Some(Ok(batch)) = batch else {
+                    watch = store.watch(&questions::answers_prefix(), from).await?;
+                    continue;
+                };
+                from = batch.revision + 1;
+                for change in batch.changes {
+                    let Change::Put(entry) = change else { continue };
+                    let Some(host) = open.remove(&entry.key) else { continue };
+                    let unreadable = || super::UNEXPECTED_ANSWER.to_owned();
+                    let reply =
+                        questions::open(&key, &entry.key, &entry.value).ok_or_else(unreadable);
+                    let reply = reply
+                        .flatten()
+                        .and_then(|it| serde_json::from_value(it).map_err(|_| unreadable()));
+                    answers.insert(host.clone(), reply.map_err(NoAnswer::Failed));
+                }
+            }
+            Ok(())
+        };
+        let waited: Result<(), StoreError> = waited.await;
+        // If this fails, the lease expires.
+        if lock.is_some() {
+            let then = vec![Op::Delete { key: questions::prefix() + &id }];
+            drop(timeout(PROGRESS, store.txn(Txn { when: Vec::new(), then })).await);
+        } else {
+            drop(timeout(PROGRESS, store.revoke(lease)).await);
+        }
+        waited.map(|()| answers).map_err(|error| match error {
+        StoreError::Refused(Rejection::PermissionDenied(_)) => CommandError::failed(
+            "only those who may deploy may ask other hosts; run this on a voter, or with a token \
+             from `quorate cluster token --deployer`",
+        ),
+        error => silent(error),
+    })
+    }
+}
+
+/// Stores the data of the question or the job `id` in pieces.
+pub(super) async fn upload(
+    store: &dyn Store,
+    id: &str,
+    data: &[u8],
+    lease: LeaseId,
+) -> Result<(), StoreError> {
+    for (number, piece) in data.chunks(PIECE_BYTES).enumerate() {
+        put(store, format!("{}{number:04}", questions::data_prefix(id)), piece, lease).await?;
+    }
+    Ok(())
+}
+
+/// Writes a key, and returns the revision.
+async fn put(
+    store: &dyn Store,
+    key: String,
+    value: &[u8],
+    lease: LeaseId,
+) -> Result<i64, StoreError> {
+    let put = Op::Put { key, value: value.to_vec(), lease: Some(lease) };
+    Ok(store.txn(Txn { when: Vec::new(), then: vec![put] }).await?.revision)
+}

@@ -1,0 +1,8 @@
+//! The work of the commands that act on other hosts. `cli` adds the arguments and the output.
+
+pub(crate) mod ask;
+mod error;
+pub(crate) mod known;
+pub(crate) mod lock;
+
+pub(crate) use self::error::{CommandError, EXIT_HOSTS, EXIT_INTERRUPTED, UNEXPECTED_ANSWER};
