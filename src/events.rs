@@ -61,6 +61,8 @@ pub enum Kind {
     Deploy,
     /// `quorate pause`.
     Pause,
+    /// A command, reboot or upgrade, or a token or label for a deployer.
+    Job,
 }
 
 /// What has happened.
@@ -107,6 +109,12 @@ pub enum Action {
     Kept,
     /// An undo waits for `quorate undo`.
     Held,
+    /// A job has started.
+    Started,
+    /// A job is over.
+    Ended,
+    /// The host has not started a job.
+    Refused,
 }
 
 /// Why a resource has run.
@@ -168,6 +176,7 @@ impl Event {
             _ if self.is_drift() => Class::Drift,
             _ if self.action == Action::Kept => Class::Drift,
             Some(Kind::Resource | Kind::Export) => Class::Change,
+            Some(Kind::Job) => Class::Job,
             _ => Class::Other,
         }
     }
@@ -178,6 +187,7 @@ enum Class {
     Failure,
     Drift,
     Change,
+    Job,
     Other,
 }
 
@@ -210,7 +220,7 @@ pub struct Listing {
 /// The events that a host keeps.
 #[derive(Debug, Default)]
 pub struct History {
-    classes: [VecDeque<Event>; 4],
+    classes: [VecDeque<Event>; 5],
     newest: u64,
 }
 

@@ -60,6 +60,8 @@ pub mod facts;
 mod fleet;
 pub mod graph;
 pub mod ident;
+#[doc(hidden)]
+pub mod jobs;
 mod journal;
 #[doc(hidden)]
 pub mod kind;

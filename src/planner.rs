@@ -20,17 +20,19 @@ use crate::spec::{CollectRule, Meta, Semaphore};
 pub(crate) struct Overrides {
     /// Whether resources are only checked and never changed.
     pub(crate) noop: bool,
+    /// The same for the resources of these kinds.
+    pub(crate) noop_kinds: Vec<String>,
     /// One semaphore that all resources share. It limits how many of them run at the same time.
     pub(crate) lock: Option<Semaphore>,
 }
 
 impl Overrides {
     fn is_usual(&self) -> bool {
-        !self.noop && self.lock.is_none()
+        !self.noop && self.noop_kinds.is_empty() && self.lock.is_none()
     }
 
-    fn apply(&self, meta: &mut Meta) {
-        meta.noop |= self.noop;
+    fn apply(&self, kind: &str, meta: &mut Meta) {
+        meta.noop |= self.noop || self.noop_kinds.iter().any(|name| name == kind);
         if let Some(lock) = &self.lock {
             meta.hold(lock.clone());
         }
@@ -219,7 +221,9 @@ impl Planner {
             return graph::amend_collected(&self.graph, collected);
         }
         let mut applied = collected.clone();
-        applied.iter_mut().for_each(|one| overrides.apply(Arc::make_mut(&mut one.meta)));
+        applied
+            .iter_mut()
+            .for_each(|one| overrides.apply(one.id.kind(), Arc::make_mut(&mut one.meta)));
         graph::amend_collected(&self.graph, &applied)
     }
 
@@ -236,7 +240,9 @@ impl Planner {
             graph::amend(&self.graph, resources)
         } else {
             let mut resources = resources.to_vec();
-            resources.iter_mut().for_each(|one| overrides.apply(Arc::make_mut(&mut one.meta)));
+            resources
+                .iter_mut()
+                .for_each(|one| overrides.apply(one.id.kind(), Arc::make_mut(&mut one.meta)));
             graph::amend(&self.graph, &resources)
         };
         self.graph = amended?;
@@ -329,9 +335,9 @@ fn compile(
         return graph::compile_counting(&program, collected);
     }
     let mut collected = collected.to_vec();
-    let resources = program.resources.iter_mut().map(|one| &mut one.meta);
-    let metas = resources.chain(collected.iter_mut().map(|one| &mut one.meta));
-    metas.for_each(|meta| overrides.apply(Arc::make_mut(meta)));
+    let resources = program.resources.iter_mut().map(|one| (&one.id, &mut one.meta));
+    let metas = resources.chain(collected.iter_mut().map(|one| (&one.id, &mut one.meta)));
+    metas.for_each(|(id, meta)| overrides.apply(id.kind(), Arc::make_mut(meta)));
     graph::compile_counting(&program, &collected)
 }
 

@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use crate::events::Selection;
 use crate::ident::{HostName, Lenient, encode_segment};
+use crate::jobs::{JobId, SealedJob};
 use crate::seal::{PrivateKey, PublicKey};
 use crate::store::PREFIX;
 
@@ -59,6 +60,39 @@ pub enum Query {
     Resume,
     /// Return the undos that wait, as a list of [`WaitingUndo`], and carry out the decision.
     Undo(Option<Decision>),
+    /// Start a job unless it has started before, and return its state.
+    StartJob(SealedJob),
+    /// Return the state of a job.
+    Job {
+        /// The job.
+        id: JobId,
+        /// How long to wait for its end.
+        seconds: u64,
+    },
+    /// Create a join token. Only a voter answers.
+    HostToken {
+        /// How long the token is valid.
+        seconds: u64,
+        /// How many hosts may use it.
+        uses: u16,
+        /// The addresses that they may share.
+        shared: Vec<String>,
+        /// Their labels.
+        labels: BTreeMap<String, String>,
+        /// `USER@MACHINE`.
+        by: String,
+    },
+    /// Change the labels of a host. Only a voter answers.
+    Label {
+        /// The host.
+        host: String,
+        /// The labels to set.
+        set: BTreeMap<String, String>,
+        /// The labels to remove.
+        unset: Vec<String>,
+        /// `USER@MACHINE`.
+        by: String,
+    },
     /// Check the host against a directory, and return a list of [`Difference`].
     DryRun {
         /// The SHA-256 of the encoded directory.

@@ -89,6 +89,17 @@ fn help_lists_commands_examples_and_exit_codes() {
 }
 
 #[test]
+fn short_help_has_every_command_in_45_lines() {
+    let short = stdout(&quorate(&["-h"]));
+    assert!(short.lines().count() <= 45 && short.lines().all(|line| line.len() <= 80), "{short}");
+    let long = stdout(&quorate(&["--help"]));
+    let rows = long.lines().skip_while(|line| *line != "Commands:").skip(1);
+    let names: Vec<&str> = rows.map_while(|row| row.get(2..)?.split(' ').next()).collect();
+    let is_missing = |name: &&str| !name.is_empty() && !short.contains(&format!("\n  {name} "));
+    assert_eq!(names.into_iter().filter(is_missing).collect::<Vec<_>>(), ["help"]);
+}
+
+#[test]
 fn new_site_has_no_findings_and_runs_on_any_host() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = |name: &str| folder.path().join(name).display().to_string();

@@ -15,6 +15,7 @@ pub(crate) mod executor;
 mod expansion;
 pub(crate) mod facts;
 pub mod graph_file;
+pub(crate) mod jobs;
 mod log_buffer;
 mod pause;
 mod private_files;

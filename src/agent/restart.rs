@@ -49,7 +49,8 @@ pub(super) fn start(order: &AgentOrder, folder: &Path, host: &HostName) -> u8 {
     EXIT_FAILED
 }
 
-fn original(path: PathBuf) -> PathBuf {
+/// The path that a replaced binary had.
+pub(super) fn original(path: PathBuf) -> PathBuf {
     match path.to_str().and_then(|text| text.strip_suffix(REPLACED)) {
         Some(name) if !path.exists() => PathBuf::from(name),
         _ => path,

@@ -1,11 +1,13 @@
 //! The settings of an agent, and the location of its state directory.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::shutdown::stages::StopSignal;
 pub use crate::cluster::shell::ClusterSettings;
+use crate::cluster::tls::Secret;
 use crate::ident::HostName;
 use crate::planner::Overrides;
 use crate::spec::Semaphore;
@@ -29,6 +31,12 @@ pub struct Settings {
     pub rules: Option<PathBuf>,
     /// The private key that decrypts the secrets of a site.
     pub age_identity: Option<PathBuf>,
+    /// The texts of age files that another machine has decrypted, by path.
+    pub secrets: BTreeMap<String, Secret>,
+    /// The labels with which a standalone agent starts.
+    pub labels: BTreeMap<String, String>,
+    /// The kinds of resources that only report what would change.
+    pub noop_kinds: Vec<String>,
     /// Watch the graph file, and reload it when it changes.
     pub follow: bool,
     /// Only report what would change.
@@ -94,7 +102,11 @@ impl Settings {
 
     /// The settings that apply to every resource.
     pub(super) fn everywhere(&self) -> Overrides {
-        Overrides { noop: self.noop, lock: self.sema.map(Semaphore::anonymous) }
+        Overrides {
+            noop: self.noop,
+            noop_kinds: self.noop_kinds.clone(),
+            lock: self.sema.map(Semaphore::anonymous),
+        }
     }
 }
 

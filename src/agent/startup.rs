@@ -35,6 +35,7 @@ use crate::cluster::shell::{StopMode, state_folder};
 use crate::cluster::{ClusterStatus, shell as cluster};
 use crate::exchange::Site;
 use crate::exchange::convergence::ConvergenceRecord;
+use crate::exchange::site::hosts::{HostRecord, host_key};
 use crate::ident::HostName;
 use crate::journal;
 use crate::kind::process::environment;
@@ -67,7 +68,7 @@ pub(super) async fn run(settings: Settings) -> End {
     // Watch the file before reading it, so that no change during the start is missed.
     let watching = watch_sources(&settings).await;
     let (rules, identity) = (settings.rules.clone(), settings.age_identity.clone());
-    let extras = Extras { rules, identity, ..Extras::default() };
+    let extras = Extras { rules, identity, secrets: settings.secrets.clone(), ..Extras::default() };
     let source = match first_source(&settings, &extras) {
         Ok(mut source) => {
             if !settings.follow {
@@ -312,12 +313,15 @@ impl RunningAgent {
         let Agent { settings, state_dir, store, requests, .. } = &self.agent;
         journal::open(state_dir);
         if settings.answers() {
-            remote::start(
-                store.clone(),
-                settings.host.clone(),
-                requests.socket.answerer.clone(),
-                self.agent.deploys.is_some(),
-            );
+            let jobs = super::jobs::Jobs {
+                store: store.clone(),
+                host: settings.host.clone(),
+                state_dir: state_dir.clone(),
+                follows: self.agent.deploys.is_some(),
+                noop: settings.noop,
+                pause: self.agent.pause.current.subscribe(),
+            };
+            remote::start(requests.socket.answerer.clone(), jobs);
         }
         // The agent's loop is a future, and a `Relay` lets any thread poll that future. So after
         // applying a resource, a thread can run the loop itself to start the next resource. This
@@ -467,12 +471,26 @@ async fn membership(
             kept => kept?,
         }
         let alone = Membership::Alone { _folder: folder.clone() };
-        return Ok((alone, Arc::new(MemoryStore::standalone()), folder));
+        return Ok((alone, standalone_store(settings).await?, folder));
     };
     let handle = cluster::start(config(settings, wanted, folder)).await;
     let handle = handle.map_err(|refusal| explain_new_name(settings, refusal))?;
     let (store, folder) = (handle.store.clone(), handle.state.clone());
     Ok((Membership::Cluster(Box::new(handle)), store, folder))
+}
+
+/// Returns a store that holds only the labels from the settings.
+async fn standalone_store(settings: &Settings) -> Result<Arc<dyn Store>, Refusal> {
+    let store = MemoryStore::standalone();
+    if !settings.labels.is_empty() {
+        let mut record = HostRecord::default();
+        record.label(&settings.labels, &[]).map_err(Refusal::failed)?;
+        let put =
+            store::Op::Put { key: host_key(&settings.host), value: record.encode(), lease: None };
+        let written = store.txn(store::Txn { when: Vec::new(), then: vec![put] }).await;
+        written.map_err(|why| Refusal::failed(why.to_string()))?;
+    }
+    Ok(Arc::new(store))
 }
 
 /// Saves the identity of a standalone agent as soon as the disk has space.

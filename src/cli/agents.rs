@@ -12,7 +12,7 @@ use crate::ident::HostName;
 use crate::kind::process::environment::AGENT_VARIABLE;
 
 /// The flags that choose an agent.
-#[derive(clap::Args, Default)]
+#[derive(clap::Args, Clone, Default)]
 pub(super) struct Which {
     /// Select the agent with this host name
     #[arg(long, env = "QUORATE_HOSTNAME", value_name = "NAME")]

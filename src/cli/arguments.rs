@@ -89,6 +89,12 @@ fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> 
 /// Adds a tip if the user typed a word that other tools use, such as `--dry-run`. The tip replaces
 /// clap's suggestions, which only look for a similar spelling.
 fn with_tip(args: &[OsString], mut refusal: Error) -> Error {
+    if refusal.kind() == ErrorKind::MissingRequiredArgument
+        && args.get(1).is_some_and(|first| first == "apply")
+    {
+        let tip = "to apply a file on this host, use `quorate run yaml FILE`";
+        refusal.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
     let unknown = match refusal.kind() {
         ErrorKind::UnknownArgument => refusal.get(ContextKind::InvalidArg),
         ErrorKind::InvalidSubcommand => refusal.get(ContextKind::InvalidSubcommand),
@@ -100,7 +106,6 @@ fn with_tip(args: &[OsString], mut refusal: Error) -> Error {
         (Some("run"), "--once" | "--onetime") => {
             "to apply the file once and exit, use --converged-timeout 0"
         }
-        (Some("apply"), "apply") => "to apply a file on this host, use `quorate run yaml FILE`",
         _ => return refusal,
     };
     // The usage line also shows the option that clap has suggested.

@@ -129,7 +129,7 @@ function __quorate_words
 end
 set -l seen __fish_seen_subcommand_from
 complete -c quorate -n "$seen exports collect" -l from -x -a "(__quorate_words hosts)"
-set -l asking collect deploy status events copy retry pause resume
+set -l asking collect deploy status events copy retry pause resume exec host
 complete -c quorate -n "$seen $asking" -l on -x -a "(__quorate_words hosts)"
 complete -c quorate -n "$seen deploy; and $seen get rollback" -f -a "(__quorate_words deploys)"
 complete -c quorate -n "$seen label decommission" -f -a "(__quorate_words hosts)"

@@ -30,7 +30,7 @@ Times are in UTC. A host keeps its last 1,000 failures, 1,000 drifts, 1,000 othe
 With --json, each line is one event with these keys:
   n, at_ms: its number on that host, and its time in Unix milliseconds
   host:     the host; only with --on
-  kind:     `resource`, `deploy`, `export`, `role`, `election` or `pause`
+  kind:     `resource`, `deploy`, `export`, `role`, `election`, `pause` or `job`
   action:   what has happened, such as `changed`, `would-change` or `failed`
   subject:  the resource, deploy number, export, role or etcd member
   text:     a sentence for people

@@ -1,4 +1,4 @@
-//! `quorate host` can list hosts, set their labels, and decommission them.
+//! `quorate host` lists, labels and decommissions hosts. `add` and `jobs` have its other verbs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -6,17 +6,23 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use super::agents::Which;
-use super::connection::Connection;
+use super::connection::{Connection, Target, block_on};
 use super::request::{
-    CommandError, EXIT_CODES, ask, document, finish, read, request_change, table,
+    CommandError, EXIT_CODES, accepted, document, finish, read, request_change, table,
 };
+use super::{add, jobs};
 use crate::agent::tell;
 use crate::exchange::records::record::shown;
 use crate::exchange::requests::{Answer, HostRow, Request};
+use crate::fleet::ask::plain;
+use crate::fleet::voter;
 use crate::matching::Globs;
+use crate::questions::Query;
 
 const EXAMPLES: &str = "\
 Examples:
+  quorate host add ssh://admin@web1     set up web1, and let it join
+  quorate host reboot --on all          reboot one host after the other
   quorate host list                     show each host's labels and export count
   quorate host label web1 role=web dc-  set the label `role` and remove `dc`
   quorate host label web1 quorate/vote=no
@@ -27,7 +33,7 @@ Examples:
 
 A standalone agent loses its labels when it restarts. In a cluster, any host can change any \
 label by default. After `quorate cluster auth enable`, you can change labels only from a host that \
-is an etcd member.
+is an etcd member, or from a deployer.
 
 Labels in a graph file:
   hosts: {labels: {role: web}}       apply a resource only on web hosts
@@ -60,6 +66,12 @@ also has the keys `facts` and `language`, the newest language of graph files tha
 
 #[derive(Subcommand)]
 enum Verb {
+    /// Set up servers over ssh, and add them to the cluster
+    Add(Box<add::Args>),
+    /// Reboot hosts in turn, without losing the quorum
+    Reboot(Box<jobs::Reboot>),
+    /// Install another quorate on hosts in turn, without losing the quorum
+    Upgrade(Box<jobs::Upgrade>),
     /// List all hosts with their labels
     #[command(after_help = format!("{LIST_HELP}\n\n{EXIT_CODES}"))]
     List {
@@ -86,7 +98,7 @@ enum Verb {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        which: Which,
+        connection: Connection,
     },
     /// Take a host out of service
     #[command(after_help = format!(
@@ -131,7 +143,10 @@ fn parse_label_change(text: &str) -> Result<Change, String> {
 pub(super) fn run(args: &Args) -> ExitCode {
     finish(match &args.verb {
         Verb::List { json, connection } => list(connection, *json),
-        Verb::Label { host, labels, json, which } => label(which, host, labels, *json),
+        Verb::Add(args) => return add::run(args),
+        Verb::Reboot(args) => return jobs::reboot(args),
+        Verb::Upgrade(args) => return jobs::upgrade(args),
+        Verb::Label { host, labels, json, connection } => label(connection, host, labels, *json),
         Verb::Decommission { host, undo, json, which } => {
             let request = Request::Decommission { host: host.clone(), undo: *undo };
             request_change(which, &request, *json)
@@ -140,7 +155,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
 }
 
 /// Returns the hosts that names and patterns select. A name needs no host yet.
-fn selected(which: &Which, words: &[&str]) -> Result<BTreeSet<String>, CommandError> {
+fn selected(connection: &Connection, words: &[&str]) -> Result<BTreeSet<String>, CommandError> {
     let mut hosts = BTreeSet::new();
     for &word in words {
         if !word.contains(['*', '?', '[', '{']) {
@@ -149,7 +164,7 @@ fn selected(which: &Which, words: &[&str]) -> Result<BTreeSet<String>, CommandEr
         }
         let pattern =
             Globs::new(&[word.to_owned()]).map_err(|why| CommandError::failed(why.to_string()))?;
-        let Answer::Hosts(rows) = ask(which, &Request::Hosts)? else {
+        let Answer::Hosts(rows) = read(connection, &Request::Hosts)? else {
             return Err(CommandError::unexpected());
         };
         let found =
@@ -164,7 +179,12 @@ fn selected(which: &Which, words: &[&str]) -> Result<BTreeSet<String>, CommandEr
     Ok(hosts)
 }
 
-fn label(which: &Which, host: &str, words: &[String], json: bool) -> Result<String, CommandError> {
+fn label(
+    connection: &Connection,
+    host: &str,
+    words: &[String],
+    json: bool,
+) -> Result<String, CommandError> {
     let is_host = |word: &&String| !word.contains('=') && !word.ends_with('-');
     let (more, labels) =
         words.split_at(words.iter().take_while(is_host).count().min(words.len() - 1));
@@ -187,11 +207,32 @@ fn label(which: &Which, host: &str, words: &[String], json: bool) -> Result<Stri
     }
     let words: Vec<&str> = [host].into_iter().chain(more.iter().map(String::as_str)).collect();
     let mut said = String::new();
-    for host in selected(which, &words)? {
-        let request = Request::Label { host, set: set.clone(), unset: unset.clone() };
-        said += &request_change(which, &request, false).inspect_err(|_| tell(&said))?;
+    for host in selected(connection, &words)? {
+        said += &label_one(connection, host, set.clone(), unset.clone())
+            .inspect_err(|_| tell(&said))?;
     }
     if json { document(&serde_json::json!({"v": 1, "said": said.trim_end()})) } else { Ok(said) }
+}
+
+fn label_one(
+    connection: &Connection,
+    host: String,
+    set: BTreeMap<String, String>,
+    unset: Vec<String>,
+) -> Result<String, CommandError> {
+    if let Target::Agent(_) = connection.target()? {
+        return request_change(&connection.which, &Request::Label { host, set, unset }, false);
+    }
+    let answer = block_on(async {
+        let connected = connection.open().await?;
+        connected.announce();
+        voter::ask(&connected.access, &Query::Label { host, set, unset, by: connected.by }).await
+    })?;
+    match accepted(answer) {
+        Ok(Answer::Said(sentence)) => Ok(plain(&sentence) + "\n"),
+        Ok(_) => Err(CommandError::unexpected()),
+        Err(error) => Err(CommandError { sentence: plain(&error.sentence), ..error }),
+    }
 }
 
 fn list(connection: &Connection, json: bool) -> Result<String, CommandError> {

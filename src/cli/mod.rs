@@ -13,7 +13,9 @@ use crate::agent::tell;
 use crate::fleet::UNEXPECTED_ANSWER;
 use crate::questions::Query;
 
+mod add;
 mod agents;
+mod apply;
 mod arguments;
 mod check;
 mod cluster;
@@ -28,8 +30,10 @@ mod explain;
 mod exports;
 mod findings;
 mod graph;
+mod hidden;
 mod host;
 mod inventory;
+mod jobs;
 mod legacy;
 mod listen;
 mod listing;
@@ -37,12 +41,15 @@ mod logging;
 mod man;
 mod mgmt;
 mod new;
+mod overview;
 mod remote;
 mod request;
 mod run;
 mod schema;
+mod setup;
 mod state;
 mod status;
+mod test;
 mod tls;
 mod undo;
 mod variables;
@@ -61,6 +68,9 @@ Examples:
   quorate check site.yaml               list all mistakes in a file
   quorate explain site/ web07 vars.workers
                                         show how a variable gets its value
+  quorate host add --init ssh://h1 ssh://h2 ssh://h3
+                                        turn three servers into a cluster
+  quorate exec --on all -- uptime       run a command on each host
   quorate run --hostname h1 --ideal-cluster-size 3 yaml site.yaml
                                         create a cluster
   quorate run --hostname h2 --seeds http://127.0.0.1:2379 \\
@@ -92,7 +102,7 @@ Exit codes:
   3    cannot start: the state directory, host name or port is already in use
   4    a time limit, such as --max-runtime, has expired
   5    the run is complete, but some resources have failed or are blocked
-  6    quorate deploy: a host had a problem with its deploy
+  6    a host had a problem with its deploy or job
   130, 137, 143  forced to stop";
 
 /// Applies a graph of resources, keeps it applied, and exchanges resources with other hosts.
@@ -113,7 +123,19 @@ enum Command {
     Check(check::Args),
     /// Show where a variable or a resource of a site comes from
     Explain(explain::Args),
-    /// Show what the agent of this host is doing, or those of other hosts
+    /// Try a site on hosts in containers
+    Test(Box<test::Args>),
+    /// Apply a site once over ssh, on hosts without an agent
+    Apply(Box<apply::Args>),
+    /// Create a cluster on this server
+    Init(setup::Init),
+    /// Add this server to a cluster
+    Join(setup::Join),
+    /// Let this machine command a cluster, without an agent
+    Login(setup::Login),
+    /// Run a command on hosts
+    Exec(Box<jobs::Exec>),
+    /// Show what the agents of this or other hosts are doing
     Status(Box<status::Args>),
     /// List what has changed or failed, and why
     Events(Box<events::Args>),
@@ -135,9 +157,9 @@ enum Command {
     Collect(collect::Args),
     /// Show the exports of all hosts, and manage the export policy
     Exports(exports::Args),
-    /// List, label and decommission hosts
-    Host(host::Args),
-    /// Deploy a directory to all hosts that were started with `quorate run empty`
+    /// Add, list, label, reboot, upgrade and decommission hosts
+    Host(Box<host::Args>),
+    /// Deploy a directory to the hosts of a cluster
     Deploy(Box<deploy::Args>),
     /// Draw the graph of a file or of the running agent
     Graph(graph::Args),
@@ -156,6 +178,12 @@ enum Command {
     /// Print host names or export names for shell completion
     #[command(hide = true)]
     Complete(complete::Args),
+    /// Start, run or show a job
+    #[command(hide = true, subcommand)]
+    Job(hidden::Verb),
+    /// Print the facts of this machine
+    #[command(hide = true)]
+    Facts,
 }
 
 /// Runs the program. The first item of `args` is the program name.
@@ -164,6 +192,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     if let Some(answer) = legacy::suggest_current_syntax(&args) {
         tell(format_args!("{answer}\n"));
         return ExitCode::from(EXIT_USAGE);
+    }
+    if args.get(1).is_some_and(|first| first == "-h") {
+        return request::finish(Ok(overview::text(&Cli::command())));
     }
     let cli = match arguments::parse::<Cli>(&args) {
         Ok(cli) => cli,
@@ -174,6 +205,16 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Run(one) => run::run(*one, arguments::variables(&args)),
         Command::Check(args) => check::run(&args),
         Command::Explain(args) => explain::run(&args),
+        Command::Test(args) => test::run(&args),
+        Command::Apply(args) => apply::run(&args),
+        Command::Init(args) => setup::init(&args),
+        Command::Join(args) => setup::join(&args),
+        Command::Login(args) => setup::login(&args),
+        Command::Exec(args) => jobs::exec(&args),
+        Command::Job(verb) => hidden::run(&verb),
+        Command::Facts => {
+            request::finish(request::document(&crate::agent::facts::read().to_json()))
+        }
         Command::Status(args) => status::run(&args),
         Command::Events(args) => events::run(&args),
         Command::Copy(args) => copy::run(&args),

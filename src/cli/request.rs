@@ -10,13 +10,13 @@ use tokio::sync::watch;
 
 use super::agents::Which;
 use super::connection::{Connection, Target, block_on};
-use super::deploy::{Known, silent};
 use crate::agent::EXIT_REFUSED;
 use crate::agent::exchange::read_all;
 use crate::agent::requests::site::SiteRequests;
 use crate::agent::requests::socket::{self, Topic};
 use crate::exchange::requests::{Answer, Request};
 pub(super) use crate::fleet::CommandError;
+use crate::fleet::known::{Known, silent};
 
 /// The exit codes of commands that use this module.
 pub(super) const EXIT_CODES: &str = "\
@@ -42,8 +42,9 @@ pub(super) fn read(connection: &Connection, request: &Request) -> Result<Answer,
     }
     block_on(async {
         let store = connection.open().await?.store;
-        let site = Known::read(&*store).await?.site_of_agents();
-        let (granted, convergence) = (watch::channel(Arc::new(site)).1, watch::Sender::default());
+        let settings = Known::read(&*store).await?.site_of_agents();
+        let (granted, convergence) =
+            (watch::channel(Arc::new(settings)).1, watch::Sender::default());
         let requests = SiteRequests { store, cluster: None, granted, convergence };
         accepted(requests.answer(request.clone()).await)
     })
@@ -60,7 +61,7 @@ pub(super) fn exports(connection: &Connection) -> Result<String, CommandError> {
     })
 }
 
-fn accepted(answer: Answer) -> Result<Answer, CommandError> {
+pub(super) fn accepted(answer: Answer) -> Result<Answer, CommandError> {
     match answer {
         Answer::Refused(sentence) => Err(CommandError { code: EXIT_REFUSED, sentence }),
         Answer::Failed(why) => Err(CommandError::failed(why)),
@@ -99,6 +100,18 @@ pub(super) fn finish(done: Result<String, CommandError>) -> ExitCode {
             ExitCode::from(code)
         }
     }
+}
+
+/// Like [`finish`], for a command that has an output and an exit code.
+pub(super) fn finish_with(done: Result<(String, u8), CommandError>) -> ExitCode {
+    let code = done.as_ref().map_or(0, |(_, code)| *code);
+    let written = finish(done.map(|(text, _)| text));
+    if code == 0 { written } else { code.into() }
+}
+
+/// Prints a part of the result. A closed pipe must not stop a command halfway.
+pub(super) fn print(text: &str) {
+    drop(std::io::stdout().write_all(text.as_bytes()));
 }
 
 /// Formats rows as a table with aligned columns. The last column is not padded.

@@ -11,6 +11,7 @@ use super::logging::{self, LogFormat};
 use crate::agent::{self, ClusterSettings, Converged, Input, MetricsSettings, Settings};
 use crate::cluster::records::timers::Timers;
 use crate::deploy::SITE_FILE;
+use crate::fleet::{CommandError, once};
 use crate::ident::HostName;
 
 const HELP: &str = "\
@@ -296,6 +297,9 @@ pub(super) struct Args {
     /// Only log what would change
     #[arg(long, global = true, env = "QUORATE_NOOP", help_heading = "Behaviour")]
     noop: bool,
+    /// Like --noop for these kinds; `quorate test` uses it
+    #[arg(long, global = true, env = "QUORATE_NOOP_KINDS", value_delimiter = ',', hide = true)]
+    noop_kinds: Vec<String>,
     /// With a graph file: let those who may deploy use `quorate status --on`, `events`, `copy`,
     /// `retry` and `pause` on this host
     #[arg(long, global = true, env = "QUORATE_ANSWER_QUESTIONS", help_heading = "Behaviour")]
@@ -365,10 +369,17 @@ enum FrontEnd {
     /// Run without a local graph file. In a cluster, the agent then gets its graph from
     /// `quorate deploy`
     Empty,
+    /// Apply the site that `quorate apply` sends
+    #[command(hide = true)]
+    Stdin,
 }
 
 /// Runs the agent until it ends. `variables` lists options that were set by environment variables.
 pub(super) fn run(args: Args, variables: Vec<(String, String)>) -> ExitCode {
+    if let FrontEnd::Stdin = args.front_end {
+        let settings = settings(args, variables).map_err(CommandError::usage);
+        return super::setup::conclude(settings.and_then(once::run), true);
+    }
     logging::start(args.log_format);
     for advice in args.mgmt.warnings() {
         tracing::warn!("{advice}");
@@ -436,12 +447,15 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
                 Input::Yaml(file.join(SITE_FILE))
             }
             FrontEnd::Yaml { file } => Input::Yaml(file),
-            FrontEnd::Empty => Input::Empty,
+            FrontEnd::Empty | FrontEnd::Stdin => Input::Empty,
         },
         rules: args.collect,
         age_identity: args.age_identity,
         follow,
         noop: args.noop,
+        noop_kinds: args.noop_kinds,
+        secrets: Default::default(),
+        labels: Default::default(),
         answer_questions: args.answer_questions,
         durable: args.durable,
         sema: args.sema.filter(|n| *n > 0).map(|n| u32::try_from(n).unwrap_or(u32::MAX)),
@@ -460,7 +474,7 @@ impl Args {
     pub(super) fn file(&self) -> Option<PathBuf> {
         match &self.front_end {
             FrontEnd::Yaml { file } => Some(file.clone()),
-            FrontEnd::Empty => None,
+            FrontEnd::Empty | FrontEnd::Stdin => None,
         }
     }
 }

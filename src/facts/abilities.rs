@@ -13,14 +13,17 @@ use super::FactsRecord;
 pub enum Ability {
     /// Validating and undoing changes.
     Undo,
+    /// Running jobs, and creating tokens and labels for a deployer.
+    Jobs,
 }
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 1] = [Ability::Undo];
+    pub const OWN: [Ability; 2] = [Ability::Undo, Ability::Jobs];
 
     fn features(self) -> &'static str {
         match self {
+            Ability::Jobs => "jobs",
             Ability::Undo => "`validate`, `undocmd`, `gone`, `rollback` and `forget`",
         }
     }

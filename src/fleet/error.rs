@@ -1,7 +1,12 @@
 //! How a command fails: an exit code and a sentence.
 
-use crate::agent::{EXIT_FAILED, EXIT_REFUSED, EXIT_TIME};
+use std::fmt::Display;
 
+use crate::agent::{EXIT_FAILED, EXIT_REFUSED, EXIT_TIME};
+use crate::cluster::StartError;
+
+/// The exit code for an invalid command line.
+const EXIT_USAGE: u8 = 2;
 /// The exit code if a deploy or a job has begun, but has not succeeded on some host.
 pub(crate) const EXIT_HOSTS: u8 = 6;
 /// The exit code after Ctrl-C.
@@ -26,8 +31,17 @@ impl CommandError {
         CommandError { code: EXIT_REFUSED, sentence: sentence.into() }
     }
 
+    pub(crate) fn usage(sentence: impl Into<String>) -> Self {
+        CommandError { code: EXIT_USAGE, sentence: sentence.into() }
+    }
+
     pub(crate) fn late(sentence: impl Into<String>) -> Self {
         CommandError { code: EXIT_TIME, sentence: sentence.into() }
+    }
+
+    /// For `map_err`: makes the sentence "cannot `what`: why".
+    pub(crate) fn of<E: Display>(what: impl Display) -> impl FnOnce(E) -> Self {
+        move |why| CommandError::failed(format!("cannot {what}: {why}"))
     }
 
     /// Creates an error without a message. Use it if the command has already printed the message.
@@ -39,5 +53,11 @@ impl CommandError {
     /// version.
     pub(crate) fn unexpected() -> Self {
         CommandError::failed(UNEXPECTED_ANSWER)
+    }
+}
+
+impl From<StartError> for CommandError {
+    fn from(error: StartError) -> Self {
+        CommandError { code: error.exit_code(), sentence: error.to_string() }
     }
 }

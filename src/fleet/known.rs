@@ -18,7 +18,7 @@ use crate::exchange::site::hosts::{SiteRecords, hosts_prefix};
 use crate::exchange::site::policy;
 use crate::exchange::{Exports, Site};
 use crate::expand::Host;
-use crate::facts::{self, Facts, FactsRecord};
+use crate::facts::{self, Ability, Facts, FactsRecord, Needs};
 use crate::ident::HostName;
 use crate::matching::ThisHost;
 use crate::store::{Compare, Entry, Rejection, Snapshot, Store, StoreError};
@@ -82,6 +82,22 @@ impl Known {
             auth_since,
             unenforced,
         })
+    }
+
+    /// Why a host would not take a job from a deployer.
+    pub(super) fn job_obstacle(&self, name: &HostName) -> Option<String> {
+        let Some(host) = self.hosts.get(name).filter(|host| host.online) else {
+            return Some(HostState::Offline.text(None));
+        };
+        if host.record.is_none() {
+            return Some(HostState::Silent.text(None));
+        }
+        if !host.follows() {
+            return Some(HostState::OwnFile(None).text(None));
+        }
+        let needs = Needs { abilities: [Ability::Jobs].into(), ..Needs::default() };
+        let lack = needs.lack(self.facts.get(name))?;
+        Some(format!("its agent {lack}; run `quorate host upgrade --package FILE ssh://{name}`"))
     }
 
     /// The hosts with these names.

@@ -134,11 +134,10 @@ async fn renew(store: Arc<dyn Store>, lease: LeaseId) {
     }
 }
 
-/// Waits until the key is deleted.
+/// Waits until the key is deleted, or the watch ends because its member has gone down.
 async fn wait_for_removal(store: &dyn Store, key: &str, from: i64) -> Result<(), CommandError> {
     let mut watch = store.watch(key, from).await.map_err(silent)?;
-    while let Some(batch) = watch.recv().await {
-        let batch = batch.map_err(silent)?;
+    while let Some(Ok(batch)) = watch.recv().await {
         let is_gone = |change: &Change| matches!(change, Change::Delete { key: one } if one == key);
         if batch.changes.iter().any(is_gone) {
             return Ok(());

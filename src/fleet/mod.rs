@@ -2,7 +2,15 @@
 
 pub(crate) mod ask;
 mod error;
+pub(crate) mod invitation;
 pub(crate) mod known;
 pub(crate) mod lock;
+pub(crate) mod once;
+pub(crate) mod progress;
+pub(crate) mod roll;
+pub(crate) mod setup;
+pub(crate) mod ssh;
+pub(crate) mod summary;
+pub(crate) mod voter;
 
 pub(crate) use self::error::{CommandError, EXIT_HOSTS, EXIT_INTERRUPTED, UNEXPECTED_ANSWER};

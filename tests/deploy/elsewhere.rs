@@ -285,3 +285,31 @@ fn laptop_reaches_a_voter_when_its_seed_is_down() {
         cluster.run(&[&["deploy", "status"][..], &flags].concat()).exits(0).says("h1");
     }
 }
+
+#[test]
+fn deployer_gets_tokens_labels_and_jobs_but_a_client_does_not() {
+    let (cluster, _agent) = Secure::start();
+    cluster.on_host(&["cluster", "auth", "enable"]).exits(0);
+    let token = cluster.token(&["--deployer", "--with-seeds"]);
+    cluster.run(&["login", "--cluster", "prod", "--token-file", text(&token)]).exits(0);
+    let laptop = |words: &[&str]| cluster.run(&[words, &["--cluster", "prod"]].concat());
+    let exec = ["exec", "--cluster", "prod", "--on", "h1", "--", "echo", "a b"];
+    support::wait_for("the key of h1", || cluster.run(&exec).out.contains("a b").then_some(()));
+    laptop(&["host", "label", "h1", "role=db"]).exits(0).says("h1 has role=db");
+    laptop(&["cluster", "token", "--deployer"]).exits(3);
+    let asked = laptop(&["cluster", "token"]).exits(0).out;
+    cluster.on_host(&["events"]).says("started: echo 'a b'").says("set labels").says("join token");
+
+    let (client, _client_agent) = cluster.client(&[]);
+    let state = client.state();
+    cluster
+        .run(&["exec", "--prefix", text(&state), "--on", "h1", "--", "true"])
+        .exits(1)
+        .says("only those who may deploy");
+
+    let status = cluster.on_host(&["cluster", "auth", "status", "--json"]).json();
+    let name = status["deployers"][0].as_str().expect("a name");
+    cluster.on_host(&["cluster", "auth", "revoke", name]).exits(0);
+    let invitation = format!("{}@{}", asked.trim(), cluster.url());
+    cluster.run(&["login", &invitation]).exits(1).says("the token is not valid in this cluster");
+}

@@ -6,6 +6,7 @@ mod changing;
 mod cluster;
 mod elsewhere;
 mod hosts;
+mod jobs;
 mod killing;
 mod losing;
 mod planning;

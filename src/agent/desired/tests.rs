@@ -90,7 +90,8 @@ fn step_gives_the_same_as_compiling_everything() {
     ];
     let place = Place::new(SITE);
     let lock = Semaphore::parse("all").ok();
-    for overrides in [Overrides::default(), Overrides { noop: true, lock }] {
+    for overrides in [Overrides::default(), Overrides { noop: true, lock, ..Overrides::default() }]
+    {
         let mut before = Planner::default();
         let first = place.step(&mut before, &[a("x"), export("h2", "b", "x")], &overrides);
         assert_eq!(before.collected().len(), 2, "{:?}", first.messages);

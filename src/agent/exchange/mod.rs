@@ -1,7 +1,7 @@
 //! Exchanges resources with other hosts: publishes this host's exports and follows the exports of
 //! all hosts.
 
-pub(crate) use private_key::new_key;
+pub(crate) use private_key::{new_key, saved_key};
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

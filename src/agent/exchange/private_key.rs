@@ -52,6 +52,11 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
     Some(key)
 }
 
+/// Reads the key, and creates none.
+pub(crate) fn saved_key(state_dir: &Path) -> Option<PrivateKey> {
+    PrivateKey::parse(Zeroizing::new(std::fs::read_to_string(state_dir.join(FILE)).ok()?).trim())
+}
+
 /// Creates a random key.
 pub(crate) fn new_key() -> Option<Arc<PrivateKey>> {
     let mut seed = Zeroizing::new([0; 32]);

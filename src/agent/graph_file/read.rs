@@ -47,6 +47,8 @@ pub(crate) struct Extras {
     pub(crate) rules: Option<PathBuf>,
     /// The private key for the age files of a site.
     pub(crate) identity: Option<PathBuf>,
+    /// The texts of age files that need no key, by path.
+    pub(crate) secrets: std::collections::BTreeMap<String, crate::cluster::tls::Secret>,
     /// Gets the paths that a site reads.
     pub(crate) asked: AskedPaths,
 }
@@ -181,7 +183,7 @@ pub(crate) fn load(path: &Path, extras: &Extras) -> Result<(ParsedFile, String),
     let text = read_or_refuse(path)?;
     if expand::is_site(&text) {
         let (source, rules, warnings) = load_site(path, text, extras, to)?;
-        let secrets = Secrets::decrypt(&source, extras.identity.as_deref());
+        let secrets = Secrets::decrypt(&source, extras);
         return Ok((ParsedFile::of_site(LoadedSite::new(source, secrets, rules)), warnings));
     }
     let (source, warnings) = parse(path, text, to)?;
@@ -269,7 +271,7 @@ pub(crate) fn load_again(
         if before.site.as_ref().is_some_and(|site| site.is_same(&source, &rules)) {
             return Ok(FileChange::Same);
         }
-        let secrets = Secrets::decrypt(&source, extras.identity.as_deref());
+        let secrets = Secrets::decrypt(&source, extras);
         let site = ParsedFile::of_site(LoadedSite::new(source, secrets, rules));
         return Ok(FileChange::Whole(site, warnings));
     }

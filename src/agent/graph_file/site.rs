@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use super::read::{Destination, FileRefused, ParsedFile, duplicate_name};
+use super::read::{Destination, Extras, FileRefused, ParsedFile, duplicate_name};
 use super::{age, warn_each};
 use crate::agent::private_files;
 use crate::deploy::sealed::Sealed;
@@ -55,10 +55,12 @@ impl fmt::Debug for LoadedSite {
 
 impl Secrets {
     /// Decrypts all age files of a site. A failure matters only where the secret is read.
-    pub(super) fn decrypt(source: &Source, identity: Option<&Path>) -> Self {
-        let mut all = BTreeMap::new();
+    pub(super) fn decrypt(source: &Source, extras: &Extras) -> Self {
+        let given =
+            extras.secrets.iter().map(|(path, text)| (path.clone(), Ok(text.expose().into())));
+        let mut all: BTreeMap<_, _> = given.collect();
         for secret in source.secrets() {
-            all.entry(secret.path.clone()).or_insert_with(|| match identity {
+            all.entry(secret.path.clone()).or_insert_with(|| match &extras.identity {
                 Some(identity) => age::decrypt(&secret.encrypted, identity),
                 None => Err("start the agent with `--age-identity FILE`".to_owned()),
             });

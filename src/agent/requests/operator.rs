@@ -44,6 +44,7 @@ pub(in crate::agent) struct Answerer {
     pub(super) requests: mpsc::Sender<Request>,
     pub(super) controls: mpsc::Sender<Control>,
     pub(super) state_dir: Arc<Path>,
+    pub(super) settings: super::site::SiteRequests,
 }
 
 impl Answerer {
@@ -76,6 +77,10 @@ impl Answerer {
                 }
                 Ok(json!(list))
             }
+            Query::StartJob(_)
+            | Query::Job { .. }
+            | Query::HostToken { .. }
+            | Query::Label { .. } => Err("this question must come through the store".to_owned()),
             Query::DryRun { .. } => {
                 let own = "it runs its own graph file, so it makes no dry run";
                 let run = self.control(Control::DryRun).await?.ok_or(own)?;

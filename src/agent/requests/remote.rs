@@ -5,13 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize as _;
+use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use super::operator::Answerer;
 use crate::agent::exchange::new_key;
+use crate::agent::jobs::Jobs;
+use crate::cluster::shell::Operator;
 use crate::deploy::Directory;
-use crate::ident::HostName;
+use crate::events::{Action, Event, Kind};
+use crate::exchange::requests::{Answer, Request};
+use crate::exchange::site::hosts::check_label;
+use crate::ident::{HostName, counted, shown};
+use crate::journal;
 use crate::questions::{self, Query, Question, Reply};
 use crate::seal::{PrivateKey, PublicKey};
 use crate::store::follow::{FollowEvent, follow_quietly};
@@ -33,22 +40,23 @@ struct Remote {
     host: HostName,
     answerer: Answerer,
     key: Arc<PrivateKey>,
-    /// Whether the host runs deploys. Otherwise deployers decide nothing about its undos.
-    follows: bool,
+    jobs: Jobs,
     /// Allows one dry run at a time.
     dry_run: Semaphore,
 }
 
 /// Starts the task that answers questions, until the agent's loop has ended.
-pub(in crate::agent) fn start(
-    store: Arc<dyn Store>,
-    host: HostName,
-    answerer: Answerer,
-    follows: bool,
-) {
+pub(in crate::agent) fn start(answerer: Answerer, jobs: Jobs) {
     let Some(key) = new_key() else { return };
-    let remote =
-        Arc::new(Remote { store, host, answerer, key, follows, dry_run: Semaphore::new(1) });
+    jobs.adopt();
+    let remote = Arc::new(Remote {
+        store: jobs.store.clone(),
+        host: jobs.host.clone(),
+        answerer,
+        key,
+        jobs,
+        dry_run: Semaphore::new(1),
+    });
     tokio::spawn(async move {
         tokio::select! {
             () = remote.answerer.controls.closed() => {}
@@ -115,14 +123,48 @@ impl Remote {
         self.store.txn(Txn { when: Vec::new(), then: vec![put] }).await.map(drop)
     }
 
+    /// Lends the rights of a voter, but only to deployers who could take them with a deploy.
+    fn voter(&self) -> Result<&Operator, String> {
+        self.jobs.obeys_deployers().map_err(|why| why.to_string())?;
+        let cluster = self.answerer.settings.cluster.as_ref();
+        cluster.filter(|cluster| cluster.is_voter()).ok_or_else(|| "it is not a voter".to_owned())
+    }
+
     async fn reply(&self, id: &str, question: &Question) -> Reply {
         let query = Query::deserialize(&question.query);
         let query = query.map_err(|_| "its agent is too old for this question; upgrade it")?;
-        if matches!(query, Query::Undo(Some(_))) && !self.follows {
+        if matches!(query, Query::Undo(Some(_))) && !self.jobs.follows {
             return Err("it runs its own graph file; run this command on that host".to_owned());
         }
-        let Query::DryRun { sha256 } = &query else {
-            return self.answerer.answer(query, None).await;
+        let sha256 = match &query {
+            Query::DryRun { sha256 } => sha256,
+            Query::StartJob(job) => {
+                return Ok(json!(self.jobs.start(id, job).await.map_err(|why| why.to_string())?));
+            }
+            Query::Job { id, seconds } => {
+                return Ok(json!(self.jobs.wait(id, Duration::from_secs(*seconds)).await));
+            }
+            Query::HostToken { seconds, uses, shared, labels, by } => {
+                labels.iter().try_for_each(|(key, value)| check_label(key, value))?;
+                let token = self.voter()?.asked_token((*seconds, *uses), shared, labels).await?;
+                record(
+                    "token",
+                    by,
+                    &format!("created a join token for {}", counted((*uses).into(), "host")),
+                );
+                return Ok(json!(token));
+            }
+            Query::Label { host, set, unset, by } => {
+                self.voter()?;
+                let request =
+                    Request::Label { host: host.clone(), set: set.clone(), unset: unset.clone() };
+                let answer = self.answerer.settings.answer(request).await;
+                if let Answer::Said(result) = &answer {
+                    record("label", by, &format!("set labels: {result}"));
+                }
+                return Ok(json!(answer));
+            }
+            _ => return self.answerer.answer(query, None).await,
         };
         let _alone = self.dry_run.acquire().await;
         let pieces = self.store.range(&questions::data_prefix(id)).await;
@@ -131,4 +173,8 @@ impl Remote {
         let directory = directory.ok().filter(|directory| directory.sha256() == sha256);
         self.answerer.answer(query, directory).await
     }
+}
+
+fn record(subject: &str, by: &str, what: &str) {
+    journal::record(Event::new(Kind::Job, Action::Ended, subject, format!("{} {what}", shown(by))));
 }

@@ -182,8 +182,12 @@ impl Socket {
         };
         let (sender, requests) = mpsc::channel(REQUEST_QUEUE);
         let (to_loop, controls) = mpsc::channel(REQUEST_QUEUE);
-        let answerer =
-            Answerer { requests: sender.clone(), controls: to_loop, state_dir: folder.into() };
+        let answerer = Answerer {
+            requests: sender.clone(),
+            controls: to_loop,
+            state_dir: folder.into(),
+            settings: site.clone(),
+        };
         let server = SocketServer {
             answerer: answerer.clone(),
             sender: sender.clone(),

@@ -17,6 +17,7 @@ use crate::cluster::requests::{Answer, Request};
 mod auth;
 mod authority;
 mod change;
+mod choose;
 mod expel;
 mod explain;
 mod follow;
@@ -26,7 +27,7 @@ mod rejoin;
 mod roll;
 mod snapshot;
 mod status;
-mod token;
+pub(super) mod token;
 
 pub(super) use self::token::parse_lifetime as parse_duration;
 
@@ -104,6 +105,8 @@ enum Verb {
     Authority(authority::Args),
     /// Lock out a host: revoke its certificate, remove it from the voters and ignore its exports
     Expel(expel::Args),
+    /// Choose the cluster for later commands, if this machine remembers several
+    Use(choose::Args),
 }
 
 /// Runs the command.
@@ -124,6 +127,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
         Verb::Auth(args) => auth::run(args),
         Verb::Token(args) => token::run(args),
         Verb::Authority(args) => authority::run(args),
+        Verb::Use(args) => choose::run(args),
         Verb::Expel(args) => expel::run(args),
     };
     match done {

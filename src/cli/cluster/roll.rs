@@ -7,9 +7,14 @@ use std::time::{Duration, Instant};
 use super::{CommandError, EXIT_CODES, ask_in, plain, print, print_json, tell_line};
 use crate::agent::EXIT_TIME;
 use crate::cli::agents::Which;
+use crate::cli::connection::{Connection, block_on};
 use crate::cluster::report::Report;
 use crate::cluster::requests::roll::NextRestart;
 use crate::cluster::requests::{Answer, Request, roll};
+use crate::fleet::lock;
+use crate::fleet::progress::interruptible;
+use crate::fleet::roll::link::Link;
+use crate::fleet::roll::turn::Turn;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -27,7 +32,7 @@ Each agent restarts in place, so it keeps its process ID and its arguments.";
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The timing and safety options of a rolling restart.
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone, Copy)]
 pub(super) struct Pace {
     /// Before each restart, wait until all hosts have been healthy for this many seconds
     #[arg(long, value_name = "SECONDS", default_value = "5",
@@ -68,11 +73,23 @@ pub(super) struct Args {
 /// Runs the command.
 pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     let folder = args.which.folder().map_err(CommandError::failed)?;
+    may_begin(&folder, &args.pace)?;
     if args.dry_run {
-        may_begin(&folder, &args.pace)?;
         return print_hosts(args, &roll::order_of(&request_report(&folder)?), "would restart");
     }
-    let done = restart_all(&folder, &args.pace, args.json)?;
+    let Args { pace, json, .. } = *args;
+    let in_turn = async {
+        let connected = Connection::here(args.which.clone()).open().await?;
+        let link = Link { store: connected.store, ssh: BTreeMap::new() };
+        let _turn = Turn::take(&link, &connected.by, pace.timeout()).await?;
+        let restarts = tokio::task::spawn_blocking(move || restart_all(&folder, &pace, json));
+        restarts.await.map_err(CommandError::of("restart the agents"))?
+    };
+    let done = block_on(async {
+        let done = interruptible("see `quorate cluster status`", in_turn).await;
+        lock::release().await;
+        done
+    })?;
     print_hosts(args, &done, "restarted")
 }
 

@@ -1,17 +1,24 @@
 //! `quorate cluster token` creates a join token.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
-use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
-use crate::cli::agents::Which;
+use super::{CommandError, EXIT_CODES, ask_in, print, print_json, unexpected};
+use crate::cli::connection::{Connected, Connection, Target, block_on};
 use crate::cluster::address::Url;
 use crate::cluster::requests::{Answer, Request};
 use crate::cluster::time;
+use crate::cluster::tls::token::NewToken;
+use crate::fleet::voter;
+use crate::questions::Query;
 
 const EXAMPLES: &str = "\
 Examples:
   quorate cluster token  create a token for one host, valid for one hour
+  quorate cluster token --with-seeds
+                         the same for `quorate join`
   quorate cluster token --ttl 10m --uses 5
                          create a token for five hosts, valid for ten minutes
   quorate run --seeds https://h1:2379 --token-file FILE \\
@@ -36,7 +43,10 @@ port, usually 2381. The default join port is the client port plus 2. To use anot
 #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
 pub(super) struct Args {
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
+    /// Append the addresses of the voters, for `quorate join` and `quorate login`
+    #[arg(long)]
+    with_seeds: bool,
     /// How long the token is valid, for example 10m, 1h or 2d
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_lifetime)]
     ttl: Duration,
@@ -64,20 +74,92 @@ pub(super) struct Args {
     json: bool,
 }
 
+/// The terms of a join token.
+pub(in crate::cli) struct HostToken {
+    pub(in crate::cli) seconds: u64,
+    pub(in crate::cli) uses: u16,
+    pub(in crate::cli) shared: Vec<String>,
+    pub(in crate::cli) labels: BTreeMap<String, String>,
+}
+
+impl HostToken {
+    /// The oldest request that has these terms.
+    fn request(self) -> Request {
+        let HostToken { seconds, uses, shared, labels } = self;
+        if !labels.is_empty() {
+            Request::LabelledToken { seconds, uses, shared, labels }
+        } else if !shared.is_empty() {
+            Request::SharedToken { seconds, uses, shared }
+        } else {
+            Request::Token { seconds, uses }
+        }
+    }
+
+    /// Asks the local agent, or else a voter.
+    pub(in crate::cli) async fn create(
+        self,
+        connected: &Connected,
+    ) -> Result<NewToken, CommandError> {
+        if let Some(folder) = &connected.state_dir {
+            return of_agent(folder, &self.request());
+        }
+        let HostToken { seconds, uses, shared, labels } = self;
+        let query = Query::HostToken { seconds, uses, shared, labels, by: connected.by.clone() };
+        let made: NewToken = voter::ask(&connected.access, &query).await?;
+        crate::cluster::tls::token::Token::parse(made.token.expose()).map_err(|_| unexpected())?;
+        Ok(made)
+    }
+}
+
+fn of_agent(folder: &Path, request: &Request) -> Result<NewToken, CommandError> {
+    match ask_in(folder, request)? {
+        Answer::Token(made) => Ok(made),
+        _ => Err(unexpected()),
+    }
+}
+
+async fn create(args: &Args) -> Result<NewToken, CommandError> {
+    let seconds = args.ttl.as_secs();
+    let uses = args.uses;
+    let terms = HostToken {
+        seconds,
+        uses,
+        shared: args.shared.clone(),
+        labels: args.label.iter().cloned().collect(),
+    };
+    let mut connected = None;
+    let mut made = match args.connection.target()? {
+        Target::Agent(folder) if args.deployer => {
+            of_agent(&folder, &Request::DeployerToken { seconds, uses })?
+        }
+        Target::Agent(folder) if args.reader => {
+            of_agent(&folder, &Request::ReaderToken { seconds, uses })?
+        }
+        Target::Agent(folder) => of_agent(&folder, &terms.request())?,
+        Target::Cluster(..) if args.deployer || args.reader => {
+            return Err(CommandError::refused(
+                "create tokens for deployers and readers on a member",
+            ));
+        }
+        Target::Cluster(..) => {
+            let connected = connected.insert(args.connection.open().await?);
+            connected.announce();
+            terms.create(connected).await?
+        }
+    };
+    if args.with_seeds {
+        let connected = match connected {
+            Some(connected) => connected,
+            None => args.connection.open().await?,
+        };
+        made.token = connected.with_seeds(&made.token).await?;
+    }
+    Ok(made)
+}
+
 /// Runs the command.
 pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
-    let (seconds, uses) = (args.ttl.as_secs(), args.uses);
-    let request = match args.shared.is_empty() {
-        _ if args.deployer => Request::DeployerToken { seconds, uses },
-        _ if args.reader => Request::ReaderToken { seconds, uses },
-        _ if !args.label.is_empty() => {
-            let (shared, labels) = (args.shared.clone(), args.label.iter().cloned().collect());
-            Request::LabelledToken { seconds, uses, shared, labels }
-        }
-        true => Request::Token { seconds, uses },
-        false => Request::SharedToken { seconds, uses, shared: args.shared.clone() },
-    };
-    let Answer::Token(made) = ask(&args.which, &request)?.1 else { return Err(unexpected()) };
+    let made = block_on(create(args))?;
     if args.json {
         return print_json(&serde_json::json!({
             "v": 1,
@@ -90,7 +172,7 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     print(&format!("{}\n", made.token.expose()))
 }
 
-fn parse_label(text: &str) -> Result<(String, String), String> {
+pub(in crate::cli) fn parse_label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("write KEY=VALUE, such as role=web")?;
     crate::exchange::site::hosts::check_label(key, value)?;
     Ok((key.to_owned(), value.to_owned()))

@@ -7,10 +7,10 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use crate::agent::Surroundings;
-use crate::cli::request::CommandError;
 use crate::cluster::shell::Deployer;
 use crate::cluster::tls::Secret;
 use crate::cluster::tls::token::digest;
+use crate::fleet::CommandError;
 use crate::state_file::{Survives, write};
 
 /// The name of the directory that holds the certificates. Its parent directory also holds this
@@ -26,6 +26,8 @@ const URLS: &str = "urls";
 const VOTERS: &str = "voters";
 /// The file with the name from `--cluster`.
 const NAME: &str = "name";
+/// The file beside the clusters that has the name from `quorate cluster use`.
+const DEFAULT: &str = "default";
 /// The file with the port from `--join-port`.
 const JOIN_PORT: &str = "join-port";
 /// The certificate for each cluster is saved in a separate directory. The directory's name is the
@@ -109,6 +111,24 @@ pub(super) fn remembered() -> Vec<Remembered> {
     known
 }
 
+/// The name from `quorate cluster use`.
+pub(super) fn chosen() -> Option<String> {
+    Some(fs::read_to_string(root().join(DEFAULT)).ok()?.trim().to_owned())
+}
+
+/// Makes a cluster the one for commands without `--cluster`.
+pub(in crate::cli) fn choose(name: &str) -> Result<(), CommandError> {
+    let names: Vec<String> = remembered().into_iter().map(|cluster| cluster.name).collect();
+    if !names.iter().any(|known| known == name) {
+        let known = if names.is_empty() { "no cluster".to_owned() } else { names.join(", ") };
+        return Err(CommandError::failed(format!(
+            "{name} is unknown: this machine remembers {known}; add one with `quorate login`"
+        )));
+    }
+    write(&root().join(DEFAULT), name.as_bytes(), Survives::Restart)
+        .map_err(CommandError::of("save the choice"))
+}
+
 /// The host of a seed, with its port unless that is the usual one.
 fn default_name(seed: &str) -> String {
     let address = plain(seed).trim_start_matches("https://");
@@ -116,7 +136,7 @@ fn default_name(seed: &str) -> String {
 }
 
 /// Checks the value of `--cluster`.
-pub(super) fn parse_name(text: &str) -> Result<String, String> {
+pub(in crate::cli) fn parse_name(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-:[]".contains(c);
     match (1..=260).contains(&text.len()) && text.chars().all(is_plain) {
         true => Ok(text.to_owned()),

@@ -9,16 +9,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::certificate::{Remembered, Saved};
+pub(super) use self::certificate::{choose, parse_name};
 use crate::agent::requests::socket;
 use crate::agent::tell;
 use crate::cli::agents::Which;
-use crate::cli::request::CommandError;
-use crate::cluster::records::keys;
 use crate::cluster::requests::{Answer, Request, StoreAccess};
 use crate::cluster::shell::store_access::connect;
 use crate::cluster::shell::{Deployer, Standing};
 use crate::cluster::time::date_to_minute;
 use crate::cluster::tls::Secret;
+use crate::fleet::CommandError;
+use crate::fleet::invitation::{Invitation, voter_urls};
 use crate::ident::listed;
 use crate::store::Store;
 
@@ -64,6 +65,7 @@ pub(super) struct Connection {
 /// A connected store.
 pub(super) struct Connected {
     pub(super) store: Arc<dyn Store>,
+    pub(super) access: StoreAccess,
     /// `USER@MACHINE`, which is recorded as the author of a deploy or rollback.
     pub(super) by: String,
     /// The state directory of the local agent. `None` with `--seeds`.
@@ -73,6 +75,12 @@ pub(super) struct Connected {
 }
 
 impl Connected {
+    /// Adds the voters to a token. A new cluster may not have recorded them yet.
+    pub(super) async fn with_seeds(&self, token: &Secret) -> Result<Secret, CommandError> {
+        let urls = voter_urls(&*self.store).await.map_err(crate::fleet::known::silent)?;
+        Ok(Invitation::new(token, if urls.is_empty() { &self.access.urls } else { &urls })?.text())
+    }
+
     /// Tells the user which cluster a command is about to change, if there is a choice.
     pub(super) fn announce(&self) {
         self.name.iter().for_each(|name| tell(format_args!("cluster   {name}\n")));
@@ -116,6 +124,11 @@ impl Connection {
         }
     }
 
+    /// The options of a command that has only `--cluster`.
+    pub(super) fn to(cluster: Option<String>) -> Self {
+        Connection { cluster, ..Connection::here(Which::default()) }
+    }
+
     /// Connects to the store. If no member answers, this call still succeeds, but the first request
     /// fails.
     pub(super) async fn open(&self) -> Result<Connected, CommandError> {
@@ -127,11 +140,11 @@ impl Connection {
         let is_used = |it: &&Remembered| it.seeds.iter().any(|seed| access.urls.contains(seed));
         let name = known.iter().find(is_used).filter(|_| known.len() > 1).map(|it| it.name.clone());
         let by = format!("{}@{}", user(), access.host);
-        Ok(Connected { store: connect(access), by, state_dir, name })
+        Ok(Connected { store: connect(access.clone()), access, by, state_dir, name })
     }
 
     /// Chooses whom to talk to. `--seeds` and `--cluster` come first, then a local agent, and
-    /// then the only cluster that this machine remembers.
+    /// then the chosen or the only cluster that this machine remembers.
     pub(super) fn target(&self) -> Result<Target, CommandError> {
         if !self.seeds.is_empty() {
             return Ok(Target::Cluster(self.seeds.clone(), self.join_port));
@@ -145,12 +158,14 @@ impl Connection {
             }
         }
         let known = certificate::remembered();
-        let is_meant = |it: &&Remembered| self.cluster.as_ref().is_none_or(|name| *name == it.name);
+        let chosen = certificate::chosen().filter(|_| known.len() > 1);
+        let wanted = self.cluster.clone().or(chosen);
+        let is_meant = |it: &&Remembered| wanted.as_ref().is_none_or(|name| *name == it.name);
         let names = listed(known.iter().map(|it| &it.name));
         Err(CommandError::failed(
             match (&known.iter().filter(is_meant).collect::<Vec<_>>()[..], no_agent) {
                 ([only], _) => return Ok(Target::Cluster(only.seeds.clone(), only.join_port)),
-                ([], Some(why)) => why,
+                ([], Some(why)) if known.is_empty() => why,
                 _ if known.is_empty() => {
                     "this machine remembers no cluster; pass --seeds".to_owned()
                 }
@@ -182,7 +197,9 @@ impl Connection {
     fn with_files(&self, access: StoreAccess) -> Result<StoreAccess, CommandError> {
         let authority = self.trusted_ca_file.as_ref().map(|file| read(file)).transpose()?;
         let own = self.cert_file.as_ref().zip(self.key_file.as_ref());
-        let own = own.map(|(cert, key)| Ok((read(cert)?, Secret::new(read(key)?)))).transpose()?;
+        let own = own
+            .map(|(cert, key)| Ok::<_, CommandError>((read(cert)?, Secret::new(read(key)?))))
+            .transpose()?;
         Ok(StoreAccess { authority, certificate: own, ..access })
     }
 
@@ -281,6 +298,24 @@ impl Connection {
     }
 }
 
+/// Gets a certificate, and remembers the cluster. Returns its name on this machine.
+pub(super) async fn log_in(
+    invitation: &Invitation,
+    cluster: Option<&str>,
+) -> Result<String, CommandError> {
+    let seeds = invitation.urls();
+    let made = Deployer::with_token(&seeds, None, &name(&machine()), &invitation.token).await;
+    certificate::save(
+        &seeds,
+        &made.map_err(|why| CommandError::of("log in")(crate::fleet::ask::plain(&why)))?,
+    )?;
+    certificate::label(&seeds, cluster, None)?;
+    let own = certificate::remembered()
+        .into_iter()
+        .find(|known| known.seeds.iter().any(|seed| seeds.contains(seed)));
+    Ok(own.map(|own| own.name).unwrap_or_default())
+}
+
 fn with_certificate(access: StoreAccess, deployer: Deployer) -> StoreAccess {
     let Deployer { authority, certificate, key } = deployer;
     let (authority, certificate) = (Some(authority), Some((certificate, key)));
@@ -290,12 +325,10 @@ fn with_certificate(access: StoreAccess, deployer: Deployer) -> StoreAccess {
 /// Saves the URLs of the voters. Returns false unless the store answers at once.
 async fn learn_voters(access: &StoreAccess, saved: &Saved) -> bool {
     let store = connect(with_certificate(access.clone(), saved.deployer.clone()));
-    let Ok(Ok(found)) = tokio::time::timeout(AT_ONCE, store.range(&keys::endpoints())).await else {
+    let Ok(Ok(urls)) = tokio::time::timeout(AT_ONCE, voter_urls(&*store)).await else {
         return false;
     };
-    let records =
-        found.entries.iter().filter_map(|it| keys::read::<keys::EndpointsRecord>(&it.value));
-    saved.note_voters(&Vec::from_iter(records.flat_map(|it| it.list).flat_map(|it| it.urls)));
+    saved.note_voters(&urls);
     true
 }
 

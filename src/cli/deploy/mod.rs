@@ -30,7 +30,7 @@ use super::request::CommandError;
 use crate::agent::tell;
 use crate::deploy::progress::{HostState, KnownHost};
 use crate::deploy::{DeployRecord, Deploys, Directory, Step};
-pub(super) use crate::fleet::known::{Known, silent};
+use crate::fleet::known::Known;
 use crate::fleet::known::{read_deploys, read_directory};
 use crate::fleet::{EXIT_HOSTS, EXIT_INTERRUPTED, known as site, lock};
 use crate::ident::{HostName, counted, listed, shown};
@@ -313,14 +313,7 @@ pub(super) fn run(args: Args) -> ExitCode {
             }
         }
     });
-    let code = match done {
-        Ok((text, code)) => {
-            use std::io::Write as _;
-            let written = super::exit_after(std::io::stdout().write_all(text.as_bytes()));
-            if code == 0 { written } else { ExitCode::from(code) }
-        }
-        Err(error) => super::request::finish(Err(error)),
-    };
+    let code = super::request::finish_with(done);
     runtime.shutdown_background();
     code
 }

@@ -43,8 +43,10 @@ mod topology;
 
 pub use tls::deployer::{Deployer, Standing};
 pub use tls::mint;
+pub(crate) use tls::{secret_line, trusts};
 
 pub use self::requests::Operator;
+pub(crate) use self::startup::ports::check as check_port;
 pub use self::startup::start;
 pub use super::leave::Mode as StopMode;
 

@@ -125,6 +125,10 @@ pub struct TokenRecord {
     /// Whether the machine that uses the token may only read. `deployer` is set too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reader: bool,
+    /// Whether a deployer has asked for the token. Its name is only a claim, so the revocation of
+    /// any deployer ends the token.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub asked: bool,
     /// The labels that a host gets when it joins.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
@@ -151,7 +155,9 @@ impl TokenRecord {
 
     /// Whether `host` has seen the token's secret, because it has created or used the token.
     pub fn is_known_to(&self, host: &str) -> bool {
-        self.by == host || self.uses.iter().any(|one| one.host == host)
+        self.by == host
+            || (self.asked && names::is_outsider(host))
+            || self.uses.iter().any(|one| one.host == host)
     }
 
     /// Whether the token can admit another host at the time `now`.

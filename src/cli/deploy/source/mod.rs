@@ -27,8 +27,8 @@ use crate::ident::{HostName, counted, shown_up_to};
 const NAMED_MAX: usize = 200;
 
 /// The files to deploy.
-pub(super) struct Source {
-    pub(super) directory: Directory,
+pub(in crate::cli) struct Source {
+    pub(in crate::cli) directory: Directory,
     /// The files that other users cannot read on this machine.
     pub(super) private: BTreeSet<String>,
     /// The directory or the single file, as the user has named it.
@@ -50,7 +50,7 @@ fn has_age_key(bytes: &[u8]) -> bool {
 
 impl Source {
     /// Fails if the deploy contains the file of `--age-identity`, or a copy of it.
-    pub(super) fn must_lack(&self, identity: &Path) -> Result<(), CommandError> {
+    pub(in crate::cli) fn must_lack(&self, identity: &Path) -> Result<(), CommandError> {
         // A pipe can be read only once, and `age` needs it.
         let key = identity.is_file().then(|| content(identity).ok()).flatten().unwrap_or_default();
         let is_key = |path: &&str| !key.is_empty() && self.directory.read(path) == Some(&key[..]);
@@ -60,7 +60,7 @@ impl Source {
     }
 
     /// The graph files that are sites without errors, by name. Their input files are not checked.
-    pub(super) fn sites(&self) -> BTreeMap<&str, expand::Source> {
+    pub(in crate::cli) fn sites(&self) -> BTreeMap<&str, expand::Source> {
         let place =
             Box::new(|_: &Input<'_>, path: &str| Ok(format!("/{}", path.trim_end_matches('/'))));
         let files = Arc::new(DeployedFiles::new(self.directory.clone(), place));
@@ -79,7 +79,7 @@ pub(super) fn must_exist(path: &Path) -> Result<(), CommandError> {
 
 /// Reads a directory, or a single graph file. `notes` gets the lines for the user about entries
 /// that are left out or doubtful, also if the result is an error.
-pub(super) fn read<'a>(
+pub(in crate::cli) fn read<'a>(
     path: &Path,
     hosts: impl Iterator<Item = &'a HostName>,
     allow_incomplete: bool,

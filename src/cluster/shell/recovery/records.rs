@@ -60,5 +60,7 @@ fn gone() -> Vec<String> {
         PerHost::Order,
     ];
     prefixes.extend(kinds.map(PerHost::all));
+    // An old question could start a job that nobody waits for.
+    prefixes.push(format!("{}ask/", crate::store::PREFIX));
     prefixes
 }

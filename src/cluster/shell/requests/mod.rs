@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use super::etcd::snapshots;
 use super::tls::{TokenUse, mint_shared};
 use super::{Context, now_seconds, store_access, tls, topology};
+use crate::cluster::Role;
 use crate::cluster::etcd::snapshot::ASKED;
 use crate::cluster::leader::explanation::Explanation;
 use crate::cluster::records::keys;
@@ -17,6 +18,7 @@ use crate::cluster::report::{self, Facts, Report};
 use crate::cluster::requests::permit::RequestContext;
 use crate::cluster::requests::{Answer, Request};
 use crate::cluster::tls::succession::Step;
+use crate::cluster::tls::token::NewToken;
 use crate::cluster::topology::records::Records;
 use crate::store::Store;
 
@@ -64,6 +66,24 @@ impl Operator {
         let agent = self.agent.upgrade()?;
         topology::status::refresh(&agent).await;
         report::permission_warning(&status(&agent).await.cluster?.hosts)
+    }
+
+    /// Whether this host has a vote.
+    pub(crate) fn is_voter(&self) -> bool {
+        self.agent.upgrade().is_some_and(|agent| agent.status.borrow().role == Role::Voter)
+    }
+
+    /// Creates a join token for a deployer.
+    pub(crate) async fn asked_token(
+        &self,
+        (seconds, uses): (u64, u16),
+        shared: &[String],
+        labels: &BTreeMap<String, String>,
+    ) -> Result<NewToken, String> {
+        let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
+        let terms = (Duration::from_secs(seconds), uses);
+        let use_for = (TokenUse::AskedJoin, shared, labels);
+        mint_shared(agent.store.as_ref(), agent.folder.path(), &agent.host, terms, use_for).await
     }
 
     /// Answers a request within its time limit.
@@ -222,7 +242,7 @@ async fn token(
     let made = mint_shared(agent.store.as_ref(), agent.folder.path(), host, terms, use_for).await;
     let made = made.map_err(Answer::Refused)?;
     let kind = match use_for.0 {
-        TokenUse::Join => "join",
+        TokenUse::Join | TokenUse::AskedJoin => "join",
         TokenUse::Deploy => "deployer",
         TokenUse::Read => "reader",
     };

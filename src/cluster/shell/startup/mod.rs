@@ -5,7 +5,7 @@ mod contact;
 mod delay;
 mod listen;
 mod options;
-mod ports;
+pub(super) mod ports;
 mod seeds;
 
 use std::sync::{Arc, Mutex};

@@ -21,7 +21,7 @@ const LOOK: Duration = Duration::from_millis(20);
 /// Rejects addresses that are in use or do not belong to this host. Sometimes a port is in use, but
 /// the check finds no process that owns it. The owner may be an old etcd that is still exiting. So
 /// in that case, the check retries for up to [`ENDING`].
-pub(crate) async fn are_free(listen: &Listen) -> Result<(), StartError> {
+pub(super) async fn are_free(listen: &Listen) -> Result<(), StartError> {
     let deadline = Instant::now() + ENDING;
     loop {
         match all_free(listen) {
@@ -47,7 +47,8 @@ fn all_free(listen: &Listen) -> Result<(), StartError> {
     Ok(())
 }
 
-fn check(at: SocketAddr, flag: &'static str) -> Result<(), StartError> {
+/// Rejects one address. `flag` is the option that chooses it.
+pub(crate) fn check(at: SocketAddr, flag: &'static str) -> Result<(), StartError> {
     let Err(error) = TcpListener::bind(at) else { return Ok(()) };
     if error.kind() != std::io::ErrorKind::AddrInUse {
         let (port, address) = (at.port(), at.ip().to_string());

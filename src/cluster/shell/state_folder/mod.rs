@@ -30,7 +30,7 @@ const ARCHIVES_KEPT: usize = 3;
 pub(super) const BEFORE_RESTORE: &str = "before-restore";
 
 /// The entries that a state directory may contain: the agent's own files, and `lost+found`.
-const KNOWN: [&str; 29] = [
+const KNOWN: [&str; 30] = [
     "agent.sock",
     "archive",
     "collected.json",
@@ -45,6 +45,7 @@ const KNOWN: [&str; 29] = [
     "exchange.json",
     "heard",
     "identity.json",
+    "jobs",
     "kinds",
     "lock",
     "lost+found",

@@ -57,10 +57,20 @@ impl Deployer {
     ) -> Result<Self, String> {
         let token = files::line("--token-file", token_file).map_err(|why| why.to_string())?;
         let token = Token::parse(token.expose()).map_err(|why| why.to_string())?;
+        Deployer::with_token(seeds, port, name, &token).await
+    }
+
+    /// Like [`Deployer::admit`], with the token itself.
+    pub(crate) async fn with_token(
+        seeds: &[String],
+        port: Option<u16>,
+        name: &str,
+        token: &Token,
+    ) -> Result<Self, String> {
         let key = authority::key()?;
         let config = || pin::client(&token.authority);
         let grant =
-            request(seeds, port, name, (Some(&token), &key), config).await.map_err(sentence)?;
+            request(seeds, port, name, (Some(token), &key), config).await.map_err(sentence)?;
         Ok(Deployer { authority: grant.authority, certificate: grant.certificate, key })
     }
 

@@ -150,7 +150,7 @@ pub(super) fn secret(flag: &'static str, file: &Path) -> Result<Secret, TlsError
 }
 
 /// Reads a token or a password from the first line of a file.
-pub(super) fn line(flag: &'static str, file: &Path) -> Result<Secret, TlsError> {
+pub(crate) fn line(flag: &'static str, file: &Path) -> Result<Secret, TlsError> {
     let text = secret(flag, file)?;
     match text.expose().lines().next().map(str::trim).filter(|line| !line.is_empty()) {
         Some(line) => Ok(Secret::from(line)),

@@ -10,7 +10,7 @@ use super::{AUTHORITY_CERT, check, folder};
 use crate::cluster::records::keys;
 use crate::cluster::shell::now_seconds;
 use crate::cluster::tls::Secret;
-use crate::cluster::tls::token::{NewToken, Token, TokenRecord};
+use crate::cluster::tls::token::{NewToken, Token, TokenRecord, digest};
 use crate::store::{Compare, Op, Store, Txn};
 
 /// How long the record of a token remains after the token has expired. During this time, the token
@@ -22,6 +22,8 @@ const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 pub(in crate::cluster::shell) enum TokenUse {
     /// The token lets a host join the cluster.
     Join,
+    /// The same, and a deployer has asked for it.
+    AskedJoin,
     /// The token is for a deployer: a machine that runs `quorate deploy` but has no agent.
     Deploy,
     /// The token is for a reader: a machine without an agent that may change nothing.
@@ -77,7 +79,8 @@ pub(in crate::cluster::shell) async fn mint_shared(
     let record = TokenRecord {
         shared: shared.to_vec(),
         labels: labels.clone(),
-        deployer: use_for != TokenUse::Join,
+        deployer: matches!(use_for, TokenUse::Deploy | TokenUse::Read),
+        asked: use_for == TokenUse::AskedJoin,
         reader: use_for == TokenUse::Read,
         ..token.record(host, until, uses)
     };
@@ -102,6 +105,12 @@ pub(in crate::cluster::shell) async fn mint_shared(
         true => Ok(NewToken { token: token.text(), until }),
         false => Err("the same token exists already; try again".into()),
     }
+}
+
+/// Whether the host with the state directory `state` trusts the CA that a token names.
+pub(crate) fn trusts(state: &Path, token: &Token) -> bool {
+    let pem = std::fs::read(folder(state).join(AUTHORITY_CERT)).unwrap_or_default();
+    check::certificates(&pem).iter().flatten().any(|authority| digest(authority) == token.authority)
 }
 
 /// Issues a certificate with which this host can log in as the etcd user `root`. The new

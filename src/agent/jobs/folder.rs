@@ -1,0 +1,148 @@
+//! The directory `jobs/ID` in the state directory. Once it exists, the job never starts again.
+//!
+//! The process of a job inherits a lock on `job.json`. So the lock shows whether the job still
+//! runs, also to a later agent.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use crate::jobs::{End, Job, JobId, JobState, KEPT_SECONDS, Outcome, VERSION};
+use crate::state_file::{Survives, write};
+
+const JOBS: &str = "jobs";
+const JOB: &str = "job.json";
+const RESULT: &str = "result.json";
+/// Exists once the end of the job is among the events.
+const RECORDED: &str = "recorded";
+
+/// The files of one job.
+#[derive(Clone)]
+pub(crate) struct JobFolder {
+    pub(super) state_dir: PathBuf,
+    pub(super) id: JobId,
+}
+
+impl JobFolder {
+    pub(crate) fn new(state_dir: &Path, id: &JobId) -> Self {
+        JobFolder { state_dir: state_dir.to_owned(), id: id.clone() }
+    }
+
+    /// Removes old jobs, and returns those whose end has no event yet.
+    pub(super) fn sweep(state_dir: &Path) -> Vec<JobFolder> {
+        let mut open = Vec::new();
+        for entry in fs::read_dir(state_dir.join(JOBS)).into_iter().flatten().flatten() {
+            let age = entry.metadata().ok().and_then(|about| about.modified().ok()?.elapsed().ok());
+            if age.is_some_and(|age| age.as_secs() > KEPT_SECONDS) {
+                drop(fs::remove_dir_all(entry.path()));
+            } else if !entry.path().join(RECORDED).exists() {
+                let id = JobId::try_from(entry.file_name().to_string_lossy().into_owned());
+                open.extend(id.map(|id| JobFolder::new(state_dir, &id)));
+            }
+        }
+        open
+    }
+
+    fn path(&self) -> PathBuf {
+        self.state_dir.join(JOBS).join(self.id.to_string())
+    }
+
+    /// The package of an upgrade. Its directory is removed afterwards.
+    pub(super) fn package(&self) -> PathBuf {
+        self.path().join("work/package")
+    }
+
+    /// Exists from just before a reboot until the next boot. A container keeps its boot ID.
+    pub(super) fn reboot_mark(&self) -> PathBuf {
+        format!("/run/quorate-reboot-{}", self.id).into()
+    }
+
+    /// Creates the directory on the disk, and returns the lock. Returns `None` if it exists.
+    pub(crate) fn claim(&self, job: &Job, package: &[u8]) -> io::Result<Option<File>> {
+        let jobs = self.state_dir.join(JOBS);
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&jobs)?;
+        let draft = tempfile::tempdir_in(&jobs)?;
+        fs::create_dir(draft.path().join("work"))?;
+        fs::write(draft.path().join("work/package"), package)?;
+        write(&draft.path().join(JOB), &serde_json::to_vec(job)?, Survives::PowerFailure)?;
+        let lock = File::open(draft.path().join(JOB))?;
+        lock.lock()?;
+        match fs::rename(&draft, self.path()) {
+            Err(_) if self.path().exists() => return Ok(None),
+            renamed => renamed?,
+        }
+        File::open(jobs)?.sync_all()?;
+        File::open(&self.state_dir)?.sync_all()?;
+        Ok(Some(lock))
+    }
+
+    /// Takes back the claim of a job that has not started.
+    pub(super) fn withdraw(&self) {
+        drop(fs::remove_dir_all(self.path()));
+    }
+
+    pub(super) fn job(&self) -> Option<Job> {
+        Job::decode(&fs::read(self.path().join(JOB)).ok()?)
+    }
+
+    pub(super) fn finish(&self, outcome: &Outcome) -> io::Result<()> {
+        drop(fs::remove_dir_all(self.path().join("work")));
+        write(&self.path().join(RESULT), &serde_json::to_vec(outcome)?, Survives::PowerFailure)
+    }
+
+    pub(super) fn note_recorded(&self) {
+        drop(File::create(self.path().join(RECORDED)));
+    }
+
+    /// Blocks until the process of the job has ended.
+    pub(super) fn wait(&self) {
+        drop(File::open(self.path().join(JOB)).and_then(|file| file.lock_shared()));
+    }
+
+    pub(crate) fn state(&self) -> JobState {
+        let is_over = match File::open(self.path().join(JOB)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return JobState::Absent,
+            opened => opened.is_ok_and(|file| file.try_lock_shared().is_ok()),
+        };
+        if !is_over || self.reboot_mark().exists() {
+            return JobState::Running;
+        }
+        let bytes = fs::read(self.path().join(RESULT)).unwrap_or_default();
+        let outcome = serde_json::from_slice::<Outcome>(&bytes).ok();
+        JobState::Ended(
+            outcome.filter(|outcome| outcome.v == VERSION).unwrap_or(End::Unknown.into()),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stored() -> JobFolder {
+        let state_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/jobs-1");
+        JobFolder::new(&state_dir, &"5151000000aa".to_owned().try_into().unwrap())
+    }
+
+    #[test]
+    fn job_of_format_1_opens() {
+        assert_eq!(stored().job().unwrap().task.to_string(), "echo 'a b' (as shop)");
+        let outcome = Outcome { stdout: "a b\n".into(), ..End::Exit(0).into() };
+        assert_eq!(stored().state(), JobState::Ended(outcome));
+    }
+
+    #[test]
+    fn vanished_job_is_unknown_and_cannot_start_again() {
+        let state_dir = tempfile::tempdir().unwrap();
+        let job = stored().job().unwrap();
+        let folder = JobFolder::new(state_dir.path(), &job.id);
+        assert_eq!(folder.state(), JobState::Absent);
+        let lock = folder.claim(&job, &[]).unwrap().unwrap();
+        assert_eq!(folder.state(), JobState::Running);
+        drop(lock);
+        folder.wait();
+        assert_eq!(folder.state(), JobState::Ended(End::Unknown.into()));
+        assert!(folder.claim(&job, &[]).unwrap().is_none());
+    }
+}

@@ -1,0 +1,235 @@
+//! `quorate init`, `join` and `login` connect this machine with a cluster.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::connection::{self, block_on, parse_name};
+use super::request::{CommandError, finish, finish_with};
+use crate::agent::requests::socket;
+use crate::cluster::requests::{Answer, Request};
+use crate::cluster::shell::secret_line;
+use crate::fleet::ask::plain;
+use crate::fleet::invitation::Invitation;
+use crate::fleet::progress::{interruptible, line};
+use crate::fleet::setup::{Setup, state_dir};
+use crate::fleet::summary::Summary;
+use crate::ident::HostName;
+
+const NOTES: &str = "\
+Run the command as root. It installs etcd and the service if they are missing, writes \
+/etc/systemd/system/quorate.service.d/cluster.conf, and waits until the host has applied its \
+deploy. The hosts must reach each other on the ports 2379 to 2381.
+
+Exit codes:
+  0    the host is in the cluster, or was already
+  1    the host has not got in; its service is as before
+  2    invalid command line
+  3    a port is in use, or the host has its own graph or another cluster
+  6    the host is in the cluster, but its deploy has not succeeded
+  130  interrupted";
+
+const INIT_HELP: &str = "\
+Examples:
+  quorate init                     create a cluster with TLS on this server
+  quorate init --address 10.0.0.1  the same on a server with several addresses";
+
+const JOIN_HELP: &str = "\
+Examples:
+  quorate cluster token --with-seeds       in the cluster: create the token
+  quorate join TOKEN                       on the new server: use it
+  quorate join --no-server --token-file -  join as a client; paste the token";
+
+const LOGIN_HELP: &str = "\
+Examples:
+  quorate cluster token --deployer --with-seeds  on a member: create the token
+  quorate login --cluster prod TOKEN             on this machine: use it
+
+This machine gets a certificate, and remembers the cluster for all later commands.
+
+Exit codes:
+  0  done
+  1  the token was rejected, or no seed answers
+  2  invalid command line";
+
+/// The flags that `init`, `join` and `host add` share.
+#[derive(clap::Args)]
+pub(super) struct HostFlags {
+    /// IP address at which other hosts reach the host [default: the one on the route to the
+    /// cluster; for the first host, its main address if that is private]
+    #[arg(long, value_name = "IP")]
+    pub(super) address: Option<IpAddr>,
+    /// Name of the host in the cluster [default: the name of its machine]
+    #[arg(long, value_name = "NAME", value_parser = HostName::parse)]
+    pub(super) hostname: Option<HostName>,
+    /// Failure zone of the host, such as a rack; voters are spread over zones
+    #[arg(long, value_parser = parse_name)]
+    zone: Option<String>,
+    /// Let the host keep its own graph file, instead of receiving deploys
+    #[arg(long)]
+    keep_graph: bool,
+    /// How long to wait for the cluster, and for the deploy
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    wait: u32,
+    /// Print one JSON document
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+impl HostFlags {
+    /// The same flags for a command on another machine.
+    pub(super) fn words(&self) -> Vec<String> {
+        let mut words = vec![format!("--wait={}", self.wait)];
+        words.extend(self.address.map(|address| format!("--address={address}")));
+        words.extend(self.hostname.iter().map(|name| format!("--hostname={name}")));
+        words.extend(self.zone.iter().map(|zone| format!("--zone={zone}")));
+        words.extend(self.keep_graph.then(|| "--keep-graph".to_owned()));
+        words
+    }
+
+    fn setup(&self) -> Setup {
+        Setup {
+            invitation: None,
+            size: 0,
+            address: self.address,
+            hostname: self.hostname.clone(),
+            zone: self.zone.clone(),
+            no_server: false,
+            keep_graph: self.keep_graph,
+            wait: Duration::from_secs(self.wait.into()),
+        }
+    }
+}
+
+#[derive(clap::Args)]
+#[group(required = true, multiple = false)]
+struct TokenSource {
+    /// A token from `quorate cluster token --with-seeds`. Other users of this machine can see it in
+    /// the process list
+    token: Option<String>,
+    /// Read the token from this file; `-` is standard input
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+}
+
+impl TokenSource {
+    fn read(&self) -> Result<Invitation, CommandError> {
+        match &self.token_file {
+            Some(file) if file == Path::new("-") => {
+                let line = std::io::stdin().lines().next().and_then(Result::ok);
+                Invitation::parse(&line.unwrap_or_default())
+            }
+            Some(file) => {
+                let line = secret_line("--token-file", file);
+                Invitation::parse(
+                    line.map_err(|why| CommandError::failed(why.to_string()))?.expose(),
+                )
+            }
+            None => Invitation::parse(self.token.as_deref().unwrap_or_default()),
+        }
+    }
+}
+
+/// Arguments of `init`.
+#[derive(clap::Args)]
+#[command(after_help = format!("{INIT_HELP}\n\n{NOTES}"))]
+pub(super) struct Init {
+    /// Desired number of voters
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=7))]
+    ideal_cluster_size: u16,
+    #[command(flatten)]
+    host: HostFlags,
+}
+
+/// Arguments of `join`.
+#[derive(clap::Args)]
+#[command(after_help = format!("{JOIN_HELP}\n\n{NOTES}"))]
+pub(super) struct Join {
+    #[command(flatten)]
+    token: TokenSource,
+    /// Never run etcd on the host
+    #[arg(long)]
+    no_server: bool,
+    #[command(flatten)]
+    host: HostFlags,
+}
+
+/// Arguments of `login`.
+#[derive(clap::Args)]
+#[command(after_help = LOGIN_HELP)]
+pub(super) struct Login {
+    #[command(flatten)]
+    token: TokenSource,
+    /// Name of the cluster on this machine [default: the host of its first seed]
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    cluster: Option<String>,
+    /// Print one JSON document
+    #[arg(long)]
+    json: bool,
+}
+
+/// Prints the result of this host, and returns its exit code.
+pub(super) fn conclude(done: Result<Summary, CommandError>, json: bool) -> ExitCode {
+    if !json {
+        return finish_with(done.map(|summary| (line(summary.host, &summary.text), summary.code)));
+    }
+    let summary = done.unwrap_or_else(Summary::from);
+    let mut document = json!(summary);
+    document["v"] = 1.into();
+    finish_with(Ok((format!("{document}\n"), summary.code)))
+}
+
+/// Runs `init`. Only a person gets tokens; a script creates those that it needs.
+pub(super) fn init(args: &Init) -> ExitCode {
+    match block_on(Setup { size: args.ideal_cluster_size, ..args.host.setup() }.run()) {
+        Ok(Summary { host, text, code: 0, changed: true, .. }) if !args.host.json => {
+            let next = next_steps(&host, args.ideal_cluster_size.max(2) - 1);
+            finish(Ok(line(host, &text) + &next.unwrap_or_default()))
+        }
+        done => conclude(done, args.host.json),
+    }
+}
+
+fn next_steps(host: &str, uses: u16) -> Option<String> {
+    let folder = state_dir(&HostName::parse(host).ok()?);
+    let urls = crate::agent::status::ask(&folder).ok()?.cluster?.members.pop()?.client;
+    let invite = |request| match socket::ask_cluster(&folder, &request).ok()? {
+        Answer::Token(made) => Some(Invitation::new(&made.token, &urls).ok()?.text()),
+        _ => None,
+    };
+    Some(format!(
+        "\nWithin an hour, run this on {}:\n  quorate join {}\n\
+         and this on your own machine:\n  quorate login {}\n",
+        crate::ident::counted(uses.into(), "more server"),
+        invite(Request::Token { seconds: 3600, uses })?.expose(),
+        invite(Request::DeployerToken { seconds: 3600, uses: 1 })?.expose(),
+    ))
+}
+
+/// Runs `join`.
+pub(super) fn join(args: &Join) -> ExitCode {
+    let done = args.token.read().and_then(|invitation| {
+        block_on(
+            Setup { invitation: Some(invitation), no_server: args.no_server, ..args.host.setup() }
+                .run(),
+        )
+    });
+    conclude(done, args.host.json)
+}
+
+/// Runs `login`.
+pub(super) fn login(args: &Login) -> ExitCode {
+    finish(args.token.read().and_then(|invitation| {
+        let work = connection::log_in(&invitation, args.cluster.as_deref());
+        let name = block_on(interruptible("run the command again", work))?;
+        Ok(if args.json {
+            format!("{}\n", json!({"v": 1, "cluster": name}))
+        } else {
+            format!("logged in to {}\n", plain(&name))
+        })
+    }))
+}

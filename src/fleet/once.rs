@@ -1,0 +1,171 @@
+//! The far end of `quorate apply`: a standalone agent that reads its site from standard input, and
+//! ends when it has converged.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::sync::mpsc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+
+use super::ask::plain;
+use super::ssh::CACHE;
+use super::summary::Summary;
+use super::{CommandError, setup};
+use crate::agent::requests::socket;
+use crate::agent::status::Status;
+use crate::agent::{self, EXIT_PARTIAL, EXIT_TIME, Input, Settings, tell};
+use crate::cluster::tls::Secret;
+use crate::deploy::{Directory, SITE_FILE};
+use crate::events::{Action, Listing, Selection};
+
+/// How often to look for the socket of the starting agent.
+const LOOK: Duration = Duration::from_millis(20);
+
+/// The first line of the input. The encoded directory follows.
+#[derive(Serialize, Deserialize)]
+struct Header {
+    labels: BTreeMap<String, String>,
+    /// The texts of the age files that this host may read.
+    secrets: BTreeMap<String, Secret>,
+    bytes: u64,
+}
+
+/// Returns the input for [`run`].
+pub(crate) fn input(
+    directory: &Directory,
+    labels: BTreeMap<String, String>,
+    secrets: BTreeMap<String, Secret>,
+) -> Vec<u8> {
+    let header = Header { labels, secrets, bytes: directory.data().len() as u64 };
+    [serde_json::json!(header).to_string().as_bytes(), b"\n", directory.data()].concat()
+}
+
+fn receive() -> io::Result<(Header, Directory)> {
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    let header: Header = serde_json::from_str(&line).map_err(|_| io::ErrorKind::InvalidData)?;
+    let mut data = Vec::new();
+    io::stdin().take(header.bytes).read_to_end(&mut data)?;
+    Ok((header, Directory::decode(data).map_err(io::Error::other)?))
+}
+
+fn unpack(directory: &Directory, root: &Path) -> io::Result<()> {
+    drop(fs::remove_dir_all(root));
+    for name in directory.paths() {
+        let path = root.join(name);
+        fs::create_dir_all(path.parent().unwrap_or(root))?;
+        fs::write(&path, directory.read(name).unwrap_or_default())?;
+        let mode = if directory.is_executable(name) { 0o755 } else { 0o644 };
+        fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
+    }
+    Ok(())
+}
+
+/// Applies the site, with the state directory that the service would have.
+pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
+    let (Header { labels, secrets, .. }, directory) =
+        receive().map_err(CommandError::of("receive the site"))?;
+    let state_dir = setup::state_dir(&settings.host);
+    let lock = File::open(CACHE).map_err(CommandError::of(format!("open {CACHE}")))?;
+    let obstacle = match setup::identity(&state_dir) {
+        Some(identity) if identity.is_of_cluster() => {
+            Some("this host is in a cluster; use `quorate deploy`".to_owned())
+        }
+        _ if lock.try_lock().is_err() || socket::connect(&state_dir).is_ok() => {
+            Some("an agent runs there; wait for it, or run `systemctl stop quorate`".to_owned())
+        }
+        Some(identity) if identity.hostname != settings.host.as_str() => Some(format!(
+            "its state belongs to the host {0}; pass --hostname {0}",
+            identity.hostname
+        )),
+        _ => None,
+    };
+    obstacle.map_or(Ok(()), |why| Err(CommandError::refused(why)))?;
+    let root = Path::new(CACHE).join("site");
+    unpack(&directory, &root).map_err(CommandError::of("write the site"))?;
+    let input = Input::Yaml(root.join(directory.graph_file(&settings.host).unwrap_or(SITE_FILE)));
+    let settings = Settings {
+        input,
+        labels,
+        secrets,
+        prefix: Some(state_dir.clone()),
+        follow: false,
+        ..settings
+    };
+
+    let (sender, result) = mpsc::channel();
+    let start_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+    let noop = settings.noop;
+    std::thread::spawn(move || {
+        if let Ok(Some(summary)) = observe(&state_dir, start_ms, noop) {
+            drop(sender.send(summary));
+            stop();
+        }
+    });
+    std::thread::spawn(|| {
+        drop(io::copy(&mut io::stdin(), &mut io::sink()));
+        stop();
+    });
+    let code = agent::run(settings);
+    drop(fs::remove_dir_all(root));
+    match result.try_recv() {
+        _ if code == EXIT_TIME => Err(CommandError::late("not converged within --wait")),
+        Ok(summary) => Ok(summary),
+        Err(_) => {
+            Err(CommandError { code: code.max(1), sentence: "the agent has stopped early".into() })
+        }
+    }
+}
+
+/// Lets the running resources finish. A second signal would cancel them.
+fn stop() {
+    static ONCE: std::sync::Once = std::sync::Once::new();
+    ONCE.call_once(|| kill(Pid::this(), Signal::SIGTERM).unwrap_or_default());
+}
+
+/// Prints the events of this run, until the agent has converged or ended.
+fn observe(state_dir: &Path, start_ms: u128, noop: bool) -> io::Result<Option<Summary>> {
+    let mut summary = Summary::default();
+    let mut changed = BTreeSet::new();
+    let mut stream = loop {
+        match socket::connect(state_dir) {
+            Ok(stream) if agent::status::ask(state_dir).is_ok() => break stream,
+            _ => std::thread::sleep(LOOK),
+        }
+    };
+    stream.write_all(socket::events_question(Selection::default(), true).as_bytes())?;
+    for line in BufReader::new(stream).lines() {
+        let line = line?;
+        let Listing { events, .. } = serde_json::from_str(&line)?;
+        for event in events.into_iter().filter(|event| u128::from(event.at_ms) >= start_ms) {
+            tell(plain(&event.text) + "\n");
+            let change = if noop { Action::WouldChange } else { Action::Changed };
+            if event.action == change || event.action == Action::Undone {
+                changed.insert(event.subject);
+            }
+            summary.events.push(event.text);
+        }
+        let status = Status::parse(&line)?;
+        if !status.converged {
+            continue;
+        }
+        status.messages.iter().chain(&status.graph.stale).for_each(|text| tell(plain(text) + "\n"));
+        let (failed, good): (Vec<_>, Vec<_>) =
+            status.resources.iter().partition(|resource| resource.is_failed_or_blocked());
+        let failed = failed.len() + status.graph.stale.len();
+        let unchanged = good.iter().filter(|resource| !changed.contains(&resource.id)).count();
+        let verb = if noop { "would change" } else { "changed" };
+        summary.text =
+            format!("converged: {} {verb}, {unchanged} unchanged, {failed} failed", changed.len());
+        summary.code = if failed == 0 { 0 } else { EXIT_PARTIAL };
+        summary.changed = !noop && !changed.is_empty();
+        return Ok(Some(summary));
+    }
+    Ok(None)
+}

@@ -1,0 +1,362 @@
+//! Takes a job from host to host, for `exec`, `host reboot` and `host upgrade`.
+//!
+//! `link` reaches the hosts, `turn` keeps other callers out, and [`crate::jobs::gate`] chooses each
+//! batch.
+
+pub(crate) mod link;
+pub(crate) mod turn;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+
+use self::link::Link;
+use self::turn::Turn;
+use super::CommandError;
+use super::ask::{self, Answers, NoAnswer, plain};
+use super::known::{Known, silent};
+use super::progress::{Waiting, say};
+use super::summary::converged;
+use crate::agent::status::{State, Status};
+use crate::cluster::report::Report;
+use crate::cluster::requests::{StoreAccess, roll};
+use crate::cluster::shell::store_access;
+use crate::exchange::records::keys::seal_keys_prefix;
+use crate::exchange::sealing::Keys;
+use crate::ident::{HostName, counted, listed};
+use crate::jobs::gate::{Gate, Next, View};
+use crate::jobs::{Job, JobState, Outcome, Task};
+use crate::seal::PublicKey;
+
+/// How long a host waits for the end of a job, before it answers that the job still runs.
+const POLL_SECONDS: u64 = 3;
+/// The shortest life of a busy mark. An agent may take five minutes to stop.
+const MARK: Duration = Duration::from_secs(600);
+
+/// How far a host has got.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Stage {
+    NotStarted,
+    Skipped,
+    /// The host was asked to start, and its result is not known.
+    Started,
+    Done,
+    Failed,
+}
+
+/// The result of one host.
+#[derive(Serialize)]
+pub(crate) struct Row {
+    pub(crate) state: Stage,
+    pub(crate) text: String,
+    pub(crate) result: Option<Outcome>,
+}
+
+impl Row {
+    pub(crate) fn new(state: Stage, text: impl Into<String>) -> Row {
+        Row { state, text: text.into(), result: None }
+    }
+}
+
+/// A job on its way over the hosts.
+pub(crate) struct Roll<'a> {
+    pub(crate) access: StoreAccess,
+    pub(crate) link: &'a Link,
+    pub(crate) job: Job,
+    /// The package that travels through the store.
+    pub(crate) package: &'a [u8],
+    /// Without a gate, the job runs also in an unhealthy cluster.
+    pub(crate) gate: Option<Gate>,
+    pub(crate) serial: usize,
+    pub(crate) wait: Duration,
+    pub(crate) is_resumed: bool,
+    pub(crate) keep_going: bool,
+    pub(crate) skip_unavailable: bool,
+    /// The selected hosts. The rows are valid also after an error or Ctrl-C.
+    pub(crate) rows: BTreeMap<HostName, Row>,
+    /// Gets each final row.
+    pub(crate) print: &'a dyn Fn(&HostName, &Row),
+}
+
+impl Roll<'_> {
+    pub(crate) fn hosts(&self, state: Stage) -> Vec<HostName> {
+        self.rows
+            .iter()
+            .filter(|(_, row)| row.state == state)
+            .map(|(host, _)| host.clone())
+            .collect()
+    }
+
+    fn finish(&mut self, host: HostName, row: Row) {
+        (self.print)(&host, &row);
+        self.rows.insert(host, row);
+    }
+
+    /// Returns the batches, and starts nothing.
+    pub(crate) async fn plan(&mut self) -> Result<Vec<Vec<HostName>>, CommandError> {
+        self.admit().await?;
+        let left = self.hosts(Stage::NotStarted);
+        Ok(match &self.gate {
+            Some(gate) => gate.batches(&self.may_begin(gate).await?, &left, self.serial),
+            None => left.chunks(self.serial).map(<[_]>::to_vec).collect(),
+        })
+    }
+
+    /// Runs the job. The caller releases the lock afterwards.
+    pub(crate) async fn run(&mut self) -> Result<(), CommandError> {
+        let mut turn = None;
+        if let Some(gate) = &self.gate {
+            turn = Some(Turn::take(self.link, &self.job.by, self.wait).await?);
+            self.may_begin(gate).await?;
+        }
+        let turn = turn.as_ref();
+        let keys = self.admit().await?;
+        let hosts = counted(self.hosts(Stage::NotStarted).len(), "host");
+        say("job", &format!("{} on {hosts}, {} at a time", self.job.id, self.serial));
+        if self.is_resumed {
+            self.resume().await?;
+        }
+        if let Some(turn) = turn.filter(|_| !self.package.is_empty()) {
+            say("storing", "the package");
+            let id = self.job.id.to_string();
+            ask::upload(&*self.link.store, &id, self.package, turn.lock.lease)
+                .await
+                .map_err(silent)?;
+        }
+        // The user has seen the failures of an earlier run, and wants to go on.
+        let accepted = self.hosts(Stage::Failed);
+        while !self.hosts(Stage::NotStarted).is_empty()
+            && (self.keep_going || self.hosts(Stage::Failed) == accepted)
+        {
+            let has_begun = !self.hosts(Stage::Done).is_empty();
+            let done = self.run_batch(turn, &keys).await;
+            done.map_err(
+                |error| if has_begun { CommandError::late(error.sentence) } else { error },
+            )?;
+        }
+        Ok(())
+    }
+
+    async fn report(&self) -> Result<Report, CommandError> {
+        let silence = || CommandError::failed("no member answers; see `quorate cluster status`");
+        store_access::report(self.access.clone()).await.ok_or_else(silence)
+    }
+
+    async fn may_begin(&self, gate: &Gate) -> Result<Report, CommandError> {
+        let report = self.report().await?;
+        roll::may_begin(&report, gate.allow_gap).map_err(CommandError::refused)?;
+        let uuid = report.cluster.as_ref().map(|cluster| &cluster.uuid);
+        match self.link.ssh.iter().find(|(_, host)| host.cluster.as_ref() != uuid) {
+            Some((host, _)) => {
+                Err(CommandError::failed(format!("{host} is not in this cluster; check --cluster")))
+            }
+            None => Ok(report),
+        }
+    }
+
+    /// Checks that each host can take the job, and returns their keys.
+    async fn admit(&mut self) -> Result<BTreeMap<HostName, PublicKey>, CommandError> {
+        let known = Known::read(&*self.link.store).await?;
+        let published = Keys::of(self.link.store.range(&seal_keys_prefix()).await.map_err(silent)?);
+        let mut keys = BTreeMap::new();
+        let mut unavailable = Vec::new();
+        for host in self.rows.keys().filter(|host| !self.link.ssh.contains_key(host)) {
+            let pause = || Some(known.hosts.get(host)?.status()?.paused.as_ref()?.to_string());
+            match (known.job_obstacle(host).or_else(pause), published.get(host, known.auth_since)) {
+                (None, Some(key)) => keys.extend([(host.clone(), *key)]),
+                (why, _) => {
+                    unavailable.push((host.clone(), why.unwrap_or("has no key yet".into())))
+                }
+            }
+        }
+        if !unavailable.is_empty() && !self.skip_unavailable {
+            unavailable.iter().for_each(|(host, why)| say(host, why));
+            let hosts = counted(unavailable.len(), "host");
+            let next = "nothing was started; to leave such hosts out, pass --skip-unavailable";
+            return Err(CommandError::failed(format!("{hosts} cannot take the job, so {next}")));
+        }
+        for (host, why) in unavailable {
+            self.finish(host, Row::new(Stage::Skipped, format!("skipped: {why}")));
+        }
+        Ok(keys)
+    }
+
+    /// Collects the results of the hosts that an earlier command has started.
+    async fn resume(&mut self) -> Result<(), CommandError> {
+        let mut states = self.link.states(&self.hosts(Stage::NotStarted), &self.job.id, 0).await?;
+        states.retain(|_, state| *state != Ok(JobState::Absent));
+        if states.is_empty() {
+            let why = "no selected host has started this job; check the ID, or leave out --resume";
+            return Err(CommandError::failed(why));
+        }
+        self.follow(states, &Answers::new()).await
+    }
+
+    async fn run_batch(
+        &mut self,
+        turn: Option<&Turn<'_>>,
+        keys: &BTreeMap<HostName, PublicKey>,
+    ) -> Result<(), CommandError> {
+        let mut batch = self.hosts(Stage::NotStarted);
+        let mut before = Answers::new();
+        if let Some((gate, turn)) = self.gate.as_ref().zip(turn) {
+            batch = self.pass(gate, turn, &batch, &mut before).await?;
+            turn.mark(&batch, &self.job.id, self.limit().max(MARK)).await?;
+        }
+        batch.truncate(self.serial);
+        let started =
+            batch.iter().map(|host| (host.clone(), Row::new(Stage::Started, "may have started")));
+        self.rows.extend(started);
+        let mut states =
+            self.link.start(&batch, &self.job, keys, turn.map(|turn| &turn.lock)).await?;
+        for host in &batch {
+            if let Some(Err(NoAnswer::Failed(why))) = states.get(host) {
+                self.finish(host.clone(), Row::new(Stage::Failed, format!("refused: {why}")));
+                states.remove(host);
+            }
+        }
+        self.follow(states, &before).await?;
+        if let Some(turn) = turn {
+            batch.retain(|host| self.rows[host].result.is_some());
+            // The gate removes a mark that stays.
+            drop(turn.unmark(&batch).await);
+        }
+        Ok(())
+    }
+
+    /// Waits until the gate opens, and returns the batch. `before` gets the status of its hosts.
+    async fn pass(
+        &self,
+        gate: &Gate,
+        turn: &Turn<'_>,
+        left: &[HostName],
+        before: &mut Answers<Status>,
+    ) -> Result<Vec<HostName>, CommandError> {
+        let mut waiting = Waiting::new(self.wait + gate.pause);
+        let mut calm_since = Instant::now();
+        loop {
+            let look = async {
+                let busy = turn.busy().await?;
+                let calm = calm_since.elapsed();
+                let view = View { busy: &busy, report: &self.report().await?, left, calm };
+                Ok(gate.next(&view, self.serial))
+            };
+            let why =
+                match look.await.unwrap_or_else(|error: CommandError| Next::Closed(error.sentence))
+                {
+                    Next::Start(batch) if batch.iter().all(|host| before.contains_key(host)) => {
+                        return Ok(batch);
+                    }
+                    // The answers take time, so the gate must decide again.
+                    Next::Start(batch) => {
+                        before.extend(self.link.statuses(&batch).await?);
+                        continue;
+                    }
+                    Next::Calming => {
+                        "until the cluster has been healthy for --pause seconds".to_owned()
+                    }
+                    Next::Closed(why) => {
+                        calm_since = Instant::now();
+                        why
+                    }
+                };
+            if !waiting.again(&why).await {
+                return Err(CommandError::late(format!("no host may go down: {}", plain(&why))));
+            }
+        }
+    }
+
+    /// How long a host may take for the job, and to converge.
+    fn limit(&self) -> Duration {
+        match self.job.task {
+            Task::Command { timeout_seconds, .. } => {
+                self.wait + Duration::from_secs(timeout_seconds)
+            }
+            _ => self.wait,
+        }
+    }
+
+    /// Waits until each of these hosts has its final row.
+    async fn follow(
+        &mut self,
+        mut states: Answers<JobState>,
+        before: &Answers<Status>,
+    ) -> Result<(), CommandError> {
+        let mut waiting = Waiting::new(self.limit());
+        let mut lost_store = None;
+        loop {
+            for (host, state) in std::mem::take(&mut states) {
+                self.note(host, state);
+            }
+            let (ended, running): (Vec<_>, Vec<_>) = self
+                .hosts(Stage::Started)
+                .into_iter()
+                .partition(|host| self.rows[host].result.is_some());
+            for (host, status) in self.link.statuses(&ended).await.unwrap_or_default() {
+                let earlier = before.get(&host).and_then(|status| status.as_ref().ok());
+                let Some((state, text)) = status.ok().and_then(|now| judge(earlier, &now)) else {
+                    continue;
+                };
+                let Some(row) = self.rows.remove(&host) else { continue };
+                self.finish(host, Row { state, text: format!("{}, {text}", row.text), ..row });
+            }
+            let open = self.hosts(Stage::Started);
+            if open.is_empty() || !waiting.again(&format!("for {}", listed(&open))).await {
+                break;
+            }
+            let answers = self.link.states(&running, &self.job.id, POLL_SECONDS).await;
+            lost_store = answers.map(|answers| states = answers).err();
+        }
+        lost_store.map_or(Ok(()), |error| Err(CommandError::late(error.sentence)))?;
+        for host in self.hosts(Stage::Started) {
+            let Some(row) = self.rows.remove(&host) else { continue };
+            let missing = if row.result.is_some() { "has not converged" } else { "gave no result" };
+            let text = format!("{}, but {missing} within --wait", row.text);
+            self.finish(host, Row { state: Stage::Failed, text, ..row });
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, host: HostName, state: Result<JobState, NoAnswer>) {
+        let row = match state {
+            Ok(JobState::Absent) => Row::new(Stage::Failed, "has not started the job in time"),
+            Ok(JobState::Running) => Row::new(Stage::Started, "started"),
+            Err(_) if self.rows[&host].state == Stage::Started => return,
+            Err(_) => Row::new(Stage::Started, "may have started"),
+            Ok(JobState::Ended(outcome)) => {
+                let state = match self.gate {
+                    _ if !outcome.end.is_success() => Stage::Failed,
+                    Some(_) => Stage::Started,
+                    None => Stage::Done,
+                };
+                Row { state, text: outcome.end.to_string(), result: Some(outcome) }
+            }
+        };
+        if row.state == Stage::Started {
+            self.rows.insert(host, row);
+        } else {
+            self.finish(host, row);
+        }
+    }
+}
+
+/// Judges a host after its job. Returns `None` until it has converged.
+fn judge(before: Option<&Status>, now: &Status) -> Option<(Stage, String)> {
+    let failures = |status: &Status| -> Vec<String> {
+        let rejected = status.deploy.iter().flat_map(|deploy| &deploy.rejected);
+        let rejected = rejected.map(|deploy| format!("deploy {}", deploy.id));
+        status
+            .resources_in(State::Failed)
+            .map(|resource| resource.id.clone())
+            .chain(rejected)
+            .collect()
+    };
+    let old = before.map(failures).unwrap_or_default();
+    let new: Vec<String> = failures(now).into_iter().filter(|name| !old.contains(name)).collect();
+    now.converged.then(|| match new[..] {
+        [] => (Stage::Done, converged(now)),
+        _ => (Stage::Failed, format!("but {} failed afterwards", listed(new))),
+    })
+}

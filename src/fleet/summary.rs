@@ -1,0 +1,32 @@
+//! The result of `init`, `join` or `apply` on one host. Over ssh, it travels as JSON.
+
+use serde::{Deserialize, Serialize};
+
+use super::CommandError;
+use crate::agent::status::Status;
+
+/// The result for one host.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Summary {
+    pub(crate) host: String,
+    /// The exit code.
+    pub(crate) code: u8,
+    pub(crate) text: String,
+    pub(crate) changed: bool,
+    /// What has happened to each resource.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) events: Vec<String>,
+}
+
+impl From<CommandError> for Summary {
+    fn from(CommandError { code, sentence }: CommandError) -> Self {
+        Summary { code, text: format!("failed: {sentence}"), ..Summary::default() }
+    }
+}
+
+/// Such as `converged on deploy 7`.
+pub(super) fn converged(status: &Status) -> String {
+    let deploy = status.deploy.as_ref().and_then(|deploy| deploy.id);
+    deploy.map_or("converged".to_owned(), |id| format!("converged on deploy {id}"))
+}

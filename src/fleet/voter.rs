@@ -1,0 +1,57 @@
+//! Lets a voter do what a deployer has no right to do in the store: create a join token, or set a
+//! label. Only a voter that receives deploys agrees, because a deployer is root there anyway.
+
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+
+use super::CommandError;
+use super::ask::{Asking, NoAnswer, plain};
+use super::known::Known;
+use super::progress::Waiting;
+use crate::cluster::Role;
+use crate::cluster::requests::StoreAccess;
+use crate::cluster::shell::store_access;
+use crate::ident::HostName;
+use crate::questions::Query;
+
+/// How long one voter may take.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Asks one voter after the other, until one answers.
+pub(crate) async fn ask<T: DeserializeOwned>(
+    access: &StoreAccess,
+    query: &Query,
+) -> Result<T, CommandError> {
+    let store = store_access::connect(access.clone());
+    let mut waiting = Waiting::new(PATIENCE);
+    let mut known = Known::read(&*store).await?;
+    // The first host of a new cluster may not have reported yet.
+    while known.hosts.values().all(|host| host.record.is_none())
+        && waiting.again("for a voter").await
+    {
+        known = Known::read(&*store).await?;
+    }
+    let cluster = store_access::report(access.clone()).await.and_then(|report| report.cluster);
+    let hosts = cluster.into_iter().flat_map(|cluster| cluster.hosts);
+    let voters = hosts.filter(|host| host.role == Some(Role::Voter));
+    let mut error = CommandError::refused(
+        "only a voter that receives deploys does this for a deployer, and none is online and new \
+         enough; run the command on a member",
+    );
+    for voter in voters.flat_map(|voter| HostName::parse(&voter.host)) {
+        if known.job_obstacle(&voter).is_some() {
+            continue;
+        }
+        match Asking::new(&*store, PATIENCE).ask(&[voter], query).await?.pop_first() {
+            Some((_, Ok(answer))) => return Ok(answer),
+            Some((voter, Err(NoAnswer::Failed(why)))) => {
+                error = CommandError::refused(format!("{voter}: {}", plain(&why)));
+            }
+            _ => {
+                error = CommandError::failed("no voter has answered; see `quorate cluster status`")
+            }
+        }
+    }
+    Err(error)
+}

@@ -1,0 +1,70 @@
+//! Tests `quorate exec`.
+
+use std::fs;
+
+use support::{PROGRAM, Said, wait_for};
+
+use crate::cluster::Cluster;
+
+/// Builds `quorate exec FLAGS -- sh -c SCRIPT` for `h1`.
+fn command(cluster: &Cluster, flags: &str, script: &str) -> std::process::Command {
+    let mut command = PROGRAM.command();
+    command.args(["exec", "--prefix"]).arg(cluster.hosts[0].state()).args(flags.split(' '));
+    command.args(["--", "sh", "-c", &cluster.fill(script)]);
+    command
+}
+
+fn exec(cluster: &Cluster, flags: &str, script: &str) -> Said {
+    Said::run(&mut command(cluster, flags, script))
+}
+
+#[test]
+fn failure_stops_the_job_and_resume_repeats_no_host() {
+    let cluster = Cluster::before_second_deploy();
+    let script = "printf x >>OUT/h1/runs; printf 'a\\033b'; test $(cat OUT/h1/runs) != xx";
+    let first = exec(&cluster, "--on all --json", script).exits(6).json();
+    assert_eq!(
+        [0, 1, 2].map(|host| &first["hosts"][host]["state"]),
+        ["done", "failed", "not-started"]
+    );
+
+    let resume = format!("--on all --resume {}", first["job"].as_str().unwrap());
+    let rows = [("h1", 0), ("h2", 1), ("h3", 0)];
+    let rows =
+        rows.map(|(host, code)| format!("{host}        exit {code}\n          a\u{fffd}b\n"));
+    assert_eq!(exec(&cluster, &resume, script).exits(6).out, rows.concat());
+    exec(&cluster, "--on all --resume ffff00000000", script).exits(1).says("check the ID");
+    assert_eq!(cluster.file("h1", "runs").unwrap(), "xxx");
+    assert!(!cluster.agent("h1").log().contains("printf"));
+}
+
+#[test]
+fn job_outlives_its_agent_and_runs_once() {
+    let mut cluster = Cluster::before_second_deploy();
+    let script = "printf x >>OUT/h2/runs; until [ -e OUT/h2/go ]; do sleep 0.1; done";
+    let mut caller = command(&cluster, "--on h2", script);
+    let caller = std::thread::spawn(move || Said::run(&mut caller));
+    wait_for("the start of the job", || cluster.file("h2", "runs"));
+    cluster.kill("h2");
+    cluster.start(&["h2"]);
+    cluster.all_converge();
+    fs::write(cluster.path("h2", "go"), "").unwrap();
+    assert_eq!(caller.join().unwrap().exits(0).out, "h2        exit 0\n");
+    assert_eq!(cluster.file("h2", "runs").unwrap(), "x");
+}
+
+#[test]
+fn unavailable_host_keeps_all_hosts_from_starting() {
+    let mut cluster = Cluster::before_second_deploy();
+    cluster.write("own.yaml", "graph: own\n");
+    let own = cluster.directory().join("own.yaml").display().to_string();
+    cluster.kill("h3");
+    cluster.start_with("h3", &["--answer-questions", "yaml", &own]);
+    cluster.until("h3 has its own file", |states| {
+        states.get("h3").is_some_and(|state| state == "own-file")
+    });
+    let script = "printf x >>OUT/h1/runs";
+    exec(&cluster, "--on all", script).exits(1).says("h3        runs its own graph file");
+    exec(&cluster, "--on all --skip-unavailable --serial all", script).exits(0);
+    assert_eq!(cluster.file("h1", "runs").unwrap(), "xx");
+}
