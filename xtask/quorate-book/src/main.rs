@@ -9,6 +9,7 @@ extern crate lab;
 mod mdbook;
 mod new;
 mod serve;
+mod site;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -104,6 +105,9 @@ enum Verb {
         #[arg(long)]
         all: bool,
     },
+    /// Run the stages of `quorate test`
+    #[command(hide = true)]
+    Site(site::Args),
     /// Run as a preprocessor of mdBook
     Preprocess {
         /// mdBook's question whether this preprocessor works with a renderer
@@ -159,6 +163,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         }
         Verb::Shell(args) => shell::run(&library()?, &args),
         Verb::List { paths, json } => list::run(&open(&paths)?, json),
+        Verb::Site(args) => site::run(&args, cli.allow_systemd),
         Verb::Doctor(args) => lab::doctor::for_books(args),
         Verb::Clean { all } => lab::clean(all),
         Verb::Preprocess { words } => mdbook::preprocess(words.get(1).map(String::as_str)),

@@ -55,16 +55,31 @@ fn escaped(text: &str) -> String {
 
 /// Returns the JUnit XML report for all chapters of the book.
 pub(crate) fn report(all: &[Played]) -> String {
+    document(all.iter().map(|played| (&*played.page.chapter.name, suite(played))))
+}
+
+/// Returns the JUnit XML report of one suite. Each case has a name, its seconds, and its failure.
+pub fn junit_of<'a>(
+    name: &str,
+    cases: impl Iterator<Item = (&'a str, f64, Option<String>)>,
+) -> String {
+    let mut suite = Suite::default();
+    for (case, seconds, failure) in cases {
+        suite.case(name, case, seconds, failure.map_or(Ending::Good, Ending::Failed));
+    }
+    document([(name, suite)].into_iter())
+}
+
+fn document<'a>(suites: impl Iterator<Item = (&'a str, Suite)>) -> String {
     let mut text = String::new();
     let (mut tests, mut failures, mut skipped) = (0, 0, 0);
-    for played in all {
-        let suite = suite(played);
+    for (name, suite) in suites {
         let (own, failed, left) = (suite.tests, suite.failures, suite.skipped);
         (tests, failures, skipped) = (tests + own, failures + failed, skipped + left);
         text.push_str(&format!(
             "  <testsuite name=\"{}\" tests=\"{own}\" failures=\"{failed}\" errors=\"0\" \
             skipped=\"{left}\">\n{}  </testsuite>\n",
-            escaped(&played.page.chapter.name),
+            escaped(name),
             suite.cases
         ));
     }

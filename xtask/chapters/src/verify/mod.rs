@@ -6,6 +6,8 @@ mod junit;
 mod second_try;
 mod summary;
 
+pub use self::junit::junit_of;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -18,6 +18,7 @@ use crate::cluster::nodes::down;
 use crate::cluster::plan::{labels, leftovers};
 use crate::engine::{Engine, HelperSpec, State};
 use crate::image::debian::installed::{self, Builder};
+use crate::image::{self, Debian, Given};
 use crate::paths::Exit;
 use crate::surroundings::Hint;
 use crate::ui::Ui;
@@ -129,6 +130,28 @@ impl Lab {
         let lab = Lab::start(spec, Some(machines))?;
         lab.wait_for_systemd(&lab.nodes())?;
         Ok(lab)
+    }
+
+    /// Starts Debian nodes with these names. They have the program `agent`, but its service is off.
+    ///
+    /// # Errors
+    /// The same as for [`Lab::up`].
+    pub fn of_servers(
+        names: Vec<String>,
+        agent: PathBuf,
+        debian: &Debian,
+        internet: bool,
+        ui: Ui,
+    ) -> anyhow::Result<Lab> {
+        let image = build(ui, async |Builder { engine, .. }| {
+            let given = Given { agent: Some(agent), ..Given::from_environment() };
+            let mut image = image::prepare(engine, &given, Some(debian), &ui).await?;
+            image::ensure(engine, &mut image, &ui).await?;
+            Ok(image.tag)
+        })?;
+        let machines = Machines { names, aliases: Vec::new(), image, systemd: true, internet };
+        let logs = crate::surroundings::get().cache.join("logs");
+        Lab::of_machines(format!("site-{}", std::process::id()), machines, logs)
     }
 
     /// Makes an event happen. Returns when the nodes that it starts are ready.

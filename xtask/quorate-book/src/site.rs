@@ -1,0 +1,301 @@
+//! The containers of `quorate test`: forms a cluster of the user's hosts, and runs the stages.
+//!
+//! `src/cli/test.rs` of the agent describes the input.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use lab::paths::Exit;
+use lab::ui::{Ui, counted};
+use lab::{Debian, Event, Lab, quoted};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The time limit of one command in a node.
+const LIMIT: Duration = Duration::from_secs(660);
+/// The kinds that would change the engine's machine, or fail in a container.
+const NOT_TESTED: [&str; 3] = ["sysctl", "mount", "hostname"];
+/// The resources that have work to do after each boot.
+const AT_EACH_BOOT: [&str; 7] =
+    ["svc[", "msg[", "print[", "timer[", "noop[", "file[/run/", "file[/tmp/"];
+/// Unpacks the sites, and encrypts their secrets with a new key.
+const UNPACK: &str = r#"cd /var/lib/quorate-test; tar -xmf sites.tar
+[ -d secrets ] || exit 0
+apt-get -qq install age; age-keygen -o key; cd secrets
+find . -type f -exec sh -c 'age -e -i ../key "$1" >"../$1"' sh {} \;"#;
+
+/// Arguments of `site`.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// The program that the nodes run
+    #[arg(long)]
+    agent: PathBuf,
+    /// The directory with a script for each host
+    #[arg(long)]
+    tests: PathBuf,
+}
+
+#[derive(Deserialize)]
+struct Plan {
+    v: u32,
+    /// The labels of each host.
+    hosts: BTreeMap<String, BTreeMap<String, String>>,
+    packages: Vec<String>,
+    unused_roles: Vec<String>,
+    has_old: bool,
+    online: bool,
+    keep: bool,
+    junit: Option<PathBuf>,
+    json: bool,
+}
+
+#[derive(Deserialize)]
+struct Status {
+    converged: bool,
+    resources: Vec<Resource>,
+}
+
+#[derive(Deserialize)]
+struct Resource {
+    id: String,
+    error: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct HostEvent {
+    n: u64,
+    kind: String,
+    action: String,
+    subject: String,
+}
+
+#[derive(Serialize)]
+struct Stage {
+    stage: &'static str,
+    ok: bool,
+    text: String,
+    seconds: f64,
+}
+
+struct Test<'a> {
+    lab: Lab,
+    plan: &'a Plan,
+    args: &'a Args,
+    /// The only voter, which also deploys.
+    first: &'a str,
+}
+
+/// Runs the command.
+pub(crate) fn run(args: &Args, allows_systemd: bool) -> anyhow::Result<ExitCode> {
+    ensure!(allows_systemd, "the nodes run systemd; pass --allow-systemd");
+    let mut line = String::new();
+    std::io::stdin().read_line(&mut line)?;
+    let plan = serde_json::from_str(&line).ok().filter(|plan: &Plan| plan.v == 1);
+    let plan =
+        plan.context("quorate and quorate-book do not fit; install the same version of both")?;
+    let mut archive = Vec::new();
+    std::io::stdin().read_to_end(&mut archive)?;
+
+    let ui = Ui::new(plan.json, false);
+    let names: Vec<String> = plan.hosts.keys().cloned().collect();
+    let first = plan.hosts.keys().next().context("there is no host")?;
+    ui.line("nodes", &format!("starting {}", names.join(", ")));
+    let debian = Debian {
+        packages: plan.packages.iter().flat_map(|name| lab::package_name(name)).collect(),
+    };
+    let lab = Lab::of_servers(names, args.agent.clone(), &debian, plan.online, ui)?;
+    let test = Test { lab, plan: &plan, args, first };
+    let stages = test.stages(&archive, ui);
+    if plan.keep {
+        for (number, host) in (1..).zip(plan.hosts.keys()) {
+            eprintln!(
+                "kept      {host}: docker exec -it quorate-{}-h{number} bash",
+                test.lab.name()
+            );
+        }
+        std::mem::forget(test.lab);
+    }
+    if let Some(file) = &plan.junit {
+        let cases = stages
+            .iter()
+            .map(|stage| (stage.stage, stage.seconds, (!stage.ok).then(|| stage.text.clone())));
+        std::fs::write(file, chapters::verify::junit_of("site", cases))
+            .with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    if plan.json {
+        println!("{}", serde_json::json!({"v": 1, "stages": stages}));
+    }
+    Ok(if stages.iter().all(|stage| stage.ok) { ExitCode::SUCCESS } else { Exit::FAILED.into() })
+}
+
+impl Test<'_> {
+    fn stages(&self, archive: &[u8], ui: Ui) -> Vec<Stage> {
+        let mut stages = Vec::new();
+        let mut passes = |stage, work: &dyn Fn() -> anyhow::Result<String>| {
+            let start = Instant::now();
+            let phase = ui.phase(stage, 0);
+            let result = work();
+            drop(phase);
+            lab::wait_if_ending();
+            let ok = result.is_ok();
+            let text = result.unwrap_or_else(|why| format!("{why:#}"));
+            let shown = text.replace(|letter: char| letter.is_control() && letter != '\n', " ");
+            let shown = shown.replace('\n', &format!("\n{:18}", ""));
+            ui.line(stage, &format!("{:8}{shown}", if ok { "ok" } else { "FAILED" }));
+            stages.push(Stage { stage, ok, text, seconds: start.elapsed().as_secs_f64() });
+            ok
+        };
+        if passes("prepare", &|| self.prepare(archive)) && passes("converge", &|| self.converge()) {
+            passes("again", &|| self.again());
+            passes("verify", &|| self.verify());
+        }
+        stages
+    }
+
+    /// Runs a script that must succeed.
+    fn sh(&self, host: &str, script: &str) -> anyhow::Result<String> {
+        let output = self.lab.exec(host, &format!("set -e; {script}"), LIMIT)?;
+        let text = output.lines.join("\n");
+        ensure!(output.exit == 0, "{}", format!("exit code {}\n{text}", output.exit).trim_end());
+        Ok(text)
+    }
+
+    /// Returns the lines of JSON that a command of the agent prints.
+    fn ask<T: DeserializeOwned>(&self, host: &str, words: &str) -> anyhow::Result<Vec<T>> {
+        let lines = self.lab.exec(host, &format!("quorate {words} --json"), LIMIT)?.lines;
+        Ok(lines.iter().flat_map(|line| serde_json::from_str(line)).collect())
+    }
+
+    fn prepare(&self, archive: &[u8]) -> anyhow::Result<String> {
+        let settings =
+            format!("[Service]\nEnvironment=QUORATE_NOOP_KINDS={}\n", NOT_TESTED.join(","));
+        for (host, labels) in &self.plan.hosts {
+            let file = "/etc/systemd/system/quorate.service.d/test.conf";
+            self.lab.upload(host, file, settings.as_bytes(), 0o644)?;
+            if host == self.first {
+                self.sh(
+                    host,
+                    "quorate init --json --ideal-cluster-size 1 --address $(hostname -i)",
+                )?;
+            } else {
+                let token = self.sh(self.first, "quorate cluster token --with-seeds")?;
+                self.lab.upload(host, "/root/token", token.as_bytes(), 0o600)?;
+                self.sh(host, "quorate join --no-server --token-file /root/token")?;
+            }
+            for (key, value) in labels {
+                let label = quoted(&format!("{key}={value}"));
+                self.sh(self.first, &format!("quorate host label -- {} {label}", quoted(host)))?;
+            }
+        }
+        self.lab.upload(self.first, "/var/lib/quorate-test/sites.tar", archive, 0o600)?;
+        self.sh(self.first, UNPACK)?;
+        let cluster = format!("a cluster of {}", counted(self.plan.hosts.len(), "host"));
+        if !self.plan.has_old {
+            return Ok(cluster);
+        }
+        self.deploy("old").map(|_| cluster + " runs the old site")
+    }
+
+    fn deploy(&self, site: &str) -> anyhow::Result<String> {
+        let flags = "--wait 600 --allow-undo 100000 --age-identity key";
+        self.sh(self.first, &format!("cd /var/lib/quorate-test; quorate deploy {flags} {site}/"))
+    }
+
+    /// Waits until a host has converged, and returns its resources.
+    fn resources(&self, host: &str) -> anyhow::Result<Vec<Resource>> {
+        let start = Instant::now();
+        loop {
+            if let Some(Status { converged: true, resources }) = self.ask(host, "status")?.pop() {
+                return Ok(resources);
+            }
+            ensure!(start.elapsed() < LIMIT, "{host} does not converge");
+            std::thread::sleep(Duration::from_millis(250));
+        }
+    }
+
+    fn converge(&self) -> anyhow::Result<String> {
+        self.deploy("site")?;
+        let mut counts = Vec::new();
+        let mut notes: Vec<String> = self
+            .plan
+            .unused_roles
+            .iter()
+            .map(|role| format!("\nno host uses role:{role}"))
+            .collect();
+        for host in self.plan.hosts.keys() {
+            let resources = self.resources(host)?;
+            ensure!(!resources.is_empty(), "{host} has no resources; check its name and labels");
+            counts.push(format!("{host} {}", counted(resources.len(), "resource")));
+            let is_skipped = |id: &&String| {
+                id.split_once('[').is_some_and(|(kind, _)| NOT_TESTED.contains(&kind))
+            };
+            let skipped = resources.iter().map(|resource| &resource.id).filter(is_skipped);
+            notes.extend(skipped.map(|id| format!("\n{host}: {id} is not tested")));
+        }
+        Ok(counts.join(", ") + &notes.concat())
+    }
+
+    fn again(&self) -> anyhow::Result<String> {
+        let mut newest = BTreeMap::new();
+        for host in self.plan.hosts.keys() {
+            newest.insert(
+                host,
+                self.ask::<HostEvent>(host, "events")?.last().map_or(0, |event| event.n),
+            );
+        }
+        // The voter stays up for the others, and then restarts itself.
+        let others: Vec<&str> = self.plan.hosts.keys().skip(1).map(String::as_str).collect();
+        for hosts in
+            [others.join(","), self.first.to_owned()].into_iter().filter(|hosts| !hosts.is_empty())
+        {
+            self.lab.cause(
+                &Event::parse(&["restart".to_owned(), hosts]).map_err(anyhow::Error::msg)?,
+            )?;
+        }
+        let mut faults = std::collections::BTreeSet::new();
+        for (host, newest) in newest {
+            for Resource { id, error } in self.resources(host)? {
+                faults
+                    .extend(error.map(|why| format!("{host}: {id} fails after a restart: {why}")));
+            }
+            for HostEvent { kind, action, subject, .. } in
+                self.ask(host, &format!("events --after {newest}"))?
+            {
+                let is_usual = AT_EACH_BOOT.iter().any(|start| subject.starts_with(start));
+                if kind == "resource" && action == "changed" && !is_usual {
+                    let next = if subject.starts_with("exec[") { "; add a guard" } else { "" };
+                    faults.insert(format!(
+                        "{host}: {subject} has changed something after a restart{next}"
+                    ));
+                }
+            }
+        }
+        ensure!(faults.is_empty(), "{}", Vec::from_iter(faults).join("\n"));
+        Ok("nothing has changed after a restart".to_owned())
+    }
+
+    fn verify(&self) -> anyhow::Result<String> {
+        let mut passed = Vec::new();
+        for host in self.plan.hosts.keys() {
+            let file = self.args.tests.join(format!("{host}.sh"));
+            if file.exists() {
+                let name = format!("tests/{host}.sh");
+                let script = std::fs::read(file).context(name.clone())?;
+                self.lab.upload(host, "/root/verify", &script, 0o700)?;
+                let command =
+                    if script.starts_with(b"#!") { "/root/verify" } else { "sh -e /root/verify" };
+                self.sh(host, command).context(name.clone())?;
+                passed.push(name);
+            }
+        }
+        Ok(if passed.is_empty() {
+            "there is no tests/HOST.sh".to_owned()
+        } else {
+            passed.join(", ")
+        })
+    }
+}
