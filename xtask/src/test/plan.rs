@@ -179,9 +179,8 @@ impl Job {
         let needs_engine = !program.is_of_agent() && function.starts_with("engine_");
         let subject = match (program.name.as_str(), modules.first()) {
             ("engine_cluster", Some(&"view")) => "view",
-            ("machines" | "books" | "templates", Some(&"long")) | ("ansible", Some(&"live")) => {
-                "machines"
-            }
+            ("machines" | "books" | "debian" | "templates", Some(&"long"))
+            | ("ansible", Some(&"live")) => "machines",
             _ if needs_engine => "containers",
             _ => group_of(program),
         };

@@ -8,9 +8,12 @@
 mod account;
 mod dialects;
 mod idle;
+mod long;
 mod nodes;
 mod past;
 mod pkg;
+mod servers;
+mod ssh;
 mod support;
 mod svc;
 mod system;

@@ -1,0 +1,103 @@
+//! The tests of reboots, upgrades and `quorate test`. They take minutes, so only `--long` has them.
+
+use std::fs;
+use std::process::Command;
+
+use crate::servers::Servers;
+
+const VOTERS: &str = "quorate host add --init ssh://h2 ssh://h3 ssh://h4";
+const HEALTHY: &str = "quorate cluster status | grep '3 of 3 up'";
+
+/// A container that reboots only exits. Waits for that, and returns the nodes that are down.
+fn next_down(laptop: &Servers) -> String {
+    laptop.until(
+        "for n in h2 h3 h4 h5; do \
+                  ping -c1 -W3 $(grep $n /hosts | cut -d' ' -f1) >/dev/null || echo $n\n\
+                  done | grep h",
+    )
+}
+
+#[test]
+fn engine_each_host_reboots_once_despite_a_killed_caller() {
+    let laptop = Servers::bare(4);
+    laptop.expect(VOTERS, 0, "joined as h4");
+    laptop.expect("quorate host add --no-server ssh://h5 ssh://nobody@h3", 6, "joined as h5");
+    assert_eq!(laptop.sh(VOTERS).matches("already in the cluster").count(), 3);
+    laptop.until(HEALTHY);
+    laptop.sh("getent hosts h2 h3 h4 h5 >/hosts");
+    let reboot = "quorate host reboot --on all --serial 3 --pause 1";
+
+    laptop.on("h3", "systemctl stop quorate");
+    laptop.expect(&format!("{reboot} --skip-unavailable --wait 2"), 4, "h3 does not answer");
+    laptop.on("h3", "systemctl start quorate");
+    laptop.until("quorate deploy status --check");
+
+    laptop.sh(&format!("systemd-run --unit first sh -c '{reboot} >/first 2>&1'"));
+    let mut order = Vec::new();
+    for turn in 0..4 {
+        let host = next_down(&laptop);
+        if turn == 1 {
+            let resume = format!("{reboot} --resume $(awk '/^job/ {{print $2}}' /first)");
+            laptop.sh(&format!(
+                "systemd-run sh -c \"{resume} >/second 2>&1; echo end \\$? >>/second\""
+            ));
+            laptop.until("grep 'who is restarting hosts' /second");
+            laptop.sh("systemctl kill --signal KILL first");
+        }
+        laptop.cluster(&["restart", &host]);
+        order.push(host);
+    }
+    laptop.until("grep ^end /second");
+    assert_eq!(laptop.expect("cat /second", 0, "end 0").matches("rebooted, converged").count(), 4);
+    order[1..].sort();
+    assert_eq!(order, ["h5", "h2", "h3", "h4"]);
+}
+
+#[test]
+fn engine_upgrade_stops_at_an_agent_that_does_not_start() {
+    let laptop = Servers::bare(3);
+    laptop.sh(VOTERS);
+    laptop.until(HEALTHY);
+    let pack = "tar -C /new -I 'gzip -1' -cf /new.tgz q";
+    laptop.sh("install -D /usr/bin/quorate /new/q/usr/bin/quorate");
+    for hosts in ["ssh://h2 ssh://h3 ssh://h4", "--on all"] {
+        laptop.sh(&format!("echo >>/new/q/usr/bin/quorate; {pack}"));
+        let upgrade = format!("quorate host upgrade --pause 0 --package /new.tgz {hosts}");
+        assert_eq!(laptop.expect(&upgrade, 0, "converged").matches("upgraded to").count(), 3);
+    }
+    let upgrade = "quorate host upgrade --pause 0 --package /new.tgz";
+    laptop.expect(&format!("{upgrade} --on h2"), 0, "nothing to do");
+
+    laptop.write("/new/q/usr/bin/quorate", "#!/bin/sh\n[ $1 = --version ] && echo quorate 9\n");
+    laptop.sh(pack);
+    laptop.expect(&format!("{upgrade} --on all --wait 30"), 6, "not started");
+    laptop.until("quorate cluster status | grep '2 of 3 up'");
+}
+
+#[test]
+fn engine_site_test_finds_a_command_without_a_guard() {
+    let toolkit = std::path::Path::new(env!("CARGO_BIN_EXE_xtask"));
+    // This command builds `quorate-book`.
+    let built = Command::new(toolkit).args(["book", "preprocess", "supports", "html"]).status();
+    assert!(built.unwrap().success());
+    let site = tempfile::tempdir().unwrap();
+    fs::create_dir(site.path().join("tests")).unwrap();
+    fs::write(site.path().join("tests/db1.sh"), "test -e /srv/db").unwrap();
+    let test = |guard: &str| {
+        let graph = format!(
+            "language: 2\ngraph: site\nresources:\n  file: [{{name: /etc/motd, content: hi}}]\n  \
+             exec: [{{name: db, cmd: touch /srv/db, {guard}hosts: {{labels: {{role: db}}}}}}]\n"
+        );
+        fs::write(site.path().join("site.yaml"), graph).unwrap();
+        let mut command = Command::new(lab::agent_program().unwrap());
+        command.args(["test", "--allow-systemd", "--host", "web1", "--host", "db1,role=db"]);
+        command.env("PATH", format!("{}:/usr/sbin:/usr/bin", toolkit.parent().unwrap().display()));
+        command.env("XDG_CACHE_HOME", lab::paths::target().join("authors"));
+        let done = command.arg(site.path()).output().unwrap();
+        (done.status.code(), String::from_utf8([done.stdout, done.stderr].concat()).unwrap())
+    };
+    let (code, output) = test("creates: /srv/db, ");
+    assert!(code == Some(0) && output.contains("verify    ok      tests/db1.sh"), "{output}");
+    let (code, output) = test("");
+    assert!(code == Some(1) && output.contains("again     FAILED  db1: exec[db]"), "{output}");
+}
