@@ -9,7 +9,7 @@ use super::agents::Which;
 use super::check;
 use super::findings::Findings;
 use super::inventory::{self, Listed};
-use super::site::{CommandError, document, finish};
+use super::request::{CommandError, document, finish};
 use crate::agent::graph_file::directory::{AskedPaths, read_site};
 use crate::agent::tell;
 use crate::diag::{Diagnostic, nearest};

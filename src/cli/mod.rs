@@ -8,7 +8,6 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-use self::request as site;
 use crate::agent::tell;
 use crate::fleet::UNEXPECTED_ANSWER;
 use crate::questions::Query;

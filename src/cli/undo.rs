@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use super::remote::{self, Hosts, plain};
-use super::site::finish;
+use super::request::finish;
 use crate::questions::{Decision, Query, WaitingUndo};
 
 const HELP: &str = "\
@@ -16,8 +16,8 @@ Examples:
   quorate undo --on db1 --apply   run them
   quorate undo --on db1 --forget  leave everything in place, and stop asking
 
-With `gone: remove`, a host undoes the resources that leave its site. It holds these undos if there \
-are more than 10, if anything but a changed site is the cause, or if they would lock out the \
+With `gone: remove`, a host undoes the resources that leave its site. It holds these undos if \
+there are more than 10, if anything but a changed site is the cause, or if they would lock out the \
 administrators. The list also has the undos that have failed. --apply does not wait for the \
 results; `quorate events` shows them.
 

@@ -327,7 +327,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         fs::write(&path, "old").unwrap();
-        let refuse = || {
+        let refuse = |_: &Path| {
             let contents = fs::read_dir(dir.path())?.map(|entry| fs::read(entry.unwrap().path()));
             let mut contents: Vec<Vec<u8>> = contents.collect::<io::Result<_>>()?;
             contents.sort();

@@ -147,7 +147,8 @@ fn old_line_stays_if_its_new_text_is_rejected() {
         for (text, code, result) in [("one", 0, "one\n"), ("typo", 5, "one\n"), ("two", 0, "two\n")]
         {
             let line = format!(
-                "{{name: {text}, file: DIR/o/f, content: {text}, validate: 'sh DIR/judge {argument}'}}"
+                "{{name: {text}, file: DIR/o/f, content: {text}, \
+                 validate: 'sh DIR/judge {argument}'}}"
             );
             once(&site, &removing(&format!("line: [{line}]")), code);
             assert_eq!(site.read("o/f").unwrap(), result);

@@ -30,7 +30,7 @@ pub(crate) struct LoadedSite {
     pub(super) rules: Vec<CollectRule>,
     memo: Arc<Mutex<Memo>>,
     /// The last expansion that had a program.
-    last: Option<Expansion>,
+    last: Option<Box<Expansion>>,
     /// What that expansion says about undoing, and the facts that it has read.
     undo: Arc<UndoPolicy>,
     facts: Arc<Facts>,
@@ -115,7 +115,7 @@ impl LoadedSite {
             && self.source.secrets().eq(other.secrets())
             && self.rules == rules
             // An error may be due to an input file or a key that exists by now.
-            && !self.last.as_ref().is_some_and(has_error)
+            && !self.last.as_deref().is_some_and(has_error)
     }
 
     /// The summary and the report of errors in this site.
@@ -249,7 +249,7 @@ impl ParsedFile {
         site.log(&new);
         site.undo = site.memo.lock().unwrap_or_else(PoisonError::into_inner).undo.clone();
         site.facts = Arc::new(facts.clone());
-        (site.last, site.error) = (Some(new), None);
+        (site.last, site.error) = (Some(Box::new(new)), None);
         Ok(is_new)
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 
-use super::site::Known;
+use crate::fleet::known::Known;
 use crate::cli::connection::Connected;
 use crate::cli::remote;
 use crate::events::{Action, Event, Listing, Selection};

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use super::schema::Subject;
-use super::site::{CommandError, document, finish};
+use super::request::{CommandError, document, finish};
 use crate::deploy::SITE_FILE;
 use crate::ident::shown_up_to;
 

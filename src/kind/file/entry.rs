@@ -542,7 +542,7 @@ mod tests {
                 let cancel = CancellationToken::new();
                 let filling = Filling::File { file: &mut source, bytes: 2 * LONG, cancel: &cancel };
                 let rights = Rights { ids: Ids::default(), mode: Some(0o640) };
-                place.replace(filling, rights, true, || Ok(()), &MoveAnnouncer::default())
+                place.replace(filling, rights, true, |_| Ok(()), &MoveAnnouncer::default())
             });
             // The data does not fit into the pipe's buffer, so this write blocks until the other
             // thread reads from the pipe. After the write, the copy is therefore in progress.

@@ -31,7 +31,7 @@ pub(crate) enum Part {
     Tree(String),
     /// A property of something other than a file.
     Field(String),
-    /// Whatever a run has done. The entry also stays with a resource of the same name and `undocmd`.
+    /// Whatever a run has done. The entry stays with a resource of the same name and `undocmd`.
     Result,
 }
 

@@ -74,7 +74,7 @@ impl Nodes {
         self.try_cluster(&["exec", "h1", "--timeout", &deadline(), "--", "sh", "-ec", script])
     }
 
-    /// Runs named scripts, each after `prelude`, and fails with the names of those that have failed.
+    /// Runs named scripts, each after `prelude`, and fails with the names of those that fail.
     #[track_caller]
     pub(crate) fn run_all(&self, prelude: &str, scripts: &[(&str, &str)]) {
         let mut failed = Vec::new();

@@ -13,7 +13,8 @@ const SCRIPTS: &[(&str, &str)] = &[
         "sshd and sudo keep their files after a typo",
         r#"apt-get -qy install openssh-server sudo >/dev/null; systemctl start ssh
         cp -a /etc/ssh ssh; cp /etc/sudoers .
-        sshd='setting: [{name: MaxSessions, file: /etc/ssh/sshd_config, value: 4, validate: sshd -t}]'
+        sshd='setting: [{name: MaxSessions, file: /etc/ssh/sshd_config, value: 4,
+            validate: sshd -t}]'
         fails '2 files put back' "$sshd" \
             'file: [{name: /etc/ssh/sshd_config.d/a.conf, content: Prot 22, validate: sshd -t}]' \
             'line: [{name: /etc/sudoers, content: ann ALL=(ALL, validate: visudo -cf %s}]'
@@ -38,8 +39,10 @@ const SCRIPTS: &[(&str, &str)] = &[
     ),
     (
         "a service gets its old state, and a new unit goes",
-        r#"apply 'svc: [{name: ssh, state: stopped, startup: disabled}, {name: app, state: running}]' \
-            'file: [{name: /etc/systemd/system/app.service, content: "[Service]\nExecStart=sleep 77"}]'
+        r#"apply 'svc: [{name: ssh, state: stopped, startup: disabled},
+                {name: app, state: running}]' \
+            'file: [{name: /etc/systemd/system/app.service,
+                content: "[Service]\nExecStart=sleep 77"}]'
         apply; systemctl is-active ssh; systemctl is-enabled ssh
         not pgrep -fx 'sleep 77'; not systemctl cat app"#,
     ),
@@ -78,7 +81,9 @@ const SCRIPTS: &[(&str, &str)] = &[
         r#"touch net; unshare --net=net true
         own() { nsenter --net=net unshare --mount-proc --pid --fork "$@"; }
         quorate() { own quorate "$@"; }
-        was() { own sysctl net.ipv4.ip_default_ttl; cat /etc/hostname; uname -n; ls /etc /etc/sys*d; }
+        was() {
+            own sysctl net.ipv4.ip_default_ttl; cat /etc/hostname; uname -n; ls /etc /etc/sysctl.d
+        }
         before=$(was); export QUORATE_HOSTNAME=h1
         apply 'sysctl: [{name: net.ipv4.ip_default_ttl, value: 70}]' \
             'hostname: [{name: new, pretty_hostname: A b}]'
@@ -90,7 +95,8 @@ const SCRIPTS: &[(&str, &str)] = &[
         apply 'mount:' '- for_each: [busy, full, old]' '  name: /srv/{{ item }}' '  device: tmpfs' \
             '  type: tmpfs' '  options: {size: 1m, noexec: true}' \
             'file: [{name: /srv/busy/f, content: x}]'
-        touch /srv/full/data; systemd-run -u busy --service-type exec -p WorkingDirectory=/srv/busy sleep 900
+        touch /srv/full/data
+        systemd-run -u busy --service-type exec -p WorkingDirectory=/srv/busy sleep 900
         fails 'undo[mount[/srv/busy]] failed'; grep 'kept: a tmpfs with files' log
         systemctl stop busy; apply; not findmnt /srv/busy; not grep busy /etc/fstab
         ls /srv/full/data; findmnt /srv/old | grep -v noexec | grep size=2048k"#,
@@ -98,8 +104,10 @@ const SCRIPTS: &[(&str, &str)] = &[
     (
         "a full disk undoes nothing",
         r#"mount -t tmpfs -o size=1m,mode=700 tmpfs state
-        apply 'file: [{name: "/srv/f{{ item }}", content: x, mode: "0600", for_each: [1,2,3,4,5,6,7,8]}]'
-        not cat /dev/zero >state/filler; apply || true; grep 'nothing is undone' log; ls /srv/f1 /srv/f8
+        apply 'file: [{name: "/srv/f{{ item }}", content: x, mode: "0600",
+            for_each: [1,2,3,4,5,6,7,8]}]'
+        not cat /dev/zero >state/filler; apply || true; grep 'nothing is undone' log
+        ls /srv/f1 /srv/f8
         rm state/filler; apply; not ls /srv/f1; not ls /srv/f8"#,
     ),
 ];

@@ -1,4 +1,4 @@
-language: 2
+language: 3
 graph: shop
 gone: remove
 resources:

@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::parts::Parts;
 pub(super) use self::warnings::host_named;
 use super::show;
-use super::site::{Known, read_directory};
+use crate::fleet::known::{Known, read_directory};
 use super::source::Source;
 use crate::cli::findings::{Findings, Mistake};
-use crate::cli::site::CommandError;
+use crate::fleet::CommandError;
 use crate::deploy::preview::{
     self, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
 };

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::parallel;
 use crate::agent::graph_file::read;
 use crate::cli::check::{diagnostics, template_of};
-use crate::cli::deploy::site::Known;
+use crate::fleet::known::Known;
 use crate::cli::deploy::source::shown_path;
 use crate::deploy::preview::Inputs;
 use crate::deploy::{DeployedFiles, Directory, Input};

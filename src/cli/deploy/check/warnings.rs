@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::parts::{Part, Parts, paths_in};
-use crate::cli::deploy::site::Known;
+use crate::fleet::known::Known;
 use crate::cli::deploy::source::{paths, shown_path};
 use crate::deploy::SITE_FILE;
 use crate::deploy::sealed::SEALED_FILE;
