@@ -74,7 +74,7 @@ fn contains_variable(value: &Value) -> bool {
 /// Whether a `{{ … }}` starts with a variable of quorate. Any other `{{ … }}` may be template
 /// syntax for another program.
 fn has_variable(text: &str) -> bool {
-    text.as_bytes().contains(&b'{')
+    memchr::memchr(b'{', text.as_bytes()).is_some()
         && text.split("{{").skip(1).any(|inside| {
             let inside = inside.trim_start_matches('-').trim_start();
             ["me.host", "me.labels", "me.facts", "me["].iter().any(|name| inside.starts_with(name))

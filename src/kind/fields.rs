@@ -73,10 +73,14 @@ pub(super) fn mistake(field: &'static str, message: String, help: &str) -> Field
 /// after that byte, which would change the value's meaning.
 pub(super) fn no_nul(fields: &Fields, names: &[&'static str], errors: &mut Vec<FieldError>) {
     for name in names {
-        if str_field(fields, name).is_some_and(|text| text.contains('\0')) {
+        if str_field(fields, name).is_some_and(has_nul) {
             errors.push(mistake(name, format!("`{name}` contains a NUL byte"), "remove it"));
         }
     }
+}
+
+pub(super) fn has_nul(text: &str) -> bool {
+    memchr::memchr(0, text.as_bytes()).is_some()
 }
 
 /// Reads the fields of one resource and collects every mistake in them.

@@ -32,7 +32,7 @@ use crate::deploy::progress::{HostState, KnownHost};
 use crate::deploy::{DeployRecord, Deploys, Directory, Step};
 use crate::fleet::known::Known;
 use crate::fleet::known::{read_deploys, read_directory};
-use crate::fleet::{EXIT_HOSTS, EXIT_INTERRUPTED, known, lock};
+use crate::fleet::{EXIT_HOSTS, EXIT_INTERRUPTED, lock};
 use crate::ident::{HostName, counted, listed, shown};
 use crate::matching::Globs;
 use crate::store::Store;

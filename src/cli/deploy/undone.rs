@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 
-use crate::fleet::known::Known;
 use crate::cli::connection::Connected;
 use crate::cli::remote;
 use crate::events::{Action, Event, Listing, Selection};
+use crate::fleet::known::Known;
 use crate::ident::HostName;
 use crate::questions::Query;
 

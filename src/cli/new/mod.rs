@@ -7,8 +7,8 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use super::schema::Subject;
 use super::request::{CommandError, document, finish};
+use super::schema::Subject;
 use crate::deploy::SITE_FILE;
 use crate::ident::shown_up_to;
 

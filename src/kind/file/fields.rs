@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
-use super::super::fields::{flag, list, mistake, no_nul, text, too_long};
+use super::super::fields::{flag, has_nul, list, mistake, no_nul, text, too_long};
 use super::super::{FieldError, VALIDATE, str_field, validate};
 use super::CONTENT_MAX;
 use super::download::Download;
@@ -120,8 +120,8 @@ fn check_path<'a>(
     }
     // Report a NUL byte here only if it comes from the resource's name. If the byte comes from a
     // field, `no_nul` reports it.
-    let in_field = |name: &str| text(fields, name).is_some_and(|part| part.contains('\0'));
-    if path.contains('\0') && !["path", "dirname", "basename"].into_iter().any(in_field) {
+    let in_field = |name: &str| text(fields, name).is_some_and(has_nul);
+    if has_nul(&path) && !["path", "dirname", "basename"].into_iter().any(in_field) {
         errors.push(FieldError {
             field: None,
             message: "the path contains a NUL byte".to_owned(),

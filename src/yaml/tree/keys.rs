@@ -2,10 +2,9 @@
 //! one map.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::rc::Rc;
 
-use super::node::Key;
+use super::node::{Entry, Key};
 use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
 
@@ -13,8 +12,24 @@ use crate::yaml::findings::Findings;
 /// field names than this. The limit keeps the search in the list short.
 const KEYS_MAX: usize = 64;
 
-/// The keys of a map with their positions.
-pub(crate) type MapKeys = BTreeMap<Rc<str>, Span>;
+/// How many entries of a map are searched one by one. Most maps have no more, and need no index.
+const UNINDEXED: usize = 8;
+
+/// The index of a map's keys: those after the first entries, and `<<`, which gets no entry.
+#[derive(Default)]
+pub(crate) struct MapKeys(BTreeMap<Rc<str>, Span>);
+
+impl MapKeys {
+    /// Notes the key that follows `entries`. If the map has it already, returns its position.
+    pub(crate) fn add(&mut self, key: &Key, entries: &[Entry]) -> Option<Span> {
+        let early = entries.iter().take(UNINDEXED).find(|entry| entry.key.text == key.text);
+        let first = self.0.get(&key.text).copied().or(early.map(|entry| entry.key.span));
+        if first.is_none() && (entries.len() >= UNINDEXED || &*key.text == "<<") {
+            self.0.insert(key.text.clone(), key.span);
+        }
+        first
+    }
+}
 
 /// The interned map keys. A key such as `name` is allocated once, however often it appears in the
 /// file.
@@ -50,23 +65,30 @@ pub(crate) enum NextValue {
 /// Adds a key to `seen`, or reports an error if the key is already there. The result tells the
 /// parser whether to expect an ordinary value or the value of a merge key `<<`.
 pub(crate) fn accept(
-    text: Rc<str>,
+    key: Key,
     plain: bool,
-    span: Span,
+    entries: &[Entry],
     seen: &mut MapKeys,
     sink: &mut Findings,
 ) -> NextValue {
-    match seen.entry(Rc::clone(&text)) {
-        Entry::Occupied(first) => {
-            let twice = Diagnostic::error(span, format!("duplicate key `{text}`"));
-            sink.add(twice.with_related(*first.get(), "first here"));
-        }
-        Entry::Vacant(place) => {
-            place.insert(span);
+    if let Some(first) = seen.add(&key, entries) {
+        let twice = Diagnostic::error(key.span, format!("duplicate key `{}`", key.text));
+        sink.add(twice.with_related(first, "first here"));
+    }
+    if plain && &*key.text == "<<" { NextValue::Merge } else { NextValue::Value(key) }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn duplicate_is_found_before_and_in_the_index() {
+        let keys: Vec<String> =
+            (0..2 * super::UNINDEXED).map(|n| format!("k{n}: {{}}\n")).collect();
+        let map = format!("<<: {{}}\n{}", keys.concat());
+        for again in map.lines() {
+            let (_, found) = crate::yaml::parse(&format!("{map}{again}\n"));
+            let twice = found.iter().filter(|found| found.message.starts_with("duplicate key"));
+            assert_eq!(twice.count(), 1, "{again}");
         }
     }
-    if plain && &*text == "<<" {
-        return NextValue::Merge;
-    }
-    NextValue::Value(Key { text, span })
 }

@@ -9,7 +9,7 @@ use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
 use super::keys::{Keys, MapKeys, NextValue, accept};
 use super::mend::{self, Mended};
-use super::node::{Data, Entry, Node, Weight};
+use super::node::{Data, Entry, Key, Node, Weight};
 use super::places::Places;
 use super::{plain, syntax_errors, tag};
 use crate::diag::{Diagnostic, Span};
@@ -204,12 +204,16 @@ impl<'a> Builder<'a> {
                 // Most scalars in a graph file are map keys. For a key, keep only the text, without
                 // allocating a node.
                 if anchor == 0
-                    && let Some(Open { kind: OpenKind::Map { seen, key, .. }, weight: all, .. }) =
-                        self.open.last_mut()
+                    && let Some(Open {
+                        kind: OpenKind::Map { entries, seen, key, .. },
+                        weight: all,
+                        ..
+                    }) = self.open.last_mut()
                     && matches!(key, NextValue::Key)
                 {
                     *all = all.and(weight);
-                    *key = accept(self.keys.share(&text), plain, span, seen, self.sink);
+                    let new = Key { text: self.keys.share(&text), span };
+                    *key = accept(new, plain, entries, seen, self.sink);
                     return Ok(());
                 }
                 let data = Data::Scalar { text: text.into_owned(), plain };
@@ -223,7 +227,7 @@ impl<'a> Builder<'a> {
             }
             Event::MappingStart(anchor, tag) => {
                 tag::expect(tag.as_deref(), "map", span, self.sink);
-                let (entries, seen, merges) = (Vec::new(), MapKeys::new(), Vec::new());
+                let (entries, seen, merges) = (Vec::new(), MapKeys::default(), Vec::new());
                 self.begin(
                     OpenKind::Map { entries, seen, merges, key: NextValue::Key },
                     anchor,
@@ -276,8 +280,7 @@ impl<'a> Builder<'a> {
         match &source.data {
             Data::Map(more) => {
                 for entry in more {
-                    if !seen.contains_key(&entry.key.text) {
-                        seen.insert(entry.key.text.clone(), entry.key.span);
+                    if seen.add(&entry.key, entries).is_none() {
                         entries.push(entry.clone());
                     }
                 }
@@ -351,8 +354,8 @@ impl<'a> Builder<'a> {
                     NextValue::Key => {
                         *key = match &node.data {
                             Data::Scalar { text, plain } => {
-                                let text = self.keys.share(text);
-                                accept(text, *plain, node.span, seen, self.sink)
+                                let new = Key { text: self.keys.share(text), span: node.span };
+                                accept(new, *plain, entries, seen, self.sink)
                             }
                             _ => {
                                 let message =

@@ -230,7 +230,7 @@ fn is_word(text: &str) -> bool {
 
 /// Whether the text consists of simple words ([`is_word`]) with single spaces between them.
 fn is_words(text: &str) -> bool {
-    text.split(' ').all(is_word)
+    is_word(text) || text.split(' ').all(is_word)
 }
 
 /// The text between a pair of single quotes. `None` if that text contains another single quote.
@@ -242,19 +242,18 @@ fn single(text: &str) -> Option<&str> {
 /// Strips the double quotes from a string and resolves its escape sequences. Returns `None` if the
 /// string needs the full YAML parser.
 fn double(text: &str) -> Option<String> {
-    let inside = text.strip_prefix('"')?.strip_suffix('"').filter(|text| !text.contains('"'))?;
-    let mut parts = inside.split('\\');
-    let mut meant = String::with_capacity(inside.len());
-    meant.push_str(parts.next()?);
-    for escaped in parts {
-        let (sign, rest) = escaped.split_at_checked(1)?;
-        meant.push(match sign {
-            "n" => '\n',
-            "t" => '\t',
+    let mut rest = text.strip_prefix('"')?.strip_suffix('"')?;
+    let mut meant = String::with_capacity(rest.len());
+    while let Some(at) = memchr::memchr2(b'"', b'\\', rest.as_bytes()) {
+        meant.push_str(&rest[..at]);
+        meant.push(match rest.get(at..at + 2)? {
+            r"\n" => '\n',
+            r"\t" => '\t',
             _ => return None,
         });
-        meant.push_str(rest);
+        rest = &rest[at + 2..];
     }
+    meant.push_str(rest);
     Some(meant)
 }
 

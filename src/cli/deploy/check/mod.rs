@@ -14,10 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::parts::Parts;
 pub(super) use self::warnings::host_named;
 use super::show;
-use crate::fleet::known::{Known, read_directory};
 use super::source::Source;
 use crate::cli::findings::{Findings, Mistake};
-use crate::fleet::CommandError;
 use crate::deploy::preview::{
     self, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
 };
@@ -25,6 +23,8 @@ use crate::deploy::progress::grouped;
 use crate::deploy::{Changes, Deploys};
 use crate::diag::Diagnostic;
 use crate::facts::Ability;
+use crate::fleet::CommandError;
+use crate::fleet::known::{Known, read_directory};
 use crate::ident::{HostName, ResourceId, shown_up_to};
 use crate::matching::ThisHost;
 use crate::spec::Fields;

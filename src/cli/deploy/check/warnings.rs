@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::parts::{Part, Parts, paths_in};
-use crate::fleet::known::Known;
 use crate::cli::deploy::source::{paths, shown_path};
 use crate::deploy::SITE_FILE;
 use crate::deploy::sealed::SEALED_FILE;
+use crate::fleet::known::Known;
 use crate::graph::ResourceSpec;
 use crate::ident::{HostName, counted, shown};
 use crate::matching::ThisHost;
