@@ -462,8 +462,8 @@ mod tests {
             Difference::Replaced(by) => format!("- {} for {by}", change.id),
             Difference::Refreshed(by) => format!("! {} by {by}", change.id),
             Difference::Reordered => format!("> {}", change.id),
-            Difference::Dropped => format!("- {}", change.id),
-            Difference::Removed => format!("x {}", change.id),
+            Difference::Dropped | Difference::PartLeft => format!("- {}", change.id),
+            Difference::Removed | Difference::Undone { .. } => format!("x {}", change.id),
             Difference::Changed(fields) => {
                 let fields: Vec<&str> = fields.iter().map(|(name, ..)| name.as_str()).collect();
                 format!("~ {} {}", change.id, fields.join(" "))
