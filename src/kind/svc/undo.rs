@@ -64,7 +64,9 @@ pub(super) struct Units;
 #[async_trait]
 impl Undo for Units {
     fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim> {
-        let given = ["startup", "state"].into_iter().filter(|name| text(fields, name).is_some());
+        // The last part is undone first. A unit is enabled before it starts, because systemd can
+        // lose track of a running unit that gets an alias.
+        let given = ["state", "startup"].into_iter().filter(|name| text(fields, name).is_some());
         Claim::all(&KIND.managed_object(id, fields).unwrap_or_default(), given.map(Part::field))
     }
 

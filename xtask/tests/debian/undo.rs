@@ -43,7 +43,7 @@ const SCRIPTS: &[(&str, &str)] = &[
                 {name: app, state: running}]' \
             'file: [{name: /etc/systemd/system/app.service,
                 content: "[Service]\nExecStart=sleep 77"}]'
-        apply; systemctl is-active ssh; systemctl is-enabled ssh
+        apply; grep 'enabled, started' log; systemctl is-active ssh; systemctl is-enabled ssh
         not pgrep -fx 'sleep 77'; not systemctl cat app"#,
     ),
     (
