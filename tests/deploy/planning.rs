@@ -188,6 +188,8 @@ fn verify(
         let (folder, name) = path.split_at(path.find('/').map_or(0, |at| at + 1));
         let is_named = says(path, "+") || says(path, "~");
         let is_right = match new {
+            // Only the mode is left. The file stays managed, so the caller checks its content.
+            _ if says(path, "no longer declares") => new.is_some(),
             _ if says(path, "left in place") => old == new,
             _ if says(path, "deleted by") => new.is_none(),
             _ if old == new || !is_plan => true,

@@ -368,7 +368,9 @@ fn failed_declaration_keeps_its_exports_after_a_restart() {
     label(&cluster, "names-");
     cluster.start(&["h3"]);
     cluster.agent("h3").until(|status| {
-        status.converged && status.errors().contains("no label `names`") && status.exports == 2
+        // If the store is slow, the agent starts with its saved labels, and so has a last result.
+        let problems = status.errors() + &status.graph.stale.concat();
+        status.converged && problems.contains("no label `names`") && status.exports == 2
     });
     assert_eq!(cluster.changes("/quorate/1/x/", revision), []);
     label(&cluster, "names=b");
