@@ -287,7 +287,8 @@ fn agent_upgrades_itself(node: &Nodes) {
     await_log(node, "pkg[quorate]: version 2 installed");
     assert_eq!(state(node, "quorate"), "ii 2");
 
-    node.serve(&graph(&["quorate, state: uninstalled"]));
+    // `serve` could start the service again after the removal has stopped it.
+    node.write("/etc/quorate/site.yaml", &graph(&["quorate, state: uninstalled"]));
     await_log(node, "pkg[quorate]: uninstalled");
     node.until(&format!("[ $({process}) = 0 ]"));
 }
