@@ -144,14 +144,16 @@ struct Outcome {
 impl Outcome {
     /// All problems as text, the worst first.
     fn wrong(&self) -> Vec<String> {
+        let is_timed = std::env::var_os("QUORATE_SPEED_LIMITS").is_none_or(|value| value != "off");
+        let limit = if is_timed { CONVERGED } else { GIVEN_UP };
         let mut wrong = self.verdict.wrong();
         wrong.extend(self.misled.iter().cloned());
         for (what, took) in [
             ("the nodes did not become healthy", self.converged),
             ("some exports did not reach all nodes", self.spread),
         ] {
-            let late = took.is_none_or(|took| took > CONVERGED);
-            let text = || format!("{what} within {} s", CONVERGED.as_secs());
+            let late = took.is_none_or(|took| took > limit);
+            let text = || format!("{what} within {} s", limit.as_secs());
             wrong.extend(late.then(text));
         }
         wrong

@@ -223,7 +223,11 @@ impl Job {
 
     fn is_quick(&self) -> bool {
         let listed = || quick_tests(&self.group).is_some_and(|tests| tests.contains(&&*self.name));
-        (self.load == Load::Light && !self.is_timing() && !SLOW.contains(&&*self.name)) || listed()
+        (self.load == Load::Light && !self.is_timing() && !self.computes_long()) || listed()
+    }
+
+    pub(super) fn computes_long(&self) -> bool {
+        SLOW.contains(&&*self.name)
     }
 
     /// Whether the job is a timing test that runs without its limits.

@@ -98,6 +98,10 @@ async fn within_budget<'a, T, F: Future<Output = anyhow::Result<T>>>(
     let mut results = try_join_all(together.into_iter().map(|(index, job)| async move {
         let _share = match job.load {
             Load::Clusters(count) => budgets[1].acquire_many(count).await?,
+            // Several of these at once would starve the clusters, and each other.
+            Load::Light if job.computes_long() => {
+                budgets[0].acquire_many(light.div_ceil(2) as u32).await?
+            }
             Load::Light | Load::Alone => budgets[0].acquire().await?,
         };
         anyhow::Ok((index, run(job).await?))

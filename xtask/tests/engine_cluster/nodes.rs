@@ -67,13 +67,12 @@ fn engine_status_reports_nodes_out_of_memory() {
     demo.expect(0, &["up", "--nodes", "1", "--wait", "60s"]);
     // Exhaust the node's 256 MB of memory by sorting a 300 MB line.
     let much = "head -c 300000000 /dev/zero | tr '\\0' x | sort";
-    let text = demo.expect(137, &["exec", "h1", "--timeout", "30s", "--", much]);
+    let text = demo.expect(137, &["exec", "h1", "--timeout", "120s", "--", much]);
     assert!(!text.contains("xxx"), "it was not killed");
-    let status: Value = serde_json::from_slice(&demo.run(&["status", "--json"]).stdout).unwrap();
+    // The lack of memory may have stalled the node.
+    let status: Value = serde_json::from_str(&until(&demo, 0, &["status", "--json"])).unwrap();
     assert_eq!(status["nodes"][0]["out_of_memory"], true, "{status:#}");
-    // Retry, because the lack of memory may have stalled etcd.
-    until(&demo, 0, &["status"]);
-    assert!(demo.expect(0, &["status"]).contains("  ran out of memory\n"));
+    assert!(until(&demo, 0, &["status"]).contains("  ran out of memory\n"));
 }
 
 #[test]
