@@ -179,7 +179,7 @@ impl Host {
         codes: &[i32],
     ) -> anyhow::Result<()> {
         let mut command = Command::new(&programs.agent);
-        command.args(words).arg("--prefix").arg(self.state());
+        command.args(words).env("QUORATE_PREFIX", self.state());
         let done = command.output().context("cannot run the quorate binary")?;
         if !done.status.code().is_some_and(|code| codes.contains(&code)) {
             bail!("{}: {}", words.join(" "), String::from_utf8_lossy(&done.stderr));

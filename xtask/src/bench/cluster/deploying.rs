@@ -34,6 +34,8 @@ const KEYS: [&str; 2] = ["/quorate/1/deploy-data/", "/quorate/1/deploy/"];
 /// key gets the deploy's data. The second key gets the deploy's record.
 const PLAIN: [&str; 2] = ["/plain/data", "/plain/record"];
 
+const STATUS: [&str; 3] = ["status", "--on", "all"];
+
 /// A directory to deploy. Each agent copies the deployed files into its working directory.
 struct Site {
     folder: PathBuf,
@@ -136,20 +138,36 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
 
 /// Measures `quorate status --on all`. The baseline is one write that reaches one watch per host.
 pub(super) fn status_of_all(bench: &Bench) -> anyhow::Result<()> {
+    let hosts = many_with_a_deploy(bench)?;
+    let (member, watches) = (hosts[0].gateway(), watches(&hosts)?);
+    let (agents, least) =
+        bench.both(|| timed(bench, &hosts, &STATUS), || write_plainly(&member, &watches))?;
+    pair(&format!("status of {}", hosts.len()), agents, least, "4 times the baseline script");
+    Ok(())
+}
+
+/// Measures a job that does nothing, on all hosts at once. The baseline is the status of all hosts.
+pub(super) fn exec_on_all(bench: &Bench) -> anyhow::Result<()> {
+    let hosts = many_with_a_deploy(bench)?;
+    let exec = ["exec", "--on", "all", "--serial", "all", "--", "true"];
+    let (jobs, statuses) =
+        bench.both(|| timed(bench, &hosts, &exec), || timed(bench, &hosts, &STATUS))?;
+    pair(&format!("exec on {}", hosts.len()), jobs, statuses, "3 times the status of all");
+    Ok(())
+}
+
+fn many_with_a_deploy(bench: &Bench) -> anyhow::Result<Vec<Host>> {
     let (hosts, _) = many_agents::joined(bench, AGENTS[1])?;
     deploy(bench, &hosts, &Site::new(&bench.fresh()?, SMALL)?)?;
-    let (member, watches) = (hosts[0].gateway(), watches(&hosts)?);
-    let (agents, least) = bench.both(
-        || {
-            std::thread::sleep(QUIET);
-            let start = Instant::now();
-            hosts[0].command_exits(&bench.programs, &["status", "--on", "all"], &[0])?;
-            Ok(start.elapsed())
-        },
-        || write_plainly(&member, &watches),
-    )?;
-    pair(&format!("status of {}", hosts.len()), agents, least, "at most 1 s");
-    Ok(())
+    Ok(hosts)
+}
+
+/// Measures a command on the first host of an idle cluster.
+fn timed(bench: &Bench, hosts: &[Host], words: &[&str]) -> anyhow::Result<Duration> {
+    std::thread::sleep(QUIET);
+    let start = Instant::now();
+    hosts[0].command_exits(&bench.programs, words, &[0])?;
+    Ok(start.elapsed())
 }
 
 /// Measures how long it takes to write the files of a deploy. This is the second part of the

@@ -50,6 +50,7 @@ pub(super) struct Options {
     ///   deploy           a deploy reaches all hosts (optional)
     ///   deploy-memory    memory use after many deploys (optional)
     ///   status-all       `quorate status --on all` for 100 agents (optional)
+    ///   exec-all         `quorate exec --serial all` for 100 agents (optional)
     ///   short-timeouts   a cluster with short etcd timeouts forms, grows and loses its leader
     ///
     /// Rows of `bench collect`:
@@ -95,7 +96,7 @@ type Measure = fn(&Bench) -> anyhow::Result<()>;
 
 /// For each row of the result table: its name, whether it is measured by default, and the function
 /// that measures it.
-const ROWS: [(&str, bool, Measure); 18] = [
+const ROWS: [(&str, bool, Measure); 19] = [
     ("form", true, forming::at_once),
     ("form-crowd", true, forming::crowd),
     ("second-agent", true, disturbing::second_agent),
@@ -114,6 +115,7 @@ const ROWS: [(&str, bool, Measure); 18] = [
     ("deploy", false, deploying::to_all),
     ("deploy-memory", false, deploying::memory),
     ("status-all", false, deploying::status_of_all),
+    ("exec-all", false, deploying::exec_on_all),
 ];
 
 struct Bench {
@@ -142,7 +144,7 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
         // agent needs an inotify instance. Linux limits the instances per user, so the benchmarks
         // sometimes spread the agents over several users. Those users cannot read the private TLS
         // keys.
-        let is_plain = ["many-agents", "deploy", "status-all"].contains(&name);
+        let is_plain = ["many-agents", "deploy", "status-all", "exec-all"].contains(&name);
         let unused = bench.programs.certificates.take_if(|_| is_plain);
         if let Err(why) = measure(&bench) {
             let kept = folder.keep();
