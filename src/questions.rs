@@ -159,6 +159,9 @@ pub struct Question {
     pub seconds: u64,
     /// A [`Query`]. It stays JSON here, so that an agent can say that it does not know the query.
     pub query: Value,
+    /// The asker reads the reports of all hosts itself, so a status need not repeat them.
+    #[serde(default)]
+    pub reads_reports: bool,
 }
 
 impl Question {
@@ -193,6 +196,11 @@ pub fn prefix() -> String {
 /// The prefix of the pieces of a question's directory.
 pub fn data_prefix(id: &str) -> String {
     format!("{PREFIX}ask-data/{id}/")
+}
+
+/// The key of one such piece.
+pub(crate) fn data_key(id: &str, number: usize) -> String {
+    format!("{}{number:04}", data_prefix(id))
 }
 
 /// The prefix of all answers.

@@ -70,6 +70,12 @@ impl Args {
         if self.servers.len() > 1 && (self.host.address.is_some() || self.host.hostname.is_some()) {
             return Err(CommandError::usage("--address and --hostname fit only one server"));
         }
+        if self.init && self.host.keep_graph && self.servers.len() > 1 {
+            return Err(CommandError::usage(
+                "a voter with --keep-graph gives this machine no tokens; run `quorate init` and \
+                 `quorate join` on the servers",
+            ));
+        }
         let package = Package::read(self.package.as_deref())?;
         let show = |summary: &Summary| {
             if !self.host.json {
@@ -77,13 +83,20 @@ impl Args {
             }
         };
         let (first, others) = self.servers.split_at(self.init.into());
-        let cluster = Mutex::new(self.cluster.clone());
+        let cluster = Mutex::new(self.cluster.clone().filter(|_| !self.init));
         let mut hosts = ssh::on_each(first, &package, show, async |session| {
             self.init(session, &package, &mut *cluster.lock().await).await
         })
         .await;
-        if hosts.iter().all(|summary| summary.code == 0) {
-            let connection = Connection::to(cluster.into_inner());
+        let cluster = cluster.into_inner();
+        if self.init && cluster.is_none() {
+            let untried = |server: &Destination| Summary {
+                host: server.host.clone(),
+                ..CommandError::failed("not tried, because the first server has failed").into()
+            };
+            hosts.extend(others.iter().map(untried).inspect(show));
+        } else {
+            let connection = Connection::to(cluster);
             let connected = connection.open().await?;
             connected.announce();
             // An agent answers only a few requests at once.
@@ -125,7 +138,7 @@ impl Args {
         }
         let words = [&program, "cluster", "token", "--deployer", "--with-seeds", "--ttl=10m"];
         let token = session.must("create a token", &words, Input::None).await?;
-        let name = connection::log_in(&Invitation::parse(&token)?, cluster.as_deref()).await?;
+        let name = connection::log_in(&Invitation::parse(&token)?, self.cluster.as_deref()).await?;
         say("cluster", &format!("logged in to {name}"));
         *cluster = Some(name);
         Ok(summary)

@@ -20,6 +20,7 @@ use crate::fleet::ssh::{self, Destination, Input, Package, Session};
 use crate::fleet::summary::Summary;
 use crate::ident::HostName;
 use crate::matching::ThisHost;
+use crate::questions::Decision;
 
 const HELP: &str = "\
 Examples:
@@ -37,7 +38,7 @@ Exit codes (with several hosts, the highest counts):
   2    invalid command line
   3    an agent runs on the host, or the host is in a cluster
   4    not converged within --wait
-  5    some resources have failed or are blocked
+  5    some resources have failed or are blocked, or undos are held
   130  interrupted";
 
 /// Arguments of `apply`.
@@ -64,6 +65,12 @@ pub(super) struct Args {
     /// Apply collect rules although they see no exports of other hosts
     #[arg(long)]
     alone: bool,
+    /// Run the undos that a host holds
+    #[arg(long, conflicts_with_all = ["noop", "forget_undos"])]
+    apply_undos: bool,
+    /// Drop the undos that a host holds, and leave everything in place
+    #[arg(long, conflicts_with = "noop")]
+    forget_undos: bool,
     /// Apply even if a resource uses an empty submodule, a pointer file or the like
     #[arg(long)]
     allow_incomplete: bool,
@@ -89,8 +96,9 @@ pub(super) fn run(args: &Args) -> ExitCode {
 impl Args {
     /// The name selects the secrets, so it never comes from the host.
     fn name(&self, server: &Destination) -> Result<HostName, CommandError> {
-        let name = self.hostname.clone().map_or_else(|| HostName::parse(&server.host), Ok);
-        name.map_err(|_| {
+        let is_address = server.host.parse::<std::net::IpAddr>().is_ok();
+        let name = HostName::parse(&server.host).ok().filter(|_| !is_address);
+        self.hostname.clone().or(name).ok_or_else(|| {
             CommandError::usage(format!("{} is no host name; pass --hostname", server.host))
         })
     }
@@ -140,8 +148,12 @@ impl Args {
                  --alone to allow that",
             ));
         }
-        let input =
-            once::input(&source.directory, host.me.labels.clone(), self.secrets(source, &host)?);
+        let undos = self
+            .apply_undos
+            .then_some(Decision::Apply)
+            .or(self.forget_undos.then_some(Decision::Forget));
+        let secrets = self.secrets(source, &host)?;
+        let input = once::input(&source.directory, host.me.labels, secrets, undos);
         let wait = self.wait.to_string();
         let mut words =
             vec![program, "run", "stdin", "--hostname", name.as_str(), "--max-runtime", &wait];

@@ -10,7 +10,7 @@ use crate::agent::jobs::{JobFolder, process};
 use crate::jobs::{Job, JobId, JobState};
 
 /// Arguments of `job`.
-#[derive(clap::Subcommand)]
+#[derive(clap::Parser)]
 pub(super) enum Verb {
     /// Start the job from standard input, unless it has started before
     Start { state_dir: PathBuf, package: PathBuf },

@@ -8,15 +8,13 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde_json::json;
 
 use super::connection::{Connection, block_on};
-use super::deploy;
 use super::request::{CommandError, finish_with, print};
 use crate::cluster::shell::store_access;
 use crate::deploy::Step;
-use crate::fleet::invitation::voter_urls;
-use crate::fleet::known::silent;
-use crate::fleet::progress::{interruptible, line};
+use crate::fleet::progress::{interruptible, line, say};
 use crate::fleet::roll::link::{Link, SshHost};
 use crate::fleet::roll::{Roll, Row, Stage};
+use crate::fleet::select::select;
 use crate::fleet::ssh::{Destination, Package};
 use crate::fleet::{EXIT_HOSTS, lock};
 use crate::ident::HostName;
@@ -229,24 +227,20 @@ impl Manner {
         let id = self.job_id()?;
         let connected = self.connection.open().await?;
         connected.announce();
-        // The voter that answers now may be the next one to go down.
-        let mut access = connected.access;
-        let mut others = voter_urls(&*connected.store).await.map_err(silent)?;
-        others.retain(|url| !access.urls.contains(url));
-        access.urls.extend(others);
-        let ssh = interruptible("nothing was started", work.log_in()).await?;
-        let hosts: Vec<HostName> = if ssh.is_empty() {
-            deploy::select(&self.on, &*connected.store).await?.into_keys().collect()
+        let access = connected.with_all_voters().await?;
+        let ssh = interruptible("nothing was started", work.log_in(self.skip_unavailable)).await?;
+        let hosts: Vec<HostName> = if work.servers.is_empty() {
+            select(&self.on, &*connected.store).await?.1.into_keys().collect()
         } else {
             ssh.keys().cloned().collect()
         };
         let gate = Gate {
             pause: Duration::from_secs(self.pause.into()),
             allow_gap: self.allow_gap,
-            members_first: matches!(task, Task::Package(_) | Task::Version(_)),
+            members_first: task.is_upgrade(),
             own: HostName::parse(&access.host).ok(),
         };
-        let stored = work.package.as_ref().filter(|_| ssh.is_empty());
+        let stored = work.package.as_ref().filter(|_| work.servers.is_empty());
         let mut roll = Roll {
             link: &Link { store: store_access::connect(access.clone()), ssh },
             access,
@@ -257,7 +251,8 @@ impl Manner {
                 Step::Count(count) => count,
                 Step::Percent(percent) => (hosts.len() * percent).div_ceil(100),
                 Step::All => hosts.len(),
-            },
+            }
+            .max(1),
             wait: Duration::from_secs(self.wait.into()),
             is_resumed: self.resume.is_some(),
             keep_going: work.keep_going,
@@ -305,11 +300,14 @@ impl Manner {
             let hosts: Vec<_> = roll.rows.iter().map(entry).collect();
             return format!("{}\n", json!({"v": 1, "job": id, "hosts": hosts}));
         }
-        let has_begun =
-            roll.rows.values().any(|row| !matches!(row.state, Stage::NotStarted | Stage::Skipped));
+        let has_begun = roll.has_begun();
         let rest = |(stage, text)| {
             let hosts = roll.hosts(stage);
-            let text = format!("{text}, repeat the command with --resume {id}");
+            let text = if roll.job.task.is_upgrade() && !roll.hosts(Stage::Failed).is_empty() {
+                format!("{text}, mend the failure, and repeat the command without --resume")
+            } else {
+                format!("{text}, repeat the command with --resume {id}")
+            };
             (has_begun && !hosts.is_empty()).then(|| line(names(&hosts).join(" "), &text))
         };
         let texts = [
@@ -321,13 +319,18 @@ impl Manner {
 }
 
 impl Work<'_> {
-    async fn log_in(&self) -> Result<BTreeMap<HostName, SshHost>, CommandError> {
+    async fn log_in(&self, may_skip: bool) -> Result<BTreeMap<HostName, SshHost>, CommandError> {
         let mut hosts = BTreeMap::new();
         let Some(package) = &self.package else { return Ok(hosts) };
         for server in self.servers {
             let named = |why: &str| CommandError::failed(format!("{}: {why}", server.host));
-            let (name, host) =
-                SshHost::open(server, package).await.map_err(|error| named(&error.sentence))?;
+            let (name, host) = match SshHost::open(server, package).await {
+                Err(error) if may_skip => {
+                    say(&server.host, &format!("skipped: {}", error.sentence));
+                    continue;
+                }
+                opened => opened.map_err(|error| named(&error.sentence))?,
+            };
             if hosts.insert(name, host).is_some() {
                 return Err(named("an earlier server has the same host name"));
             }

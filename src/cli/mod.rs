@@ -177,9 +177,6 @@ enum Command {
     /// Print host names or export names for shell completion
     #[command(hide = true)]
     Complete(complete::Args),
-    /// Start, run or show a job
-    #[command(hide = true, subcommand)]
-    Job(hidden::Verb),
     /// Print the facts of this machine
     #[command(hide = true)]
     Facts,
@@ -188,6 +185,10 @@ enum Command {
 /// Runs the program. The first item of `args` is the program name.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let args: Vec<OsString> = listen::insert_default_address(args.into_iter().collect());
+    // To define all other commands takes longer than most jobs.
+    if args.get(1).is_some_and(|first| first == "job") {
+        return hidden::run(&hidden::Verb::parse_from(&args[1..]));
+    }
     if let Some(answer) = legacy::suggest_current_syntax(&args) {
         tell(format_args!("{answer}\n"));
         return ExitCode::from(EXIT_USAGE);
@@ -210,7 +211,6 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Join(args) => setup::join(&args),
         Command::Login(args) => setup::login(&args),
         Command::Exec(args) => jobs::exec(&args),
-        Command::Job(verb) => hidden::run(&verb),
         Command::Facts => {
             request::finish(request::document(&crate::agent::facts::read().to_json()))
         }

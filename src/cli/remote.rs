@@ -7,13 +7,14 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::connection::{Connected, Connection, Target, block_on};
-use super::deploy;
 use super::request::CommandError;
 use crate::agent::requests::socket;
 use crate::deploy::Directory;
 use crate::deploy::progress::{KnownHost, grouped};
 pub(super) use crate::fleet::ask::{Answers, plain};
 use crate::fleet::ask::{Asking, NoAnswer, obstacle};
+use crate::fleet::known::Known;
+use crate::fleet::select::select;
 use crate::ident::HostName;
 use crate::questions::Query;
 
@@ -78,7 +79,7 @@ impl Hosts {
         query: &Query,
     ) -> Result<T, CommandError> {
         let connected = connection.open().await?;
-        let hosts = deploy::select(&[host.to_owned()], &*connected.store).await?;
+        let (_, hosts) = select(&[host.to_owned()], &*connected.store).await?;
         only(ask(&connected, &hosts, query, None, Duration::from_secs(5)).await?)
     }
 
@@ -108,16 +109,24 @@ impl Hosts {
         &self,
         query: &Query,
     ) -> Result<Answers<T>, CommandError> {
+        Ok(self.survey(query)?.1)
+    }
+
+    /// Like [`Hosts::ask`], and also returns what the store had about the cluster.
+    pub(super) fn survey<T: DeserializeOwned>(
+        &self,
+        query: &Query,
+    ) -> Result<(Known, Answers<T>), CommandError> {
         block_on(async {
             let connected = self.connection.open().await?;
-            let hosts = deploy::select(&self.on, &*connected.store).await?;
+            let (known, hosts) = select(&self.on, &*connected.store).await?;
             if matches!(
                 query,
                 Query::Retry | Query::Pause { .. } | Query::Resume | Query::Undo(Some(_))
             ) {
                 connected.announce();
             }
-            ask(&connected, &hosts, query, None, Duration::from_secs(self.wait)).await
+            Ok((known, ask(&connected, &hosts, query, None, Duration::from_secs(self.wait)).await?))
         })
     }
 }

@@ -70,7 +70,7 @@ pub(super) struct HostFlags {
     zone: Option<String>,
     /// Let the host keep its own graph file, instead of receiving deploys
     #[arg(long)]
-    keep_graph: bool,
+    pub(super) keep_graph: bool,
     /// How long to wait for the cluster, and for the deploy
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     wait: u32,

@@ -16,6 +16,7 @@ use crate::agent::status::{
     ClusterView, Health, MemberView, ResourceStatus, State, Status, StoreState,
 };
 use crate::cluster::time;
+use crate::fleet::known::Known;
 use crate::ident::{HostName, counted};
 use crate::questions::Query;
 
@@ -120,8 +121,8 @@ pub(super) fn run(args: &Args) -> ExitCode {
     let filter = Filter { pattern: args.resource.clone(), failed: args.failed };
     let view = View { json: args.json, wide: args.wide || filter.is_set(), filter };
     if !args.hosts.on.is_empty() {
-        return match args.hosts.ask(&Query::Status) {
-            Ok(answers) => of_hosts(answers, &view),
+        return match args.hosts.survey(&Query::Status) {
+            Ok((known, answers)) => of_hosts(known, answers, &view),
             Err(error) => finish(Err(error)),
         };
     }
@@ -154,31 +155,49 @@ fn is_bad(status: &Status) -> bool {
         || status.resources.iter().any(ResourceStatus::is_failed_or_blocked)
 }
 
+/// Completes the answers. If each host read the reports of all hosts, the work would be quadratic.
+fn add_reports(known: Known, answers: &mut Answers<Value>) {
+    let reports = known.hosts.into_iter().filter_map(|(name, host)| Some((name, host.record?)));
+    let all = Status::default().with_reports(&known.present, &reports.collect(), &known.digest);
+    let all = all.to_json();
+    for document in answers.values_mut().flatten().filter(|document| document.is_object()) {
+        for key in ["cluster_converged", "cluster_missing", "deploys"] {
+            document[key] = all[key].clone();
+        }
+    }
+}
+
 /// Prints the answers of other hosts.
-fn of_hosts(mut answers: Answers<Value>, view: &View) -> ExitCode {
-    let answered =
-        answers.iter().filter_map(|(host, it)| Some((host.clone(), Answer::new(it.clone().ok()?))));
-    let answered: Vec<(HostName, Answer)> = answered.collect();
+fn of_hosts(known: Known, mut answers: Answers<Value>, view: &View) -> ExitCode {
+    let is_detailed = view.json || view.wide || answers.len() == 1;
+    if is_detailed {
+        add_reports(known, &mut answers);
+    }
+    let status = |(host, answer): (&HostName, &Result<Value, _>)| {
+        Some((host.clone(), Status::from_json(answer.as_ref().ok()?)))
+    };
+    let answered: Vec<(HostName, Status)> = answers.iter().filter_map(status).collect();
     let text = if view.json {
         answers.values_mut().flatten().for_each(|document| view.filter.apply(document));
         format!("{}\n", serde_json::json!({"v": 1, "hosts": remote::entries(&answers, "status")}))
-    } else if view.wide || answers.len() == 1 || answered.is_empty() {
-        let shown = answered.iter().map(|(_, answer)| view.show(answer, listing::now_ms()));
-        shown.collect::<Vec<_>>().join("\n") + &remote::unanswered(&answers)
+    } else if is_detailed || answered.is_empty() {
+        let show = |document: &Value| view.show(&Answer::new(document.clone()), listing::now_ms());
+        let shown: Vec<String> = answers.values().flatten().map(show).collect();
+        shown.join("\n") + &remote::unanswered(&answers)
     } else {
         overview(&answered) + &remote::unanswered(&answers)
     };
     let is_well =
-        answered.len() == answers.len() && answered.iter().all(|(_, it)| !is_bad(&it.status));
+        answered.len() == answers.len() && answered.iter().all(|(_, status)| !is_bad(status));
     let written = finish(Ok(text));
     if is_well { written } else { ExitCode::from(super::EXIT_FAILED) }
 }
 
 /// A table with one row for each host, and each distinct problem with its hosts.
-fn overview(answered: &[(HostName, Answer)]) -> String {
+fn overview(answered: &[(HostName, Status)]) -> String {
     let mut rows = vec![["HOST", "ROLE", "DEPLOY", "CONVERGED", "RESOURCES"].map(str::to_owned)];
     let mut notes = Vec::new();
-    for (host, Answer { status, .. }) in answered {
+    for (host, status) in answered {
         let deploy = status.deploy.as_ref().and_then(|deploy| deploy.id);
         let deploy = deploy.map_or_else(|| "-".to_owned(), |id| id.to_string());
         let converged = if status.converged { "yes" } else { "no" }.to_owned();

@@ -59,8 +59,12 @@ impl NoAnswer {
 
 /// Makes text from a host safe for a terminal.
 pub(crate) fn plain(text: &str) -> String {
+    plain_up_to(text, TEXT_MAX)
+}
+
+pub(super) fn plain_up_to(text: &str, limit: usize) -> String {
     let is_direction_mark = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    shown_up_to(text, TEXT_MAX).replace(is_direction_mark, "\u{fffd}")
+    shown_up_to(text, limit).replace(is_direction_mark, "\u{fffd}")
 }
 
 /// Why a host is not asked at all.
@@ -113,6 +117,7 @@ impl<'a> Asking<'a> {
             key: key.public().to_string(),
             seconds: limit.as_secs().max(1),
             query: json!(query),
+            reads_reports: true,
         };
         let value = json!(question).to_string().into_bytes();
         if value.len() > QUESTION_BYTES_MAX {
@@ -126,10 +131,11 @@ impl<'a> Asking<'a> {
         };
         let waited = async {
             upload(store, &id, data, lease).await?;
+            // The watch comes first, because etcd serves a watch of the past only every 100 ms.
+            let mut watch = store.watch(&questions::answers_prefix(), 0).await?;
             let mut from = put(store, questions::prefix() + &id, &value, lease).await?;
             let start = Instant::now();
             let mut shows_progress = shows_progress && std::io::stderr().is_terminal();
-            let mut watch = store.watch(&questions::answers_prefix(), from).await?;
             while !open.is_empty() {
                 let batch = tokio::select! {
                     batch = watch.recv() => batch,
@@ -145,7 +151,7 @@ impl<'a> Asking<'a> {
                     watch = store.watch(&questions::answers_prefix(), from).await?;
                     continue;
                 };
-                from = batch.revision + 1;
+                from = from.max(batch.revision + 1);
                 for change in batch.changes {
                     let Change::Put(entry) = change else { continue };
                     let Some(host) = open.remove(&entry.key) else { continue };
@@ -168,13 +174,23 @@ impl<'a> Asking<'a> {
         } else {
             drop(timeout(PROGRESS, store.revoke(lease)).await);
         }
-        waited.map(|()| answers).map_err(|error| match error {
+        waited.map(|()| answers).map_err(refusal)
+    }
+}
+
+/// Fails if this command may not ask. After that, an error leaves open whether a host was asked.
+pub(super) async fn check_right(store: &dyn Store) -> Result<(), CommandError> {
+    let then = vec![Op::Delete { key: questions::prefix() }];
+    store.txn(Txn { when: Vec::new(), then }).await.map(drop).map_err(refusal)
+}
+
+fn refusal(error: StoreError) -> CommandError {
+    match error {
         StoreError::Refused(Rejection::PermissionDenied(_)) => CommandError::failed(
             "only those who may deploy may ask other hosts; run this on a voter, or with a token \
              from `quorate cluster token --deployer`",
         ),
         error => silent(error),
-    })
     }
 }
 
@@ -186,7 +202,7 @@ pub(super) async fn upload(
     lease: LeaseId,
 ) -> Result<(), StoreError> {
     for (number, piece) in data.chunks(PIECE_BYTES).enumerate() {
-        put(store, format!("{}{number:04}", questions::data_prefix(id)), piece, lease).await?;
+        put(store, questions::data_key(id, number), piece, lease).await?;
     }
     Ok(())
 }

@@ -36,6 +36,8 @@ pub(crate) struct Known {
     pub(crate) exports: Exports,
     /// Hosts that have received all of `exports` report this digest.
     pub(crate) digest: String,
+    /// The hosts whose exports count.
+    pub(crate) present: Arc<Vec<HostName>>,
     /// The last facts of each host. An older agent has none.
     pub(crate) facts: BTreeMap<HostName, FactsRecord>,
     /// The revision at which authentication was enabled.
@@ -78,6 +80,7 @@ impl Known {
             site,
             exports,
             digest,
+            present: roster.present_hosts(),
             facts,
             auth_since,
             unenforced,

@@ -8,6 +8,7 @@ pub(crate) mod lock;
 pub(crate) mod once;
 pub(crate) mod progress;
 pub(crate) mod roll;
+pub(crate) mod select;
 pub(crate) mod setup;
 pub(crate) mod ssh;
 pub(crate) mod summary;

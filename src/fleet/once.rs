@@ -23,6 +23,8 @@ use crate::agent::{self, EXIT_PARTIAL, EXIT_TIME, Input, Settings, tell};
 use crate::cluster::tls::Secret;
 use crate::deploy::{Directory, SITE_FILE};
 use crate::events::{Action, Listing, Selection};
+use crate::ident::counted;
+use crate::questions::{Decision, Query};
 
 /// How often to look for the socket of the starting agent.
 const LOOK: Duration = Duration::from_millis(20);
@@ -33,6 +35,8 @@ struct Header {
     labels: BTreeMap<String, String>,
     /// The texts of the age files that this host may read.
     secrets: BTreeMap<String, Secret>,
+    /// What to do with held undos.
+    undos: Option<Decision>,
     bytes: u64,
 }
 
@@ -41,8 +45,9 @@ pub(crate) fn input(
     directory: &Directory,
     labels: BTreeMap<String, String>,
     secrets: BTreeMap<String, Secret>,
+    undos: Option<Decision>,
 ) -> Vec<u8> {
-    let header = Header { labels, secrets, bytes: directory.data().len() as u64 };
+    let header = Header { labels, secrets, undos, bytes: directory.data().len() as u64 };
     [serde_json::json!(header).to_string().as_bytes(), b"\n", directory.data()].concat()
 }
 
@@ -69,7 +74,7 @@ fn unpack(directory: &Directory, root: &Path) -> io::Result<()> {
 
 /// Applies the site, with the state directory that the service would have.
 pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
-    let (Header { labels, secrets, .. }, directory) =
+    let (Header { labels, secrets, undos, .. }, directory) =
         receive().map_err(CommandError::of("receive the site"))?;
     let state_dir = setup::state_dir(&settings.host);
     let lock = File::open(CACHE).map_err(CommandError::of(format!("open {CACHE}")))?;
@@ -103,7 +108,7 @@ pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
     let start_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     let noop = settings.noop;
     std::thread::spawn(move || {
-        if let Ok(Some(summary)) = observe(&state_dir, start_ms, noop) {
+        if let Ok(Some(summary)) = observe(&state_dir, start_ms, noop, undos) {
             drop(sender.send(summary));
             stop();
         }
@@ -130,7 +135,12 @@ fn stop() {
 }
 
 /// Prints the events of this run, until the agent has converged or ended.
-fn observe(state_dir: &Path, start_ms: u128, noop: bool) -> io::Result<Option<Summary>> {
+fn observe(
+    state_dir: &Path,
+    start_ms: u128,
+    noop: bool,
+    undos: Option<Decision>,
+) -> io::Result<Option<Summary>> {
     let mut summary = Summary::default();
     let mut changed = BTreeSet::new();
     let mut stream = loop {
@@ -155,6 +165,13 @@ fn observe(state_dir: &Path, start_ms: u128, noop: bool) -> io::Result<Option<Su
         if !status.converged {
             continue;
         }
+        let held = status.held_undos.unwrap_or_default();
+        if held > 0 && undos.is_some() {
+            match socket::ask_query(state_dir, Query::Undo(undos))? {
+                Ok(_) => continue,
+                Err(why) => tell(plain(&why) + "\n"),
+            }
+        }
         status.messages.iter().chain(&status.graph.stale).for_each(|text| tell(plain(text) + "\n"));
         let (failed, good): (Vec<_>, Vec<_>) =
             status.resources.iter().partition(|resource| resource.is_failed_or_blocked());
@@ -163,7 +180,11 @@ fn observe(state_dir: &Path, start_ms: u128, noop: bool) -> io::Result<Option<Su
         let verb = if noop { "would change" } else { "changed" };
         summary.text =
             format!("converged: {} {verb}, {unchanged} unchanged, {failed} failed", changed.len());
-        summary.code = if failed == 0 { 0 } else { EXIT_PARTIAL };
+        if held > 0 {
+            let next = "decide with --apply-undos or --forget-undos";
+            summary.text += &format!(", {} held; {next}", counted(held, "undo"));
+        }
+        summary.code = if failed + held == 0 { 0 } else { EXIT_PARTIAL };
         summary.changed = !noop && !changed.is_empty();
         return Ok(Some(summary));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
-use super::ask::plain;
+use super::ask::plain_up_to;
 use super::{CommandError, EXIT_INTERRUPTED};
 use crate::agent::tell;
 
@@ -14,10 +14,12 @@ use crate::agent::tell;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest time before a reason to wait is shown, and between two reasons.
 const QUIET: Duration = Duration::from_secs(1);
+/// The longest line, in characters. All output of a job may be one line.
+const LINE_MAX: usize = 256 << 10;
 
 /// A line about a host or a step, safe for a terminal.
 pub(crate) fn line(subject: impl Display, text: &str) -> String {
-    format!("{:8}  {}\n", subject.to_string(), plain(&text.replace('\t', "    ")))
+    format!("{:8}  {}\n", subject.to_string(), plain_up_to(&text.replace('\t', "    "), LINE_MAX))
 }
 
 /// Prints such a line on standard error.

@@ -147,6 +147,7 @@ impl Session {
         let mut command = std::process::Command::new("ssh");
         command.args(["-T", "-a", "-x", "-S"]).arg(self.folder.path().join("socket"));
         command.args(["-oControlMaster=auto", "-oControlPersist=60", "-oServerAliveInterval=15"]);
+        command.args(["-oConnectTimeout=30", "-oRemoteCommand=none"]);
         command.args(user.iter().flat_map(|user| ["-l", user]));
         command.args(port.map(|port| format!("-p{port}")));
         command.args(flags).arg("--").arg(host);

@@ -112,6 +112,12 @@ pub enum Task {
     Version(String),
 }
 
+impl Task {
+    pub(crate) fn is_upgrade(&self) -> bool {
+        matches!(self, Task::Package(_) | Task::Version(_))
+    }
+}
+
 impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -70,6 +70,7 @@ impl Store for MemoryStore {
     async fn watch(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError> {
         let (to, batches) = mpsc::channel(WATCH_QUEUE);
         let news = self.shared.revisions.subscribe();
+        let from = if from == 0 { self.shared.lock().revision + 1 } else { from };
         let shared = Arc::downgrade(&self.shared);
         tokio::spawn(send_changes(shared, prefix.to_owned(), from, news, to));
         Ok(batches)

@@ -190,8 +190,8 @@ pub trait Store: Send + Sync {
     fn identity(&self) -> Option<u64> {
         None
     }
-    /// Watches all changes below `prefix`, starting with revision `from`. To end the watch, drop
-    /// the receiver.
+    /// Watches all changes below `prefix`, starting with revision `from`. With 0, the watch starts
+    /// now. To end the watch, drop the receiver.
     async fn watch(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError>;
     /// Like [`Store::watch`], but the watch causes no traffic while nothing changes. It learns of a
     /// dead member from the other requests of this store.

@@ -102,3 +102,11 @@ fn hosts_that_do_not_answer_are_named_with_the_reason() {
     let wanted = ["answered", "own-file", "answered", "offline"];
     wait_with(|| format!("{:?}", states()), || (states() == wanted).then_some(()));
 }
+
+#[test]
+fn status_of_another_host_has_the_deploys_of_all_hosts() {
+    let cluster = Cluster::before_second_deploy();
+    let answer = run(&cluster, &["status", "--on", "h2", "--json"]).exits(0).json();
+    let deploys = serde_json::json!({"h1": 1, "h2": 1, "h3": 1});
+    assert_eq!(answer["hosts"][0]["status"]["deploys"], deploys);
+}

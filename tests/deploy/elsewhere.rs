@@ -260,6 +260,14 @@ fn reader_plans_but_changes_nothing_with_auth() {
             .exits(1)
             .says("only those who may deploy");
     }
+    for words in [&["cluster", "token"][..], &["host", "label", "h1", "role=db"]] {
+        cluster
+            .run(&[words, &["--seeds", &url]].concat())
+            .exits(1)
+            .says("only those who may deploy");
+    }
+    let exec = ["exec", "--seeds", &url, "--on", "all", "--", "true"];
+    cluster.run(&exec).exits(1).says("only those who may deploy");
     for key in ["kv/a", "ask/a", "answer/h1/a", "deploy/1", "deployer", "h/h1"] {
         let put = Op::Put { key: format!("/quorate/1/{key}"), value: Vec::new(), lease: None };
         let write = async {
@@ -292,6 +300,8 @@ fn deployer_gets_tokens_labels_and_jobs_but_a_client_does_not() {
     cluster.on_host(&["cluster", "auth", "enable"]).exits(0);
     let token = cluster.token(&["--deployer", "--with-seeds"]);
     cluster.run(&["login", "--cluster", "prod", "--token-file", text(&token)]).exits(0);
+    let other = ["login", "--cluster", "staging", "--token-file", text(&token)];
+    cluster.run(&other).exits(1).says("as the cluster prod");
     let laptop = |words: &[&str]| cluster.run(&[words, &["--cluster", "prod"]].concat());
     let exec = ["exec", "--cluster", "prod", "--on", "h1", "--", "echo", "a b"];
     support::wait_for("the key of h1", || cluster.run(&exec).out.contains("a b").then_some(()));

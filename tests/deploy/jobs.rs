@@ -68,3 +68,51 @@ fn unavailable_host_keeps_all_hosts_from_starting() {
     exec(&cluster, "--on all --skip-unavailable --serial all", script).exits(0);
     assert_eq!(cluster.file("h1", "runs").unwrap(), "xx");
 }
+
+#[test]
+fn paused_host_starts_nothing_and_long_lines_stay_whole() {
+    let cluster = Cluster::before_second_deploy();
+    Said::run(
+        PROGRAM
+            .command()
+            .args(["pause", "--for", "1h", "--prefix"])
+            .arg(cluster.host("h2").state()),
+    )
+    .exits(0);
+    let refuses = || exec(&cluster, "--on all --dry-run", "").all().contains("h2        paused by");
+    wait_for("the report of the pause", || refuses().then_some(()));
+    exec(&cluster, "--on all", "touch OUT/h1/runs").exits(1);
+    assert_eq!(cluster.file("h1", "runs"), None);
+    exec(&cluster, "--on h1", "printf %05000d 0").exits(0).says(&"0".repeat(5000));
+}
+
+#[test]
+fn job_that_vanishes_is_unknown_and_never_repeated() {
+    let cluster = Cluster::before_second_deploy();
+    let script = "printf x >>OUT/h2/runs; kill -KILL $PPID";
+    let first = exec(&cluster, "--on h2 --json", script).exits(6).json();
+    let resume = format!("--on h2 --resume {}", first["job"].as_str().unwrap());
+    exec(&cluster, &resume, script).exits(6).says("started, result unknown");
+    assert_eq!(cluster.file("h2", "runs").unwrap(), "x");
+}
+
+#[test]
+fn gate_stops_at_a_new_failure_and_at_a_lost_quorum() {
+    let mut cluster = Cluster::before_second_deploy();
+    let flags = "--converge --allow-gap --pause 0";
+    exec(&cluster, &format!("--on h2,h3 {flags}"), "true").exits(0).says("converged on deploy 1");
+    let spoil = &format!(
+        "mv OUT/h2 OUT/moved; \
+         while {} status --prefix {}; do :; done",
+        PROGRAM.command().get_program().display(),
+        cluster.host("h2").state().display()
+    );
+    exec(&cluster, &format!("--on h2,h3 {flags}"), spoil).exits(6).says("h3        not started");
+
+    let script = "touch OUT/h3/runs; while [ -e OUT/h3/runs ]; do sleep 0.1; done";
+    let mut caller = command(&cluster, "--on h3 --wait 1 --timeout 15", script);
+    let caller = std::thread::spawn(move || Said::run(&mut caller));
+    wait_for("the start of the job", || cluster.file("h3", "runs"));
+    cluster.kill("h1");
+    caller.join().unwrap().exits(4).says("repeat the command with --resume");
+}

@@ -49,12 +49,24 @@ fn hold_ends_when_the_resources_return() {
 fn other_graph_is_held_and_can_be_forgotten() {
     let site = with(&[]);
     apply(&site, FILE);
-    site.write("other.yaml", "graph: other\n");
+    site.write("other.yaml", "language: 2\ngraph: other\n");
     let agent = site.agent(&["yaml", "DIR/other.yaml"]);
     agent.until(|status| status.converged);
     let held = "held, because the graph has another name:\n  file[DIR/o/f]: delete\n";
     assert_eq!(site.ask(&["undo"]).out, site.fill(held) + "to decide, add --apply or --forget\n");
     decide(&site, &agent, "--forget");
+    assert_eq!(names(&site), ["f"]);
+}
+
+#[test]
+fn empty_file_of_the_package_undoes_nothing() {
+    let site = with(&[]);
+    apply(&site, FILE);
+    let applied = site.read("site.yaml").unwrap();
+    site.write("empty.yaml", applied.lines().find(|line| line.starts_with("graph:")).unwrap());
+    let agent = site.agent(&["yaml", "DIR/empty.yaml"]);
+    agent.until(|status| status.converged);
+    has(&site.ask(&["undo"]).out, "held, because the graph file is empty");
     assert_eq!(names(&site), ["f"]);
 }
 

@@ -4,8 +4,8 @@
 //! runs, also to a later agent.
 
 use std::fs::{self, File};
-use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use crate::jobs::{End, Job, JobId, JobState, KEPT_SECONDS, Outcome, VERSION};
@@ -60,20 +60,32 @@ impl JobFolder {
 
     /// Creates the directory on the disk, and returns the lock. Returns `None` if it exists.
     pub(crate) fn claim(&self, job: &Job, package: &[u8]) -> io::Result<Option<File>> {
+        if self.path().exists() {
+            return Ok(None);
+        }
         let jobs = self.state_dir.join(JOBS);
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&jobs)?;
+        if !jobs.exists() {
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&jobs)?;
+            File::open(&self.state_dir)?.sync_all()?;
+        }
         let draft = tempfile::tempdir_in(&jobs)?;
-        fs::create_dir(draft.path().join("work"))?;
-        fs::write(draft.path().join("work/package"), package)?;
-        write(&draft.path().join(JOB), &serde_json::to_vec(job)?, Survives::PowerFailure)?;
-        let lock = File::open(draft.path().join(JOB))?;
+        if job.task.is_upgrade() {
+            fs::create_dir(draft.path().join("work"))?;
+            fs::write(draft.path().join("work/package"), package)?;
+        }
+        let mut lock = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(draft.path().join(JOB))?;
+        lock.write_all(&serde_json::to_vec(job)?)?;
         lock.lock()?;
         match fs::rename(&draft, self.path()) {
             Err(_) if self.path().exists() => return Ok(None),
             renamed => renamed?,
         }
+        lock.sync_all()?;
         File::open(jobs)?.sync_all()?;
-        File::open(&self.state_dir)?.sync_all()?;
         Ok(Some(lock))
     }
 
@@ -101,8 +113,12 @@ impl JobFolder {
     }
 
     pub(crate) fn state(&self) -> JobState {
+        if matches!(self.path().try_exists(), Ok(false)) {
+            return JobState::Absent;
+        }
         let is_over = match File::open(self.path().join(JOB)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return JobState::Absent,
+            // A power failure can leave the directory empty.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => true,
             opened => opened.is_ok_and(|file| file.try_lock_shared().is_ok()),
         };
         if !is_over || self.reboot_mark().exists() {
@@ -142,6 +158,9 @@ mod tests {
         assert_eq!(folder.state(), JobState::Running);
         drop(lock);
         folder.wait();
+        assert_eq!(folder.state(), JobState::Ended(End::Unknown.into()));
+        assert!(folder.claim(&job, &[]).unwrap().is_none());
+        fs::remove_file(folder.path().join(JOB)).unwrap();
         assert_eq!(folder.state(), JobState::Ended(End::Unknown.into()));
         assert!(folder.claim(&job, &[]).unwrap().is_none());
     }

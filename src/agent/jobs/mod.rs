@@ -24,6 +24,8 @@ use crate::{journal, questions, secrets};
 
 /// A command that ends within this time needs no second question for its result.
 const QUICK: Duration = Duration::from_secs(1);
+/// How often a host asks again for a piece of a package. The upload may have left etcd busy.
+const RETRIES: usize = 5;
 
 /// Why a host does not do what an operator asks.
 #[derive(Debug, Error)]
@@ -123,12 +125,16 @@ impl Jobs {
     async fn package(&self, job: &Job) -> Result<Vec<u8>, Refusal> {
         let mut bytes = Vec::new();
         let Task::Package(sha256) = &job.task else { return Ok(bytes) };
-        for piece in self.store.keys(&questions::data_prefix(&job.id.to_string())).await?.entries {
-            for entry in self.store.range(&piece.key).await?.entries {
-                bytes.extend_from_slice(&entry.value);
-            }
-            if bytes.len() > PACKAGE_BYTES_MAX {
-                return Err(Refusal::Damaged);
+        let mut number = 0;
+        let mut failures = 0;
+        while bytes.len() <= PACKAGE_BYTES_MAX {
+            match self.store.range(&questions::data_key(&job.id.to_string(), number)).await {
+                Err(StoreError::Unavailable(_)) if failures < RETRIES => failures += 1,
+                found => {
+                    let Some(piece) = found?.entries.pop() else { break };
+                    bytes.extend_from_slice(&piece.value);
+                    number += 1;
+                }
             }
         }
         (digest(&bytes) == *sha256).then_some(bytes).ok_or(Refusal::Damaged)

@@ -37,14 +37,14 @@ fn scope(folder: &JobFolder, pid: &str) -> String {
 
 /// Starts the process of a claimed job. Its standard input holds the lock.
 pub(crate) fn spawn(folder: &JobFolder, lock: File) -> io::Result<()> {
-    let launcher = if controls_systemd() {
-        format!("systemd-run --scope --quiet --collect --unit={} --", scope(folder, "$$"))
-    } else {
-        String::new()
-    };
-    let mut command = Command::new("/bin/sh");
-    command.args(["-c", &format!("exec {launcher} \"$@\""), "sh"]);
-    command.arg(restart::original(std::env::current_exe()?));
+    let program = restart::original(std::env::current_exe()?);
+    let mut command = Command::new(&program);
+    if controls_systemd() {
+        let unit = scope(folder, "$$");
+        let script = format!("exec systemd-run --scope --quiet --collect --unit={unit} -- \"$@\"");
+        command = Command::new("/bin/sh");
+        command.args(["-c", &script, "sh"]).arg(program);
+    }
     command.args(["job", "run"]).arg(&folder.state_dir).arg(folder.id.to_string());
     let inherited = std::env::vars_os().filter(|(name, _)| {
         let name = name.to_string_lossy().to_ascii_uppercase();

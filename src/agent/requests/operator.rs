@@ -11,6 +11,7 @@ use super::socket::{self, Request, Topic};
 use crate::agent::deploys::DryRun;
 use crate::agent::event_loop::Agent;
 use crate::agent::executor::since_1970;
+use crate::agent::status::Status;
 use crate::agent::undo::Preview;
 use crate::agent::{copies, pause};
 use crate::deploy::Directory;
@@ -28,6 +29,7 @@ const PREVIEW: Duration = Duration::from_secs(2);
 
 /// Work for the agent's loop.
 pub(in crate::agent) enum Control {
+    OwnStatus(oneshot::Sender<Box<Status>>),
     Retry(oneshot::Sender<Reply>),
     /// Begins a pause, or ends it with `None`.
     Pause(Option<Pause>, oneshot::Sender<Reply>),
@@ -89,6 +91,11 @@ impl Answerer {
         }
     }
 
+    /// The status without the reports of other hosts.
+    pub(super) async fn own_status(&self) -> Reply {
+        Ok(self.control(Control::OwnStatus).await?.to_json())
+    }
+
     async fn topic(&self, topic: Topic) -> Reply {
         let text = socket::from_loop(&self.requests, topic).await;
         let text = text.map_err(|_| "the agent is too busy to answer")?;
@@ -109,6 +116,7 @@ impl Agent {
     /// Ignores errors of the replies, because the asker may have gone.
     pub(in crate::agent) async fn take_control(&mut self, control: Control) {
         match control {
+            Control::OwnStatus(reply) => drop(reply.send(Box::new(self.own_status()))),
             Control::Retry(reply) => {
                 let failed = counted(self.executor.engine.count(State::Failed), "failed resource");
                 tracing::info!("reloading the graph file and retrying {failed} on request");

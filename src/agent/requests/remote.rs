@@ -115,10 +115,14 @@ impl Remote {
         if may_be_answered && !self.store.keys(&key).await?.entries.is_empty() {
             return Ok(());
         }
+        let query = Query::deserialize(&question.query).ok();
         let limit = Duration::from_secs(question.seconds).min(LONGEST);
-        // etcd lets a host use only a lease whose keys it may all write, so it needs its own.
-        let Ok(reply) = timeout(limit, self.reply(id, &question)).await else { return Ok(()) };
+        // A job must not be dropped between its claim and its start.
+        let limit = if matches!(query, Some(Query::StartJob(_))) { LONGEST } else { limit };
+        let reply = timeout(limit, self.reply(id, query, &question));
+        let Ok(reply) = reply.await else { return Ok(()) };
         let Some(value) = questions::seal(&self.key, asker, &key, &reply) else { return Ok(()) };
+        // etcd lets a host use only a lease whose keys it may all write, so it needs its own.
         let put = Op::Put { key, value, lease: Some(self.store.grant(LEASE).await?) };
         self.store.txn(Txn { when: Vec::new(), then: vec![put] }).await.map(drop)
     }
@@ -130,14 +134,14 @@ impl Remote {
         cluster.filter(|cluster| cluster.is_voter()).ok_or_else(|| "it is not a voter".to_owned())
     }
 
-    async fn reply(&self, id: &str, question: &Question) -> Reply {
-        let query = Query::deserialize(&question.query);
-        let query = query.map_err(|_| "its agent is too old for this question; upgrade it")?;
+    async fn reply(&self, id: &str, query: Option<Query>, question: &Question) -> Reply {
+        let query = query.ok_or("its agent is too old for this question; upgrade it")?;
         if matches!(query, Query::Undo(Some(_))) && !self.jobs.follows {
             return Err("it runs its own graph file; run this command on that host".to_owned());
         }
         let sha256 = match &query {
             Query::DryRun { sha256 } => sha256,
+            Query::Status if question.reads_reports => return self.answerer.own_status().await,
             Query::StartJob(job) => {
                 return Ok(json!(self.jobs.start(id, job).await.map_err(|why| why.to_string())?));
             }

@@ -11,13 +11,12 @@ use tokio::time::{Instant, timeout};
 use super::socket::{Accepted, Request, Topic};
 use crate::agent::event_loop::Agent;
 use crate::agent::exchange;
-use crate::agent::exchange::{ExportsView, StoreState};
+use crate::agent::exchange::StoreState;
 use crate::agent::executor::disk_sync::DiskSync;
 use crate::agent::settings::Input;
 use crate::agent::status::{self, GraphStatus, Health, Mode, ResourceStatus, Status, StoreStatus};
 use crate::cluster::{ClusterStatus, Role};
 use crate::engine::{Timestamp, VertexView};
-use crate::exchange::convergence;
 use crate::exchange::requests::document;
 use crate::graph::Origin;
 use crate::ident::ResourceId;
@@ -80,6 +79,26 @@ fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<
 impl Agent {
     /// Returns the agent's status.
     fn status(&self) -> Status {
+        let status = self.own_status();
+        if self.cluster.is_none() {
+            return status;
+        }
+        // Each host reports in the store whether it has converged. This host's stored report may be
+        // from before a restart, so replace it with the current one.
+        let mut reports = self.exchange.heard.borrow().clone();
+        let current = self.exchange.tasks.convergence.borrow().clone();
+        reports.extend(current.map(|report| (self.settings.host.clone(), report)));
+        let exports = self.exchange.tasks.exports.borrow();
+        let mut status =
+            status.with_reports(&exports.hosts, &reports, &self.desired.exports_digest);
+        if exports.state != StoreState::Live {
+            status.cluster_converged = Some(false);
+        }
+        status
+    }
+
+    /// Returns the status without the reports of other hosts.
+    pub(super) fn own_status(&self) -> Status {
         // Call these methods first, because they borrow the same `watch` channels as the code
         // below. Each borrow holds a read lock, and nested read locks can deadlock if a writer is
         // waiting.
@@ -141,37 +160,9 @@ impl Agent {
             deploy,
             ..Status::default()
         };
-        match &self.cluster {
-            Some(cluster) => self.with_cluster(status, cluster.borrow().clone(), &exports),
-            None => status,
-        }
-    }
-
-    /// Adds the keys that only an agent with cluster options has.
-    fn with_cluster(&self, status: Status, own: ClusterStatus, exports: &ExportsView) -> Status {
-        let ClusterStatus { role, reason, instance, etcd, cluster } = own;
-        // Each host reports in the store whether it has converged. This host's stored report may be
-        // from before a restart, so replace it with the current one.
-        let mut reports = self.exchange.heard.borrow().clone();
-        let current = self.exchange.tasks.convergence.borrow().clone();
-        reports.extend(current.map(|report| (self.settings.host.clone(), report)));
-        let missing = convergence::missing(&exports.hosts, &reports, &self.desired.exports_digest);
-        let live = exports.state == StoreState::Live && !exports.hosts.is_empty();
-        let deploys = reports.iter().filter_map(|(host, report)| {
-            let deploy = report.deploy.as_ref().filter(|deploy| deploy.follows)?;
-            Some((host.to_string(), deploy.id.unwrap_or_default()))
-        });
-        Status {
-            role: role.into(),
-            reason,
-            instance,
-            cluster,
-            etcd: Some(etcd),
-            cluster_converged: Some(live && missing.is_empty()),
-            cluster_missing: Some(missing),
-            deploys: Some(deploys.collect()),
-            ..status
-        }
+        let Some(own) = &self.cluster else { return status };
+        let ClusterStatus { role, reason, instance, etcd, cluster } = own.borrow().clone();
+        Status { role: role.into(), reason, instance, cluster, etcd: Some(etcd), ..status }
     }
 
     /// Returns the status of one resource.

@@ -15,7 +15,9 @@ pub use super::exchange::StoreState;
 use super::requests::socket::{self, Topic};
 pub use crate::cluster::{ClusterView, MemberView, Role};
 pub use crate::engine::State;
+use crate::exchange::convergence::{self, ConvergenceRecord};
 pub use crate::exchange::convergence::{DeployStatus, Missing, Obstacle, Pause};
+use crate::ident::HostName;
 pub use crate::ident::Lenient;
 
 #[cfg(test)]
@@ -204,6 +206,26 @@ impl Status {
     /// Returns the document that the agent sends. The keys of each object are sorted.
     pub fn to_json(&self) -> Value {
         serde_json::to_value(self).expect("all maps in a status have text keys")
+    }
+
+    /// Adds the keys about all hosts. `digest` stands for the exports that they should have.
+    pub(crate) fn with_reports(
+        self,
+        present: &[HostName],
+        reports: &BTreeMap<HostName, ConvergenceRecord>,
+        digest: &str,
+    ) -> Status {
+        let missing = convergence::missing(present, reports, digest);
+        let deploys = reports.iter().filter_map(|(host, report)| {
+            let deploy = report.deploy.as_ref().filter(|deploy| deploy.follows)?;
+            Some((host.to_string(), deploy.id.unwrap_or_default()))
+        });
+        Status {
+            cluster_converged: Some(!present.is_empty() && missing.is_empty()),
+            cluster_missing: Some(missing),
+            deploys: Some(deploys.collect()),
+            ..self
+        }
     }
 
     /// The resources that are in this state.

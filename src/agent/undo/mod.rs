@@ -175,6 +175,12 @@ impl Agent {
         if self.deploys.is_some() && seen.history.has_lost(last.deploy.as_ref()) {
             return Some(Hold::LostDeploy);
         }
+        // The package starts an agent with such a file, also on the state of `quorate apply`.
+        let program = self.graph_file.program();
+        let is_empty = program.resources.is_empty() && program.collect.is_empty();
+        if is_empty && self.deploys.is_none() && self.graph_file.source.site.is_none() {
+            return Some(Hold::EmptyFile);
+        }
         if last.site == now.site {
             return Some(cause);
         }

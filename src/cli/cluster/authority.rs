@@ -70,8 +70,8 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
         }
         Verb::Change { pace, which, json } => {
             let folder = which.folder().map_err(CommandError::failed)?;
-            let change = Change { folder: &folder, pace, quiet: *json };
-            let view = change.run()?;
+            let change = Change { which: which.clone(), folder, pace: *pace, quiet: *json };
+            let view = roll::on_thread(move || change.run())?;
             if *json { print_json(&view) } else { print("done: the CA was replaced\n") }
         }
     }
@@ -84,32 +84,33 @@ fn request_step(folder: &std::path::Path, step: Step) -> Result<View, CommandErr
     }
 }
 
-struct Change<'a> {
-    folder: &'a std::path::Path,
-    pace: &'a Pace,
+struct Change {
+    which: Which,
+    folder: std::path::PathBuf,
+    pace: Pace,
     quiet: bool,
 }
 
-impl Change<'_> {
+impl Change {
     /// Runs all stages of the CA replacement. If an earlier command was interrupted, continues with
     /// the unfinished stage.
     fn run(&self) -> Result<View, CommandError> {
-        roll::may_begin(self.folder, self.pace)?;
+        roll::may_begin(&self.folder, &self.pace)?;
         self.print_progress("creating a new CA and making all hosts trust it");
-        let mut view = request_step(self.folder, Step::Begin)?;
+        let mut view = request_step(&self.folder, Step::Begin)?;
         if view.stage == Some(Stage::Trust) {
             self.wait(&mut view)?;
             self.print_progress("restarting all members, so that they trust the new CA");
-            roll::restart_all(self.folder, self.pace, self.quiet)?;
+            roll::restart_all(&self.which, &self.folder, &self.pace, self.quiet)?;
             self.print_progress("issuing a new certificate to each host");
-            view = request_step(self.folder, Step::Go(Stage::Issue))?;
+            view = request_step(&self.folder, Step::Go(Stage::Issue))?;
         }
         self.wait(&mut view)?;
         self.print_progress("making all hosts stop trusting the old CA");
-        view = request_step(self.folder, Step::Go(Stage::Done))?;
+        view = request_step(&self.folder, Step::Go(Stage::Done))?;
         self.wait(&mut view)?;
         self.print_progress("restarting all members, so that they stop trusting the old CA");
-        roll::restart_all(self.folder, self.pace, self.quiet)?;
+        roll::restart_all(&self.which, &self.folder, &self.pace, self.quiet)?;
         self.print_progress(
             "earlier tokens and deployer certificates are no longer valid; create new tokens with \
              `quorate cluster token`",
@@ -131,7 +132,7 @@ impl Change<'_> {
             }
             std::thread::sleep(CHECK_INTERVAL);
             // Ignore errors, because the agent does not answer while it restarts.
-            if let Ok(now) = request_step(self.folder, Step::Show) {
+            if let Ok(now) = request_step(&self.folder, Step::Show) {
                 *view = now;
             }
         }

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+
 use super::{CommandError, EXIT_CODES, ask_in, plain, print, print_json, tell_line};
 use crate::agent::EXIT_TIME;
 use crate::cli::agents::Which;
@@ -11,6 +14,7 @@ use crate::cli::connection::{Connection, block_on};
 use crate::cluster::report::Report;
 use crate::cluster::requests::roll::NextRestart;
 use crate::cluster::requests::{Answer, Request, roll};
+use crate::cluster::shell::store_access;
 use crate::fleet::lock;
 use crate::fleet::progress::interruptible;
 use crate::fleet::roll::link::Link;
@@ -78,19 +82,22 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
         return print_hosts(args, &roll::order_of(&request_report(&folder)?), "would restart");
     }
     let Args { pace, json, .. } = *args;
-    let in_turn = async {
-        let connected = Connection::here(args.which.clone()).open().await?;
-        let link = Link { store: connected.store, ssh: BTreeMap::new() };
-        let _turn = Turn::take(&link, &connected.by, pace.timeout()).await?;
-        let restarts = tokio::task::spawn_blocking(move || restart_all(&folder, &pace, json));
-        restarts.await.map_err(CommandError::of("restart the agents"))?
-    };
-    let done = block_on(async {
-        let done = interruptible("see `quorate cluster status`", in_turn).await;
+    let which = args.which.clone();
+    let done = on_thread(move || restart_all(&which, &folder, &pace, json))?;
+    print_hosts(args, &done, "restarted")
+}
+
+/// Runs work that calls [`restart_all`]. Meanwhile, this thread renews the lock and handles Ctrl-C.
+pub(super) fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, CommandError> + Send + 'static,
+) -> Result<T, CommandError> {
+    let work =
+        async { spawn_blocking(work).await.map_err(CommandError::of("restart the agents"))? };
+    block_on(async {
+        let done = interruptible("see `quorate cluster status`", work).await;
         lock::release().await;
         done
-    })?;
-    print_hosts(args, &done, "restarted")
+    })
 }
 
 /// Returns an error if a restart would cost the cluster its quorum.
@@ -100,16 +107,25 @@ pub(super) fn may_begin(folder: &Path, pace: &Pace) -> Result<(), CommandError> 
 
 /// Restarts all agents. Returns the host names in the order of the restarts.
 pub(super) fn restart_all(
+    which: &Which,
     folder: &Path,
     pace: &Pace,
     quiet: bool,
 ) -> Result<Vec<String>, CommandError> {
+    let runtime = Handle::current();
+    let connected = runtime.block_on(Connection::here(which.clone()).open())?;
+    let store = store_access::connect(runtime.block_on(connected.with_all_voters())?);
+    let link = Link { store, ssh: BTreeMap::new() };
+    let turn = runtime.block_on(Turn::take(&link, &connected.by, pace.timeout()))?;
     let first = request_report(folder)?;
     roll::may_begin(&first, pace.allow_gap).map_err(CommandError::refused)?;
-    restart_each(pace, quiet, folder, &roll::before(&first))
+    let done = restart_each(&turn, pace, quiet, folder, &roll::before(&first));
+    runtime.block_on(lock::release());
+    done
 }
 
 fn restart_each(
+    turn: &Turn<'_>,
     pace: &Pace,
     quiet: bool,
     folder: &Path,
@@ -136,6 +152,7 @@ fn restart_each(
         let why = match next {
             NextRestart::Done => return Ok(done),
             NextRestart::Restart(host) if done.last() != Some(&host) => {
+                Handle::current().block_on(turn.confirm())?;
                 if !quiet {
                     tell_line(&format!("restarting {host}"));
                 }

@@ -168,6 +168,21 @@ pub(super) fn label(
         .map_err(|why| CommandError::failed(format!("cannot save the name {name}: {why}")))
 }
 
+/// Fails if a login as `name` would delete the key of another cluster. Clusters in
+/// different networks can have the same addresses.
+pub(super) fn may_name(seeds: &[String], name: &str) -> Result<(), CommandError> {
+    let has_seed =
+        |it: &Remembered| seeds.iter().any(|seed| it.seeds.iter().any(|url| url == plain(seed)));
+    let Some(other) = remembered().into_iter().find(|it| it.name != name && has_seed(it)) else {
+        return Ok(());
+    };
+    Err(CommandError::failed(format!(
+        "this machine knows that address as the cluster {0}; pass `--cluster {0}` to replace its \
+         key, or set XDG_STATE_HOME to keep both",
+        other.name
+    )))
+}
+
 fn plain(url: &str) -> &str {
     url.trim_end_matches('/')
 }

@@ -81,6 +81,13 @@ impl Connected {
         Ok(Invitation::new(token, if urls.is_empty() { &self.access.urls } else { &urls })?.text())
     }
 
+    /// The access for a command that takes hosts down. The voter that answers now may be the next.
+    pub(super) async fn with_all_voters(&self) -> Result<StoreAccess, CommandError> {
+        let mut others = voter_urls(&*self.store).await.map_err(crate::fleet::known::silent)?;
+        others.retain(|url| !self.access.urls.contains(url));
+        Ok(StoreAccess { urls: [self.access.urls.clone(), others].concat(), ..self.access.clone() })
+    }
+
     /// Tells the user which cluster a command is about to change, if there is a choice.
     pub(super) fn announce(&self) {
         self.name.iter().for_each(|name| tell(format_args!("cluster   {name}\n")));
@@ -304,6 +311,7 @@ pub(super) async fn log_in(
     cluster: Option<&str>,
 ) -> Result<String, CommandError> {
     let seeds = invitation.urls();
+    cluster.map_or(Ok(()), |name| certificate::may_name(&seeds, name))?;
     let made = Deployer::with_token(&seeds, None, &name(&machine()), &invitation.token).await;
     certificate::save(
         &seeds,

@@ -30,12 +30,10 @@ use super::request::CommandError;
 use crate::agent::tell;
 use crate::deploy::progress::{HostState, KnownHost};
 use crate::deploy::{DeployRecord, Deploys, Directory, Step};
-use crate::fleet::known::Known;
-use crate::fleet::known::{read_deploys, read_directory};
+use crate::fleet::known::{Known, read_deploys};
+use crate::fleet::select::patterns;
 use crate::fleet::{EXIT_HOSTS, EXIT_INTERRUPTED, lock};
-use crate::ident::{HostName, counted, listed, shown};
-use crate::matching::Globs;
-use crate::store::Store;
+use crate::ident::{HostName, counted};
 
 /// The text that is appended to the error message when the files to deploy contain mistakes.
 const NOTHING_DEPLOYED: &str = "; nothing was deployed";
@@ -390,85 +388,9 @@ fn chosen(
 ) -> Result<Option<Vec<String>>, CommandError> {
     let follows = known.hosts.iter().filter(|(_, host)| host.follows());
     let hosts: Vec<HostName> = follows.map(|(name, _)| name.clone()).collect();
-    let patterns = patterns(on, (&hosts, "host that follows deploys"), Some(source), known)?;
-    Ok(Some(patterns).filter(|_| !on.is_empty()))
-}
-
-/// Returns the hosts that the values of `--on` select for a question. Groups are those of the
-/// newest deploy.
-pub(super) async fn select(
-    on: &[String],
-    store: &dyn Store,
-) -> Result<BTreeMap<HostName, KnownHost>, CommandError> {
-    let mut known = Known::read(store).await?;
-    // Only its facts are left of an offline host that has no vote and no labels.
-    for host in known.facts.keys().filter(|host| !known.site.is_decommissioned(host)) {
-        known.hosts.entry(host.clone()).or_default();
-    }
-    let newest = known.deploys.newest().filter(|_| on.iter().any(|one| one.starts_with("group:")));
-    let directory = match newest {
-        Some((id, _)) => read_directory(store, &known.deploys, id).await?.ok(),
-        None => None,
-    };
-    let source = directory.map(|directory| Source {
-        directory,
-        private: BTreeSet::new(),
-        path: PathBuf::new(),
-    });
-    let hosts: Vec<HostName> = known.hosts.keys().cloned().collect();
-    let on: Vec<String> =
-        on.iter().map(|one| if one == "all" { "*".into() } else { one.clone() }).collect();
     let patterns =
-        Globs::new(&patterns(&on, (&hosts, "host"), source.as_ref(), &known)?).map_err(failed)?;
-    Ok(known.among(hosts.iter().filter(|host| patterns.matches(host.as_str()))))
-}
-
-/// Turns the values of `--on` into patterns. Each must match one of `hosts`, called `what`.
-fn patterns(
-    on: &[String],
-    (hosts, what): (&[HostName], &str),
-    source: Option<&Source>,
-    known: &Known,
-) -> Result<Vec<String>, CommandError> {
-    let mut patterns: Vec<String> = Vec::new();
-    for one in on {
-        let (found, next): (Vec<String>, _) = match one.split_once('=') {
-            None if let Some(group) = one.strip_prefix("group:") => {
-                let sites = source.map(Source::sites).unwrap_or_default();
-                let groups: BTreeMap<_, _> =
-                    sites.values().flat_map(|site| site.groups()).collect();
-                let all = groups.get(group).copied().unwrap_or_default();
-                let members = Globs::new(all).map_err(failed)?;
-                let matches = hosts.iter().any(|host| members.matches(host.as_str()));
-                let next = match groups.is_empty() {
-                    true => {
-                        "the site has no groups, or has mistakes; run `quorate check`".to_owned()
-                    }
-                    false => format!("the groups are {}", shown(&listed(groups.keys()))),
-                };
-                (if matches { all.to_vec() } else { Vec::new() }, next)
-            }
-            Some((label, value)) => {
-                let has = |host: &&HostName| {
-                    known.site.labels(host).get(label.trim()).is_some_and(|it| it == value.trim())
-                };
-                let names = hosts.iter().filter(has).map(HostName::to_string);
-                (names.collect(), "see `quorate host list`".to_owned())
-            }
-            None => {
-                let pattern = Globs::new(std::slice::from_ref(one)).map_err(failed)?;
-                let matches = hosts.iter().any(|host| pattern.matches(host.as_str()));
-                let found = matches.then(|| one.clone()).into_iter().collect();
-                (found, format!("choose from {}", show::names(hosts)))
-            }
-        };
-        if found.is_empty() {
-            return Err(failed(format!("--on {}: matches no {what}; {next}", shown(one))));
-        }
-        let new: Vec<String> = found.into_iter().filter(|it| !patterns.contains(it)).collect();
-        patterns.extend(new);
-    }
-    Ok(patterns)
+        patterns(on, (&hosts, "host that follows deploys"), Some(&source.directory), known)?;
+    Ok(Some(patterns).filter(|_| !on.is_empty()))
 }
 
 /// Reads the files to deploy, and tells the user which ones are left out.

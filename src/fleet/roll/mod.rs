@@ -31,7 +31,7 @@ use crate::seal::PublicKey;
 
 /// How long a host waits for the end of a job, before it answers that the job still runs.
 const POLL_SECONDS: u64 = 3;
-/// The shortest life of a busy mark. An agent may take five minutes to stop.
+/// How long a silent host counts as busy at least. An agent may take five minutes to stop.
 const MARK: Duration = Duration::from_secs(600);
 
 /// How far a host has got.
@@ -89,6 +89,11 @@ impl Roll<'_> {
             .collect()
     }
 
+    /// Whether the job may have started on a host.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.rows.values().any(|row| !matches!(row.state, Stage::NotStarted | Stage::Skipped))
+    }
+
     fn finish(&mut self, host: HostName, row: Row) {
         (self.print)(&host, &row);
         self.rows.insert(host, row);
@@ -106,6 +111,7 @@ impl Roll<'_> {
 
     /// Runs the job. The caller releases the lock afterwards.
     pub(crate) async fn run(&mut self) -> Result<(), CommandError> {
+        ask::check_right(&*self.link.store).await?;
         let mut turn = None;
         if let Some(gate) = &self.gate {
             turn = Some(Turn::take(self.link, &self.job.by, self.wait).await?);
@@ -113,11 +119,10 @@ impl Roll<'_> {
         }
         let turn = turn.as_ref();
         let keys = self.admit().await?;
+
         let hosts = counted(self.hosts(Stage::NotStarted).len(), "host");
         say("job", &format!("{} on {hosts}, {} at a time", self.job.id, self.serial));
-        if self.is_resumed {
-            self.resume().await?;
-        }
+        let accepted = if self.is_resumed { self.resume().await? } else { Vec::new() };
         if let Some(turn) = turn.filter(|_| !self.package.is_empty()) {
             say("storing", "the package");
             let id = self.job.id.to_string();
@@ -125,16 +130,16 @@ impl Roll<'_> {
                 .await
                 .map_err(silent)?;
         }
-        // The user has seen the failures of an earlier run, and wants to go on.
-        let accepted = self.hosts(Stage::Failed);
         while !self.hosts(Stage::NotStarted).is_empty()
-            && (self.keep_going || self.hosts(Stage::Failed) == accepted)
+            && (self.keep_going || self.hosts(Stage::Failed).iter().all(|it| accepted.contains(it)))
         {
-            let has_begun = !self.hosts(Stage::Done).is_empty();
-            let done = self.run_batch(turn, &keys).await;
-            done.map_err(
-                |error| if has_begun { CommandError::late(error.sentence) } else { error },
-            )?;
+            let mut done = self.run_batch(turn, &keys).await;
+            if done.is_ok() && turn.is_some() && self.skip_unavailable {
+                done = self.admit().await.map(drop);
+            }
+            done.map_err(|error| {
+                if self.has_begun() { CommandError::late(error.sentence) } else { error }
+            })?;
         }
         Ok(())
     }
@@ -162,8 +167,12 @@ impl Roll<'_> {
         let published = Keys::of(self.link.store.range(&seal_keys_prefix()).await.map_err(silent)?);
         let mut keys = BTreeMap::new();
         let mut unavailable = Vec::new();
-        for host in self.rows.keys().filter(|host| !self.link.ssh.contains_key(host)) {
+        for host in &self.hosts(Stage::NotStarted) {
             let pause = || Some(known.hosts.get(host)?.status()?.paused.as_ref()?.to_string());
+            if self.link.ssh.contains_key(host) {
+                unavailable.extend(pause().map(|why| (host.clone(), why)));
+                continue;
+            }
             match (known.job_obstacle(host).or_else(pause), published.get(host, known.auth_since)) {
                 (None, Some(key)) => keys.extend([(host.clone(), *key)]),
                 (why, _) => {
@@ -183,15 +192,20 @@ impl Roll<'_> {
         Ok(keys)
     }
 
-    /// Collects the results of the hosts that an earlier command has started.
-    async fn resume(&mut self) -> Result<(), CommandError> {
+    /// Collects the results of the hosts that an earlier command has started. Returns those whose
+    /// failure does not stop the job: the user has seen it, and wants to go on. A bad package must
+    /// never reach a second host.
+    async fn resume(&mut self) -> Result<Vec<HostName>, CommandError> {
         let mut states = self.link.states(&self.hosts(Stage::NotStarted), &self.job.id, 0).await?;
         states.retain(|_, state| *state != Ok(JobState::Absent));
         if states.is_empty() {
             let why = "no selected host has started this job; check the ID, or leave out --resume";
             return Err(CommandError::failed(why));
         }
-        self.follow(states, &Answers::new()).await
+        let ended = states.iter().filter(|(_, state)| matches!(state, Ok(JobState::Ended(_))));
+        let accepted = ended.filter(|_| !self.job.task.is_upgrade()).map(|(host, _)| host.clone());
+        let accepted = accepted.collect();
+        self.follow(states, &Answers::new()).await.map(|()| accepted)
     }
 
     async fn run_batch(
@@ -252,7 +266,9 @@ impl Roll<'_> {
                     // The answers take time, so the gate must decide again.
                     Next::Start(batch) => {
                         before.extend(self.link.statuses(&batch).await?);
-                        continue;
+                        let silent = before.extract_if(.., |_, status| status.is_err()).last();
+                        let Some((host, _)) = silent else { continue };
+                        format!("{host} does not answer")
                     }
                     Next::Calming => {
                         "until the cluster has been healthy for --pause seconds".to_owned()
@@ -294,7 +310,9 @@ impl Roll<'_> {
                 .hosts(Stage::Started)
                 .into_iter()
                 .partition(|host| self.rows[host].result.is_some());
-            for (host, status) in self.link.statuses(&ended).await.unwrap_or_default() {
+            let statuses = self.link.statuses(&ended).await;
+            for (host, status) in statuses.map_err(|why| lost_store = Some(why)).unwrap_or_default()
+            {
                 let earlier = before.get(&host).and_then(|status| status.as_ref().ok());
                 let Some((state, text)) = status.ok().and_then(|now| judge(earlier, &now)) else {
                     continue;
@@ -357,6 +375,9 @@ fn judge(before: Option<&Status>, now: &Status) -> Option<(Stage, String)> {
     let new: Vec<String> = failures(now).into_iter().filter(|name| !old.contains(name)).collect();
     now.converged.then(|| match new[..] {
         [] => (Stage::Done, converged(now)),
+        _ if before.is_none() => {
+            (Stage::Failed, format!("but {} failed, perhaps before the job", listed(new)))
+        }
         _ => (Stage::Failed, format!("but {} failed afterwards", listed(new))),
     })
 }

@@ -4,7 +4,9 @@
 //! starts the job there. The mark outlives a killed caller. So the next caller waits for a host
 //! that still looks healthy, but is about to go down.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
 
 use super::link::Link;
 use crate::fleet::CommandError;
@@ -18,6 +20,19 @@ use crate::store::{Op, PREFIX, Txn};
 
 /// The most writes in one transaction. etcd allows 128.
 const OPERATIONS: usize = 100;
+/// How long a mark outlasts its limit. An upgrade can hang in apt, and then restart its host.
+const OVERTIME: Duration = Duration::from_hours(24);
+
+#[derive(Serialize, Deserialize)]
+struct Mark {
+    job: JobId,
+    /// Until when the host counts as busy if it does not answer, in seconds since 1970.
+    until: u64,
+}
+
+fn now() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
 
 fn mark_of(host: &str) -> String {
     data_prefix("busy") + host
@@ -62,25 +77,27 @@ impl<'a> Turn<'a> {
             let Ok(host) = HostName::parse(entry.key.trim_start_matches(&mark_of(""))) else {
                 continue;
             };
-            let Ok(id) = serde_json::from_slice::<JobId>(&entry.value) else { continue };
+            let Ok(Mark { job, until }) = serde_json::from_slice(&entry.value) else { continue };
             let hosts = [host];
-            match self.link.states(&hosts, &id, 1).await?.pop_first() {
+            match self.link.states(&hosts, &job, 1).await?.pop_first() {
                 Some((_, Ok(JobState::Absent | JobState::Ended(_)))) => self.unmark(&hosts).await?,
+                Some((_, Err(_))) if until < now() => self.unmark(&hosts).await?,
                 _ => busy.extend(hosts),
             }
         }
         Ok(busy)
     }
 
-    /// Marks hosts for at most `limit`, so that a host which never returns blocks nobody for ever.
+    /// Marks hosts. One that never returns blocks others only for `limit`.
     pub(super) async fn mark(
         &self,
         hosts: &[HostName],
         id: &JobId,
         limit: Duration,
     ) -> Result<(), CommandError> {
-        let lease = Some(self.link.store.grant(limit).await.map_err(silent)?);
-        let value = serde_json::json!(id).to_string().into_bytes();
+        let lease = Some(self.link.store.grant(limit + OVERTIME).await.map_err(silent)?);
+        let mark = Mark { job: id.clone(), until: now() + limit.as_secs() };
+        let value = serde_json::json!(mark).to_string().into_bytes();
         self.write(hosts, |key| Op::Put { key, value: value.clone(), lease }).await
     }
 
@@ -94,11 +111,20 @@ impl<'a> Turn<'a> {
         change: impl Fn(String) -> Op,
     ) -> Result<(), CommandError> {
         for some in hosts.chunks(OPERATIONS) {
-            let then = some.iter().map(|host| change(mark_of(host.as_str()))).collect();
-            let txn = Txn { when: vec![self.lock.is_held()], then };
-            if !self.link.store.txn(txn).await.map_err(silent)?.applied {
-                return Err(CommandError::late("this command has stalled, and has lost its lock"));
-            }
+            self.commit(some.iter().map(|host| change(mark_of(host.as_str()))).collect()).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the lock is lost.
+    pub(crate) async fn confirm(&self) -> Result<(), CommandError> {
+        self.commit(Vec::new()).await
+    }
+
+    async fn commit(&self, then: Vec<Op>) -> Result<(), CommandError> {
+        let txn = Txn { when: vec![self.lock.is_held()], then };
+        if !self.link.store.txn(txn).await.map_err(silent)?.applied {
+            return Err(CommandError::late("this command has stalled, and has lost its lock"));
         }
         Ok(())
     }

@@ -95,6 +95,7 @@ impl Setup {
             if status::ask(&folder).is_err() {
                 systemctl("start").await?;
             }
+            drop(fs::remove_file(TOKEN));
             "already in the cluster".to_owned()
         } else {
             return Err(CommandError::refused(
@@ -165,6 +166,8 @@ impl Setup {
                     .map_err(CommandError::of("save the token"))?;
             }
             service::configure(&self.variables(name, address), self.keep_graph).await?;
+            // The agent joins even if this command is killed, and must then survive a reboot.
+            systemctl("enable").await?;
             drop(systemctl("start").await);
             self.wait_for_role(folder).await
         };
@@ -174,8 +177,6 @@ impl Setup {
             systemctl("stop").await?;
             former_name.iter().try_for_each(|name| rename(folder, name))?;
             before.restore().await?;
-        } else {
-            systemctl("enable").await?;
         }
         entered
     }

@@ -141,6 +141,7 @@ pub(super) async fn last_error() -> CommandError {
 pub(super) struct Before {
     settings: Option<Vec<u8>>,
     was_active: bool,
+    was_enabled: bool,
 }
 
 impl Before {
@@ -148,12 +149,16 @@ impl Before {
         Before {
             settings: fs::read(SETTINGS).ok(),
             was_active: systemctl("is-active").await.is_ok(),
+            was_enabled: systemctl("is-enabled").await.is_ok(),
         }
     }
 
     /// Expects a stopped service.
     pub(super) async fn restore(self) -> Result<(), CommandError> {
         drop(systemctl("reset-failed").await);
+        if !self.was_enabled {
+            drop(systemctl("disable").await);
+        }
         drop(fs::remove_file(SETTINGS));
         drop(Path::new(SETTINGS).parent().map(fs::remove_dir));
         self.settings.iter().try_for_each(|settings| put(SETTINGS, settings, 0o644))?;

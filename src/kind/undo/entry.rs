@@ -176,6 +176,8 @@ pub(crate) enum Hold {
     Input,
     #[error("the graph has another name")]
     OtherGraph,
+    #[error("the graph file is empty, and is no site")]
+    EmptyFile,
     #[error("the host has lost its deploy")]
     LostDeploy,
     #[error("it would lock out root or the only administrator")]

@@ -75,6 +75,36 @@ fn engine_upgrade_stops_at_an_agent_that_does_not_start() {
 }
 
 #[test]
+fn engine_join_keeps_applied_files_and_hides_its_token() {
+    let laptop = Servers::bare(3);
+    let site = |resources: &str| {
+        let head = "language: 3\ngraph: site\ngone: remove\nresources:";
+        laptop.write("/site/site.yaml", &format!("{head} {{{resources}}}\n"));
+    };
+    site("file: [{name: /etc/a, content: a}, {name: /etc/b, content: b, hosts: {labels: {b: b}}}]");
+    laptop.expect("quorate apply /site ssh://192.0.2.1", 2, "pass --hostname");
+    laptop.expect("quorate apply --label b=b /site ssh://h2", 0, "2 changed");
+    laptop.expect("quorate apply /site ssh://h2", 5, "1 undo held");
+    laptop.expect("quorate apply --apply-undos /site ssh://h2", 0, "1 changed");
+    laptop.sh("mkdir /q; cp --parents /usr/bin/quorate /q; tar -C / -I 'gzip -1' -cf /q.tgz q");
+    laptop.expect("quorate host add --init --cluster prod --package /q.tgz ssh://h2", 0, "created");
+    assert_eq!(laptop.on("h2", "echo /etc/[ab]"), "/etc/a");
+
+    site("exec: [{name: broken, cmd: 'false', hosts: [h3]}], file: [{name: /etc/a, content: a}]");
+    laptop.sh("quorate deploy /site");
+    laptop.on("h3", "systemd-run sh -c 'while sleep 0.1; do ps -eww -o args; done >/root/seen'");
+    laptop.expect("quorate host add --no-server ssh://h3", 6, "exec[broken] failed");
+    let hash = laptop.sh("quorate cluster token | cut -d. -f3");
+    laptop.on("h3", "grep -q 'join --token-fil[e]' /root/seen");
+    assert!(!laptop.on("h3", "sort -u /root/seen; journalctl").contains(&hash));
+
+    laptop.expect("quorate host add --init --cluster own --keep-graph ssh://h4", 0, "created");
+    for command in ["cluster token", "host label h4 a=b"] {
+        laptop.expect(&format!("quorate {command} --cluster own"), 3, "on a member");
+    }
+}
+
+#[test]
 fn engine_site_test_finds_a_command_without_a_guard() {
     let toolkit = std::path::Path::new(env!("CARGO_BIN_EXE_xtask"));
     // This command builds `quorate-book`.

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use self::git::Tracked;
 pub(super) use self::git::{checkout, lacks};
@@ -17,10 +16,8 @@ use self::walk::{Entry, Listing};
 use super::{NOTHING_DEPLOYED, failed};
 use crate::cli::request::CommandError;
 use crate::deploy::contents::{Gap, Unwanted};
-use crate::deploy::{
-    BYTES_MAX, DeployedFiles, Directory, Input, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits,
-};
-use crate::expand::{self, Roles};
+use crate::deploy::{BYTES_MAX, Directory, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits};
+use crate::expand;
 use crate::ident::{HostName, counted, shown_up_to};
 
 /// How many paths one message names. Nobody reads more.
@@ -61,14 +58,7 @@ impl Source {
 
     /// The graph files that are sites without errors, by name. Their input files are not checked.
     pub(in crate::cli) fn sites(&self) -> BTreeMap<&str, expand::Source> {
-        let place =
-            Box::new(|_: &Input<'_>, path: &str| Ok(format!("/{}", path.trim_end_matches('/'))));
-        let files = Arc::new(DeployedFiles::new(self.directory.clone(), place));
-        let graphs = self.directory.paths().filter(|it| !it.contains('/') && it.ends_with(".yaml"));
-        let read = |(name, text)| {
-            Some((name, expand::Source::read(name, text, files.clone(), Roles::Used).source?))
-        };
-        graphs.filter_map(|name| self.directory.site(name)).filter_map(read).collect()
+        crate::fleet::select::sites(&self.directory)
     }
 }
 

@@ -1,0 +1,104 @@
+//! Finds the hosts that the values of `--on` select.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::CommandError;
+use super::known::{Known, read_directory};
+use crate::deploy::progress::KnownHost;
+use crate::deploy::{DeployedFiles, Directory, Input};
+use crate::expand::{self, Roles};
+use crate::ident::{HostName, listed, shown};
+use crate::matching::Globs;
+use crate::store::Store;
+
+/// Returns the cluster, and the hosts for a question or a job. Groups are those of the newest
+/// deploy.
+pub(crate) async fn select(
+    on: &[String],
+    store: &dyn Store,
+) -> Result<(Known, BTreeMap<HostName, KnownHost>), CommandError> {
+    let mut known = Known::read(store).await?;
+    // Only its facts are left of an offline host that has no vote and no labels.
+    for host in known.facts.keys().filter(|host| !known.site.is_decommissioned(host)) {
+        known.hosts.entry(host.clone()).or_default();
+    }
+    let newest =
+        known.deploys.newest().filter(|_| on.iter().any(|word| word.starts_with("group:")));
+    let directory = match newest {
+        Some((id, _)) => read_directory(store, &known.deploys, id).await?.ok(),
+        None => None,
+    };
+    let hosts: Vec<HostName> = known.hosts.keys().cloned().collect();
+    let on: Vec<String> =
+        on.iter().map(|word| if word == "all" { "*".into() } else { word.clone() }).collect();
+    let patterns = patterns(&on, (&hosts, "host"), directory.as_ref(), &known)?;
+    let patterns = Globs::new(&patterns).map_err(invalid)?;
+    let hosts = known.among(hosts.iter().filter(|host| patterns.matches(host.as_str())));
+    Ok((known, hosts))
+}
+
+/// Turns the values of `--on` into patterns. Each must match one of `hosts`, called `what`.
+pub(crate) fn patterns(
+    on: &[String],
+    (hosts, what): (&[HostName], &str),
+    directory: Option<&Directory>,
+    known: &Known,
+) -> Result<Vec<String>, CommandError> {
+    let mut patterns: Vec<String> = Vec::new();
+    for one in on {
+        let (found, next): (Vec<String>, _) = match one.split_once('=') {
+            None if let Some(group) = one.strip_prefix("group:") => {
+                let sites = directory.map(sites).unwrap_or_default();
+                let groups: BTreeMap<_, _> =
+                    sites.values().flat_map(|site| site.groups()).collect();
+                let all = groups.get(group).copied().unwrap_or_default();
+                let members = Globs::new(all).map_err(invalid)?;
+                let matches = hosts.iter().any(|host| members.matches(host.as_str()));
+                let next = match groups.is_empty() {
+                    true => {
+                        "the site has no groups, or has mistakes; run `quorate check`".to_owned()
+                    }
+                    false => format!("the groups are {}", shown(&listed(groups.keys()))),
+                };
+                (if matches { all.to_vec() } else { Vec::new() }, next)
+            }
+            Some((label, value)) => {
+                let has = |host: &&HostName| {
+                    known.site.labels(host).get(label.trim()).is_some_and(|it| it == value.trim())
+                };
+                let names = hosts.iter().filter(has).map(HostName::to_string);
+                (names.collect(), "see `quorate host list`".to_owned())
+            }
+            None => {
+                let pattern = Globs::new(std::slice::from_ref(one)).map_err(invalid)?;
+                let matches = hosts.iter().any(|host| pattern.matches(host.as_str()));
+                let found = matches.then(|| one.clone()).into_iter().collect();
+                let names: Vec<&str> = hosts.iter().map(HostName::as_str).collect();
+                (found, format!("choose from {}", names.join(", ")))
+            }
+        };
+        if found.is_empty() {
+            return Err(invalid(format!("--on {}: matches no {what}; {next}", shown(one))));
+        }
+        let new: Vec<String> = found.into_iter().filter(|it| !patterns.contains(it)).collect();
+        patterns.extend(new);
+    }
+    Ok(patterns)
+}
+
+/// Compiles each graph file of the directory that is a site without mistakes.
+pub(crate) fn sites(directory: &Directory) -> BTreeMap<&str, expand::Source> {
+    let place =
+        Box::new(|_: &Input<'_>, path: &str| Ok(format!("/{}", path.trim_end_matches('/'))));
+    let files = Arc::new(DeployedFiles::new(directory.clone(), place));
+    let graphs = directory.paths().filter(|it| !it.contains('/') && it.ends_with(".yaml"));
+    let read = |(name, text)| {
+        Some((name, expand::Source::read(name, text, files.clone(), Roles::Used).source?))
+    };
+    graphs.filter_map(|name| directory.site(name)).filter_map(read).collect()
+}
+
+fn invalid(why: impl ToString) -> CommandError {
+    CommandError::failed(why.to_string())
+}
