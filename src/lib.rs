@@ -71,6 +71,7 @@ pub mod matching;
 pub mod metrics;
 pub mod picture;
 mod planner;
+mod puppet;
 #[doc(hidden)]
 pub mod questions;
 #[doc(hidden)]

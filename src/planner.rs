@@ -214,7 +214,7 @@ impl Planner {
     ) -> Option<Arc<Graph>> {
         let collected = &collection.resources;
         let same = collected.iter().map(|one| &one.id).eq(self.collected.iter().map(|one| &one.id));
-        if !same || program.collect.iter().any(asks_for_order) {
+        if !same || program.collect.iter().any(asks_for_order) || crate::puppet::collects(program) {
             return None;
         }
         if overrides.is_usual() {

@@ -86,6 +86,7 @@ impl Agent {
     /// Compiles the parsed graph file and the known exports into a graph, and runs that graph. The
     /// error says why the file does not compile.
     async fn compile(&mut self) -> Result<(), Vec<Diagnostic>> {
+        self.splice_catalog();
         let is_new = !self.desired.planner.is_of(self.graph_file.program(), &self.exchange.me);
         if is_new {
             // Watch the store for exports that match the collect rules of the new program.
@@ -102,7 +103,12 @@ impl Agent {
         let (program, Exchange { me, site, .. }) = (self.graph_file.program(), &self.exchange);
         let input = Input { program, me, site, exports, known, overrides };
         let plan = self.desired.planner.step(self.executor.clock.start.elapsed(), input)?;
+
+        let is_due = self.offer_exports(known.once);
         self.run_plan(&view, plan).await;
+        if is_due {
+            self.compile_catalog_again().await;
+        }
         Ok(())
     }
 
@@ -311,8 +317,8 @@ impl Agent {
         let is_due = relabelled || self.graph_file.source.is_unexpanded();
         let is_expanded = is_due && self.expand_again().await;
         let program = self.graph_file.program();
-        if is_expanded || !program.collect.is_empty() || (relabelled && depends_on_labels(program))
-        {
+        let reads_labels = || self.graph_file.source.puppet.is_some() || depends_on_labels(program);
+        if is_expanded || !program.collect.is_empty() || (relabelled && reads_labels()) {
             return self.apply_desired().await;
         }
         // Publish this host's list of exports even if it is empty. The store may still hold exports

@@ -211,6 +211,17 @@ impl Agent {
         }
     }
 
+    /// The number of failed and blocked resources, without the borders of a catalog.
+    fn bad(&self) -> usize {
+        let (engine, graph) = (&self.executor.engine, &self.executor.running.graph);
+        if engine.bad() == 0 || self.graph_file.source.puppet.is_none() {
+            return engine.bad();
+        }
+        let blocked = engine.vertices().filter(|view| view.state == State::Blocked);
+        let blocked = blocked.filter_map(|view| graph.vertices.get(&view.id.resource));
+        engine.bad() - blocked.filter(|vertex| vertex.resource.is_border()).count()
+    }
+
     /// The number of exports that are not applied or not published.
     pub(super) fn export_problems(&self) -> usize {
         self.desired.problems.count + self.exchange.tasks.published.borrow().problems
@@ -234,7 +245,7 @@ impl Agent {
         let (engine, follows) = (&self.executor.engine, self.deploys.is_some());
         let unrendered = &self.desired.problems.template_failures;
         let is_final = follows && self.has_settled();
-        let failures = if is_final { engine.bad() + unrendered.len() } else { 0 };
+        let failures = if is_final { self.bad() + unrendered.len() } else { 0 };
         let failed = match failures {
             0 => Vec::new(),
             _ => {
@@ -273,7 +284,7 @@ impl Agent {
         if !quiet {
             return None;
         }
-        let (bad, unpublished) = (self.executor.engine.bad(), self.exchange.unpublished());
+        let (bad, unpublished) = (self.bad(), self.exchange.unpublished());
         if bad + unpublished == 0 {
             tracing::info!("converged");
         }

@@ -175,6 +175,14 @@ impl Agent {
     pub(super) fn forget_secret_content(&mut self, ended: &mut [RunEnd]) {
         for run in ended {
             let has_written = matches!(run.result, Ok(Outcome::Changed(_)));
+            // A later `file` must keep no copy of what Puppet has written.
+            if run.vertex.resource.kind() == crate::kind::puppet::PUPPET
+                && let Some(vertex) = self.executor.running.graph.vertices.get(&run.vertex.resource)
+                && vertex.fields.contains_key(crate::kind::puppet::SENSITIVE)
+                && let Some(path) = run.resource.hints().path.or(run.resource.second_path())
+            {
+                set_mark(&self.state_dir, &path, true);
+            }
             if (!has_written && run.replaced.is_empty()) || run.vertex.resource.kind() != "file" {
                 continue;
             }

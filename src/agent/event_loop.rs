@@ -146,6 +146,7 @@ impl Agent {
     /// Reads the graph file again, and retries the resources that have failed.
     pub(super) async fn retry(&mut self) {
         self.undos.plan_again();
+        self.compile_catalog_again().await;
         self.graph_file.read_again();
         if !self.graph_file.revives_after_read() {
             self.feed(Event::Revive).await;
@@ -161,6 +162,7 @@ impl Agent {
                 if let ExecutorEvent::RunsEnded(ended) = &mut event {
                     self.forget_secret_content(ended);
                     self.take_outputs(ended).await;
+                    self.take_catalog(ended).await;
                 }
                 self.executor.take(event).await;
                 self.follow_up().await;

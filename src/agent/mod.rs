@@ -19,6 +19,7 @@ pub(crate) mod jobs;
 mod log_buffer;
 mod pause;
 mod private_files;
+pub(crate) mod puppet;
 pub mod requests;
 mod restart;
 mod sealed_values;

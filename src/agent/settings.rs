@@ -27,6 +27,8 @@ pub struct Settings {
     pub tmp_prefix: bool,
     /// The source of the graph.
     pub input: Input,
+    /// How to start Puppet, if the graph needs it.
+    pub puppet: crate::kind::puppet::catalog::Installation,
     /// A separate file with collect rules.
     pub rules: Option<PathBuf>,
     /// The private key that decrypts the secrets of a site.
@@ -115,6 +117,8 @@ impl Settings {
 pub enum Input {
     /// A YAML file.
     Yaml(PathBuf),
+    /// A manifest or an environment of Puppet.
+    Puppet(PathBuf),
     /// No graph file. An agent in a cluster gets its graph from `quorate deploy`. A standalone
     /// agent runs an empty graph.
     Empty,

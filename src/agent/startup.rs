@@ -106,6 +106,12 @@ fn first_source(settings: &Settings, extras: &Extras) -> Result<ParsedFile, Stri
     let rules = settings.rules.as_deref();
     let loaded = match &settings.input {
         Input::Yaml(path) => read::load(path, extras),
+        Input::Puppet(path) => {
+            let mut source = ParsedFile::empty();
+            source.program =
+                Arc::new(super::puppet::program_at(path).map_err(|why| format!("error: {why}\n"))?);
+            read::with_rules(source, String::new(), rules, read::Destination::Stderr)
+        }
         Input::Empty => {
             read::with_rules(ParsedFile::empty(), String::new(), rules, read::Destination::Stderr)
         }
@@ -321,7 +327,11 @@ impl RunningAgent {
                 noop: settings.noop,
                 pause: self.agent.pause.current.subscribe(),
             };
-            remote::start(requests.socket.answerer.clone(), jobs);
+            remote::start(
+                requests.socket.answerer.clone(),
+                jobs,
+                self.membership.name_claim(settings),
+            );
         }
         // The agent's loop is a future, and a `Relay` lets any thread poll that future. So after
         // applying a resource, a thread can run the loop itself to start the next resource. This
@@ -522,7 +532,7 @@ fn config(settings: &Settings, flags: ClusterSettings, state_dir: PathBuf) -> cl
     let graph = match &settings.input {
         _ if exits => cluster::GraphSource::Once,
         Input::Yaml(path) if read::is_stream(path) => cluster::GraphSource::Once,
-        Input::Yaml(_) => cluster::GraphSource::File,
+        Input::Yaml(_) | Input::Puppet(_) => cluster::GraphSource::File,
         Input::Empty => cluster::GraphSource::Deploys,
     };
     cluster::Config { host, named, state_dir, graph, flags, etcd_path: None, child_program: None }
@@ -594,7 +604,7 @@ fn signals() -> Result<Signals, Refusal> {
 
 fn log_start(settings: &Settings, state_dir: &Path) {
     let graph = match &settings.input {
-        Input::Yaml(path) => path.display().to_string(),
+        Input::Yaml(path) | Input::Puppet(path) => path.display().to_string(),
         Input::Empty if settings.cluster.is_some() => "the graph from `quorate deploy`".to_owned(),
         Input::Empty => "an empty graph".to_owned(),
     };

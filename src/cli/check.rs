@@ -34,7 +34,10 @@ Examples:
   quorate check --hosts hosts.json site/   also expand the site for each host
 
 Some mistakes in a site show only on a host, such as a variable that has no value there. --hosts \
-finds them without a cluster. `quorate deploy` and `quorate deploy plan` always find them.";
+finds them without a cluster. `quorate deploy` and `quorate deploy plan` always find them.
+
+A .pp file or a directory with manifests/ is Puppet's code. Puppet compiles it for this machine. \
+Nothing is applied, but its facts and functions run.";
 
 /// Arguments of `check`.
 #[derive(clap::Args)]
@@ -51,6 +54,8 @@ pub(super) struct Args {
     /// Print the findings as one JSON document
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    puppet: super::puppet::Flags,
 }
 
 /// Prints the findings. The exit code is 1 if there are errors.
@@ -88,7 +93,11 @@ pub(super) fn run(args: &Args) -> ExitCode {
 fn check_all(args: &Args) -> Result<Vec<(String, Findings)>, String> {
     let hosts = args.hosts.as_deref().map(inventory::of_file).transpose()?.unwrap_or_default();
     let (mut findings, mut graph) = (Findings::default(), String::new());
-    for path in graph_files(&args.file) {
+    let is_puppet = super::puppet::is_code(&args.file);
+    if is_puppet {
+        findings = args.puppet.compile(&args.file)?.1;
+    }
+    for path in graph_files(&args.file).into_iter().filter(|_| !is_puppet) {
         graph = read_graph(&path)?;
         if expand::is_site(&graph) {
             let own = |host: &&Listed| graph_file(&args.file, Some(&host.me.host)) == path;

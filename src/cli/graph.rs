@@ -28,6 +28,9 @@ Solid lines are edges that you declared. Dashed lines are edges that quorate add
 Edges that send a refresh have the label `notify`. A dotted outline marks a resource that this \
 host does not apply.
 
+A .pp file or a directory with manifests/ is Puppet's code. Puppet compiles it for this machine. \
+Nothing is applied, but its facts and functions run.
+
 JSON output: {\"v\": 1, \"graph\": NAME, \"resources\": [...], \"edges\": [...]}
 
 Keys of a resource:
@@ -70,6 +73,8 @@ pub(super) struct Args {
     format: Format,
     #[command(flatten)]
     which: Which,
+    #[command(flatten)]
+    puppet: super::puppet::Flags,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -89,7 +94,7 @@ enum Format {
 /// Runs the command.
 pub(super) fn run(args: &Args) -> ExitCode {
     let picture = match &args.file {
-        Some(file) => of_file(file, &args.which),
+        Some(file) => of_file(file, args),
         None => running(&args.which).map_err(super::print_error),
     };
     let Ok(picture) = picture else { return ExitCode::from(super::EXIT_FAILED) };
@@ -110,8 +115,14 @@ pub(super) fn run(args: &Args) -> ExitCode {
 }
 
 /// Loads a graph file, prints any mistakes and warnings, and then draws the graph.
-fn of_file(file: &Path, which: &Which) -> Result<Picture, ()> {
-    let loaded = check::program(file, || Listed::named(which, None));
+fn of_file(file: &Path, args: &Args) -> Result<Picture, ()> {
+    let loaded = if super::puppet::is_code(file) {
+        let (program, findings) = args.puppet.compile(file).map_err(super::print_error)?;
+        crate::agent::tell(findings.report(|_| true).1);
+        Ok((program.ok_or(())?, Default::default()))
+    } else {
+        check::program(file, || Listed::named(&args.which, None))
+    };
     let (program, sources) = loaded.map_err(|why| why.into_iter().for_each(super::print_error))?;
     let compiled = graph::compile(&program, &[]).map_err(|findings| {
         check::print_in(&file.display().to_string(), &sources, &findings);

@@ -41,6 +41,7 @@ mod man;
 mod mgmt;
 mod new;
 mod overview;
+mod puppet;
 mod remote;
 mod request;
 mod run;
@@ -64,6 +65,7 @@ Examples:
   quorate new site/                     write a small site to start from
   quorate run yaml site.yaml            apply a graph and keep it applied
   quorate run --noop yaml site.yaml     only show what would change
+  quorate run puppet site.pp            keep Puppet's code applied
   quorate check site.yaml               list all mistakes in a file
   quorate explain site/ web07 vars.workers
                                         show how a variable gets its value

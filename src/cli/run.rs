@@ -37,6 +37,8 @@ Examples:
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
 pub(super) struct Args {
+    #[command(flatten)]
+    puppet: super::puppet::Flags,
     #[command(subcommand)]
     front_end: FrontEnd,
 
@@ -366,6 +368,11 @@ enum FrontEnd {
         /// Graph file; `-` reads standard input once
         file: PathBuf,
     },
+    /// Apply Puppet's code, and compile it again when it changes; needs Puppet 8
+    Puppet {
+        /// A manifest, or an environment: a directory with manifests/
+        path: PathBuf,
+    },
     /// Run without a local graph file. In a cluster, the agent then gets its graph from
     /// `quorate deploy`
     Empty,
@@ -447,8 +454,10 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
                 Input::Yaml(file.join(SITE_FILE))
             }
             FrontEnd::Yaml { file } => Input::Yaml(file),
+            FrontEnd::Puppet { path } => Input::Puppet(path),
             FrontEnd::Empty | FrontEnd::Stdin => Input::Empty,
         },
+        puppet: args.puppet.installation(),
         rules: args.collect,
         age_identity: args.age_identity,
         follow,
@@ -474,7 +483,7 @@ impl Args {
     pub(super) fn file(&self) -> Option<PathBuf> {
         match &self.front_end {
             FrontEnd::Yaml { file } => Some(file.clone()),
-            FrontEnd::Empty | FrontEnd::Stdin => None,
+            FrontEnd::Puppet { .. } | FrontEnd::Empty | FrontEnd::Stdin => None,
         }
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::path::Path;
 
 use super::directory::parents;
 
@@ -25,6 +26,8 @@ pub enum Unwanted {
     Excluded,
     /// The repository's git ignores the entry.
     Ignored,
+    /// The directory `spec/` of a module of Puppet.
+    Spec,
 }
 
 impl Unwanted {
@@ -57,6 +60,7 @@ impl fmt::Display for Unwanted {
         f.write_str(match self {
             Unwanted::Repository => "version control data",
             Unwanted::Editor => "left by an editor",
+            Unwanted::Spec => "tests of Puppet's modules",
             Unwanted::Excluded => "listed in .quorateignore",
             Unwanted::Ignored => "ignored by git, and not used",
         })
@@ -74,6 +78,8 @@ pub struct Uses {
     named: BTreeSet<String>,
     /// The directories to which a named link leads.
     linked: BTreeSet<String>,
+    /// Whether `puppet/` is an environment.
+    pub has_puppet: bool,
 }
 
 impl Uses {
@@ -112,6 +118,17 @@ impl Uses {
     pub fn decide(&self, path: &str, why: Unwanted, is_directory: bool) -> Decision {
         let is_copied = self.covers(path) || (is_directory && self.names(path));
         match why {
+            // Tools such as r10k fill this directory, so most sites ignore it.
+            Unwanted::Ignored
+                if self.has_puppet
+                    && is_directory
+                    && Path::new(path)
+                        .ancestors()
+                        .take(2)
+                        .any(|it| it == Path::new("puppet/modules")) =>
+            {
+                Decision::Keep
+            }
             Unwanted::Ignored if is_copied && is_directory => Decision::Search,
             _ if self.names(path) => Decision::Keep,
             Unwanted::Ignored if is_copied => Decision::KeepWithWarning,

@@ -20,6 +20,7 @@ impl Engine {
         self.generation += 1;
         if let Some(changed) = self.changed_slots(&new) {
             self.replace_changed_slots(now, &new, &changed);
+            self.place(&new);
             self.graph = Some(new);
             return;
         }
@@ -31,8 +32,17 @@ impl Engine {
         self.build_slots(now, &new, kept, removed);
         self.link(&new);
         self.rank();
+        self.place(&new);
         self.graph = Some(new);
         self.recount_states();
+    }
+
+    fn place(&mut self, new: &Graph) {
+        for (place, id) in (0..).zip(new.ordered()) {
+            let Some(at) = self.position(&id) else { continue };
+            self.slots[at].place = Some(place);
+            self.mark(at);
+        }
     }
 
     /// If a vertex is removed or replaced while it is running, this function remembers the run. The

@@ -287,7 +287,7 @@ impl Engine {
     /// Also updates the counters `limited_retries` and `routine_checks`.
     fn update_queues(&mut self, at: usize) {
         let slot = &mut self.slots[at];
-        if !slot.is_ready() {
+        if !slot.queues() {
             self.ready.remove(&at);
             if let Some(ticket) = slot.ticket.take() {
                 self.locks.leave(ticket, at, &slot.vertex.meta.sema);
@@ -295,6 +295,9 @@ impl Engine {
         } else if slot.vertex.meta.sema.is_empty() {
             self.ready.insert(at);
         } else {
+            if let Some(old) = slot.place.and_then(|place| slot.ticket.replace(place.into())) {
+                self.locks.leave(old, at, &slot.vertex.meta.sema);
+            }
             let ticket = *slot.ticket.get_or_insert_with(|| self.locks.ticket());
             self.locks.join(ticket, at, &slot.vertex.meta.sema);
         }
@@ -320,7 +323,8 @@ impl Engine {
         // it gets all of its locks, so no other vertex can overtake it.
         while let Some(candidates) = self.locks.candidates() {
             for (ticket, at) in candidates {
-                if self.locks.take(ticket, at, &self.slots[at].vertex.meta.sema) {
+                let slot = &self.slots[at];
+                if slot.is_ready() && self.locks.take(ticket, at, &slot.vertex.meta.sema) {
                     self.start(now, at);
                 }
             }

@@ -1,5 +1,6 @@
 //! Tests of the engine.
 
+mod catalogs;
 mod checks;
 mod graph_changes;
 mod meta_parameters;

@@ -89,6 +89,8 @@ pub(super) struct VertexState {
     pub(super) timer: Option<Timestamp>,
     /// While this vertex waits for locks (`sema`), this number gives its place in the queue.
     pub(super) ticket: Option<Ticket>,
+    /// The ticket of a vertex that has a fixed place in the queue; see `Graph::ordered`.
+    pub(super) place: Option<u32>,
     /// Set if the current or next run is only a routine check, such as a poll, and should find
     /// nothing to change.
     pub(super) routine_check: bool,
@@ -150,6 +152,7 @@ impl VertexState {
             retries: Retries::default(),
             timer: None,
             ticket: None,
+            place: None,
             routine_check: false,
             counted_as_check: false,
             counted_as_retry: false,
@@ -361,8 +364,17 @@ impl VertexState {
     /// Whether the vertex can start a run. The caller must still check the locks and the engine's
     /// mode.
     pub(super) fn is_ready(&self) -> bool {
+        self.watch == Watch::Armed && self.is_due()
+    }
+
+    /// Whether the vertex waits for its locks. One with a fixed place already does while its watch
+    /// is armed, so that no other overtakes it.
+    pub(super) fn queues(&self) -> bool {
+        self.is_ready() || (self.place.is_some() && self.watch == Watch::Arming && self.is_due())
+    }
+
+    fn is_due(&self) -> bool {
         matches!(self.phase, Phase::Idle)
-            && self.watch == Watch::Armed
             && self.is_dirty()
             && !self.awaits_old_run
             && self.unfinished_predecessors == 0
@@ -411,6 +423,13 @@ impl VertexState {
     /// could run before `b` is refreshed.
     pub(super) fn derive_gate(&self) -> SuccessorGate {
         match self.state.successor_gate() {
+            // In a catalog, an order leads through the borders of classes, which are seldom dirty.
+            SuccessorGate::Open if self.place.is_some() && self.failed_predecessors > 0 => {
+                SuccessorGate::Blocked
+            }
+            SuccessorGate::Open if self.place.is_some() && self.unfinished_predecessors > 0 => {
+                SuccessorGate::Waiting
+            }
             SuccessorGate::Open if self.unfinished_notifiers > 0 => SuccessorGate::Waiting,
             gate => gate,
         }

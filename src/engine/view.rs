@@ -189,8 +189,7 @@ impl Engine {
         let slot = &self.slots[at];
         let blocked = slot.state == State::Blocked;
         let bad = slot.predecessors.iter().map(|from| &self.slots[*from]);
-        let bad =
-            bad.filter(|from| blocked && from.state.successor_gate() == SuccessorGate::Blocked);
+        let bad = bad.filter(|from| blocked && from.gate == SuccessorGate::Blocked);
         VertexView {
             id: &slot.id,
             state: slot.state,

@@ -13,6 +13,7 @@ use super::form::{
 use super::hosts::Selector;
 use super::read::{Reader, find};
 use crate::diag::{Diagnostic, Span};
+use crate::kind::puppet::PUPPET;
 use crate::kind::{self, Kind};
 use crate::spec::UndoWhen;
 use crate::template::{Origin, Read, Scope, Value};
@@ -387,6 +388,10 @@ impl Reader<'_> {
         let value = find(entries, "kind").filter(|value| self.is_literal("kind", value))?;
         let first = if let Data::List(items) = &value.data { items.first()? } else { value };
         let Data::Scalar { text, .. } = &first.data else { return None };
+        if text == PUPPET {
+            self.puppet.is_used = true;
+            return kind::find(text);
+        }
         expect::kind(kind::all(), "", text, first.span, &mut self.sink)
     }
 
@@ -452,8 +457,9 @@ impl Reader<'_> {
             Data::Scalar { .. } => &short,
             _ => expect::map(item, "the use of a role", "with `role`", &mut self.sink)?,
         };
-        let known = USE_KEYS.into_iter().chain(["hosts", "gone"]).chain(SITE_KEYS);
-        let unknown = own(entries).filter(|entry| !USE_KEYS.contains(&&*entry.key.text));
+        let known = USE_KEYS.into_iter().chain(["hosts", "gone", PUPPET]).chain(SITE_KEYS);
+        let unknown =
+            own(entries).filter(|entry| !known.clone().any(|key| *key == *entry.key.text));
         for Entry { key, .. } in unknown {
             let message = format!("unknown key `{}` in the use of a role", key.text);
             let found = Diagnostic::error(key.span, message);
@@ -467,7 +473,11 @@ impl Reader<'_> {
         };
         self.is_literal("role", name).then_some(())?;
         let text = yaml_scalar::text("role", name, &mut self.sink)?;
-        let role = self.role(&text, name.span)?;
+        let class = entries.iter().find(|entry| &*entry.key.text == PUPPET);
+        let role = match class {
+            Some(class) => self.role_of_class(&text, &class.value)?,
+            None => self.role(&text, name.span)?,
+        };
         let params: BTreeSet<String> = self.roles[role].params.keys().cloned().collect();
         Some(self.declaration(What::Use(role), name.span, entries, |it| {
             let given = own(entries).filter(|it| &*it.key.text != "role" && !it.value.is_null());
@@ -477,7 +487,9 @@ impl Reader<'_> {
                 }
                 let given = expect::map(value, "`params`", "of names", &mut it.sink);
                 it.map(value.span, given.unwrap_or_default(), |it, Entry { key, value }| {
-                    it.is_known("parameter", &key.text, key.span, &params);
+                    if class.is_none() {
+                        it.is_known("parameter", &key.text, key.span, &params);
+                    }
                     it.data(value, &Purpose::new(&format!("params.{}", key.text), Usage::Value))
                 })
             })

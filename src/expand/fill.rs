@@ -64,7 +64,8 @@ pub(super) enum Made {
     Edge(EdgeSpec),
     Rule(Arc<FullRule>),
     /// The use of a role, with its name and the parameters that it gives.
-    Use(String, Box<Names>),
+    /// A class of Puppet also brings its content.
+    Use(String, Box<Names>, Option<Arc<Expanded>>),
     /// The links are the resources that a `notify` to the role reaches.
     Refresh,
     /// A resource that fails, in place of a result that has not even a name.
@@ -570,6 +571,11 @@ impl<'a> Filler<'a> {
                 return None;
             }
         };
+        if let Some(class) = &role.class {
+            let inside =
+                super::classes::expand(class, open, (self.context.source, scope), self.work);
+            return Some(Made::Use(name, Box::default(), Some(Arc::new(self.report(inside)?))));
+        }
         let mut params = Names::default();
         if scope.dialect == Dialect::Site3 && open.field("name").is_none() {
             // The name of the role is only a default.
@@ -589,6 +595,6 @@ impl<'a> Filler<'a> {
             }
             params.set(key, Ok((Some(Arc::new(value)), taint)));
         }
-        Some(Made::Use(name, Box::new(params)))
+        Some(Made::Use(name, Box::new(params), None))
     }
 }

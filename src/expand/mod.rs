@@ -12,11 +12,13 @@
 //! | `fill` | turns one declaration into resources, rules or uses of a role |
 //! | `walk` | visits the roles of a host, and reuses earlier results |
 //! | `assemble`, `ends` | merge equal declarations, and resolve the ends of edges |
+//! | `classes` | the roles that are classes of Puppet |
 //! | `undo_keys` | the keys `gone`, `rollback` and `forget` |
 //! | `exposure`, `lint` | warn about the ways of secrets, and about surprising values |
 //! | `explain` | says where a value or a resource comes from |
 
 mod assemble;
+mod classes;
 mod declaration;
 mod ends;
 mod evaluate;
@@ -99,6 +101,7 @@ pub struct Source {
     overrides: Vec<values::Override>,
     groups: hosts::Groups,
     undo: undo_keys::SiteUndo,
+    puppet: classes::SitePuppet,
     /// The first entry is the site itself.
     roles: Arc<[read::Role]>,
     /// Only edges need the index, so it is built on demand.
@@ -213,7 +216,13 @@ impl Source {
     pub(crate) fn needs(&self) -> Needs {
         Needs {
             language: self.language(),
-            abilities: self.undo.is_used.then_some(Ability::Undo).into_iter().collect(),
+            abilities: self
+                .undo
+                .is_used
+                .then_some(Ability::Undo)
+                .into_iter()
+                .chain(self.puppet.is_used.then_some(Ability::Puppet))
+                .collect(),
         }
     }
 

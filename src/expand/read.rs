@@ -21,7 +21,7 @@ use crate::yaml::program::graph_name;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::{self, TEXT_BYTES_MAX, expect, scalar};
 
-/// The keys of the graph file of a site, besides `gone`, `rollback` and `forget`.
+/// The keys of the graph file of a site, besides `gone`, `rollback`, `forget` and `puppet`.
 pub const SITE_KEYS: [&str; 10] = [
     "language",
     "graph",
@@ -54,6 +54,8 @@ pub(super) struct Role {
     /// The outputs come first, because the other declarations read them.
     pub(super) declarations: Vec<Declaration>,
     pub(super) can_refresh: bool,
+    /// Set if the role is a class of Puppet.
+    pub(super) class: Option<String>,
     pub(super) gone: Option<UndoWhen>,
     /// The length of the longest chain of roles that starts here.
     depth: usize,
@@ -72,6 +74,7 @@ pub(super) struct Reader<'a> {
     pub(super) read_variables: BTreeSet<String>,
     pub(super) groups: Groups,
     pub(super) undo: SiteUndo,
+    pub(super) puppet: super::classes::SitePuppet,
     pub(super) roles: Vec<Role>,
     /// The index of each role in `roles`. `None` if its file is unusable.
     known_roles: BTreeMap<String, Option<usize>>,
@@ -97,6 +100,7 @@ impl Source {
             read_variables: BTreeSet::new(),
             groups: Groups::new(),
             undo: SiteUndo::default(),
+            puppet: Default::default(),
             roles: vec![Role::default()],
             known_roles: BTreeMap::new(),
             open_roles: Vec::new(),
@@ -105,7 +109,7 @@ impl Source {
         };
         let span = reader.add(name, text);
         let site = reader.parse(span).and_then(|root| reader.site(&root, roles));
-        let Reader { dialect, sources, mut sink, groups, undo, roles, paths, .. } = reader;
+        let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = reader;
         let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
         let mut source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
             let (sources, indexed) = (sources.clone(), roles.clone());
@@ -121,6 +125,7 @@ impl Source {
                 overrides,
                 groups,
                 undo,
+                puppet,
                 roles,
                 ends,
             }
@@ -280,7 +285,7 @@ impl Reader<'_> {
         is_name
     }
 
-    fn check_keys(&mut self, entries: &[Entry], place: &str, keys: &[&str]) {
+    pub(super) fn check_keys(&mut self, entries: &[Entry], place: &str, keys: &[&str]) {
         for Entry { key, .. } in entries.iter().filter(|it| !keys.contains(&&*it.key.text)) {
             let help = match &*key.text {
                 "tasks" => "did you mean `resources`?",
@@ -316,7 +321,7 @@ impl Reader<'_> {
             self.sink.add(Diagnostic::error(language.span, message).with_help(help));
             return None;
         }
-        self.check_keys(entries, "", &[&SITE_KEYS[..], &undo_keys::KEYS].concat());
+        self.check_keys(entries, "", &[&SITE_KEYS[..], &undo_keys::KEYS, &["puppet"]].concat());
         self.site_undo(entries);
         let name = find(entries, "graph").map(|name| graph_name(name, &mut self.sink));
         if name.is_none() {
@@ -326,6 +331,7 @@ impl Reader<'_> {
         if let Some(groups) = find(entries, "groups") {
             self.read_groups(groups);
         }
+        self.site_puppet(entries);
         let declared = find(entries, "vars").map(|it| self.entries("vars", it)).unwrap_or_default();
         self.variables = declared.iter().map(|entry| entry.key.text.to_string()).collect();
         self.frame.has_vars = true;

@@ -219,7 +219,7 @@ impl Walk<'_> {
         for (at, role, placed) in uses {
             let (expanded, mut seen) = (self.placed[placed].expanded.clone(), BTreeSet::new());
             for (number, item) in expanded.items.iter().enumerate() {
-                let Made::Use(name, given) = &item.made else {
+                let Made::Use(name, given, inside) = &item.made else {
                     self.placed[placed].frames.push(None);
                     continue;
                 };
@@ -231,6 +231,14 @@ impl Walk<'_> {
                     (Some((frame, placed)), Names::default(), self.frames.len());
                 self.frames.push(Frame { role, name: name.clone(), parent, params, outputs });
                 self.placed[placed].frames.push(Some(inner));
+                if let Some(expanded) = inside.clone() {
+                    self.placed.push(Placed {
+                        declaration: &declarations[at],
+                        frame: inner,
+                        expanded,
+                        frames: Vec::new(),
+                    });
+                }
                 let number = if seen.insert(name) { 0 } else { number };
                 self.visit(inner, format!("{key}\0{at}.{number}:{name}"), host, memo)?;
             }

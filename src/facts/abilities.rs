@@ -15,15 +15,18 @@ pub enum Ability {
     Undo,
     /// Running jobs, and creating tokens and labels for a deployer.
     Jobs,
+    /// Running classes of Puppet.
+    Puppet,
 }
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 2] = [Ability::Undo, Ability::Jobs];
+    pub const OWN: [Ability; 3] = [Ability::Undo, Ability::Jobs, Ability::Puppet];
 
     fn features(self) -> &'static str {
         match self {
             Ability::Jobs => "jobs",
+            Ability::Puppet => "`puppet`",
             Ability::Undo => "`validate`, `undocmd`, `gone`, `rollback` and `forget`",
         }
     }

@@ -173,8 +173,11 @@ fn observe(
             }
         }
         status.messages.iter().chain(&status.graph.stale).for_each(|text| tell(plain(text) + "\n"));
-        let (failed, good): (Vec<_>, Vec<_>) =
-            status.resources.iter().partition(|resource| resource.is_failed_or_blocked());
+        let (failed, good): (Vec<_>, Vec<_>) = status
+            .resources
+            .iter()
+            .filter(|it| !it.border)
+            .partition(|resource| resource.is_failed_or_blocked());
         let failed = failed.len() + status.graph.stale.len();
         let unchanged = good.iter().filter(|resource| !changed.contains(&resource.id)).count();
         let verb = if noop { "would change" } else { "changed" };

@@ -73,7 +73,8 @@ fn compile_kinds(
         return Err(mistakes);
     }
     let mut invalid = 0;
-    for one in collected {
+    // The exports of Puppet go to its compiler.
+    for one in collected.iter().filter(|it| it.id.kind() != kind::puppet::PUPPET) {
         if let Err(left_out) = add_collected(kinds, &mut compiled.graph, one) {
             invalid += usize::from(matches!(left_out, LeftOut::Invalid(_)));
             let (LeftOut::Ignored(message) | LeftOut::Invalid(message)) = left_out;

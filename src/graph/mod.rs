@@ -129,7 +129,34 @@ pub enum EdgeOrigin {
     Automatic,
 }
 
+/// The field that lists the vertices of Puppet's catalog in their order. If each vertex had its own
+/// number, a new resource would make all later ones run again.
+pub(crate) const ORDER: &str = "order";
+
+/// The vertex with the field [`ORDER`]. Each catalog has it.
+pub(crate) fn order_holder() -> ResourceId {
+    crate::kind::puppet::id("Stage[main] begin")
+}
+
+impl Vertex {
+    /// Whether Puppet has compiled the resource.
+    pub(crate) fn is_of_catalog(&self) -> bool {
+        !self.meta.sema.is_empty() && self.meta.sema.contains(&crate::spec::Semaphore::of_catalog())
+    }
+}
+
 impl Graph {
+    /// The vertices of Puppet's catalog, in the order in which they get their lock.
+    pub(crate) fn ordered(&self) -> impl Iterator<Item = ResourceId> {
+        use crate::spec::Value::{List, Str};
+        let order = self.vertices.get(&order_holder()).and_then(|first| first.fields.get(ORDER));
+        let order = if let Some(List(order)) = order { &order[..] } else { &[] };
+        order.iter().filter_map(|id| {
+            let Str(id) = id else { return None };
+            id.strip_suffix(']')?.split_once('[').map(|(kind, name)| ResourceId::new(kind, name))
+        })
+    }
+
     /// Makes this graph share each unchanged vertex with the previous graph (`old`), through an
     /// `Arc`. Unchanged resources thus keep their state from earlier runs.
     pub fn keep(&mut self, old: &Graph) {

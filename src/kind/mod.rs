@@ -51,6 +51,7 @@ mod password;
 mod pkg;
 mod print;
 pub mod process;
+pub mod puppet;
 mod relations;
 mod replaced;
 mod setting;
@@ -684,6 +685,14 @@ pub trait Resource: Send + Sync + Debug {
     fn observe(&self) -> Option<u64> {
         None
     }
+    /// Whether a failed run is worth repeating after a resource of `kind` has changed.
+    fn is_unblocked_by(&self, _kind: &str) -> bool {
+        true
+    }
+    /// Whether the resource only orders others, so that the log and the events leave it out.
+    fn is_border(&self) -> bool {
+        false
+    }
     /// Whether the engine treats the resource as changed whenever one of its watches reports an
     /// event. For example, a timer counts as changed on every tick.
     fn event_is_change(&self) -> bool {
@@ -787,7 +796,16 @@ pub fn all() -> &'static [&'static Kind] {
     ALL
 }
 
+/// All kinds that an export can have.
+pub(crate) fn exportable() -> impl Iterator<Item = &'static Kind> {
+    all().iter().copied().chain([&puppet::KIND])
+}
+
 /// The kind with exactly this name.
 pub fn find(name: &str) -> Option<&'static Kind> {
-    all().iter().copied().find(|kind| kind.name() == name)
+    all()
+        .iter()
+        .copied()
+        .find(|kind| kind.name() == name)
+        .or_else(|| (name == puppet::PUPPET).then_some(&puppet::KIND))
 }

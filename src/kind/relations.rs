@@ -200,6 +200,10 @@ impl InGraph {
         self.graph.provided()
     }
 
+    pub(super) fn declared(&self) -> Vec<Name> {
+        self.graph.declared()
+    }
+
     /// The paths of the resources whose changes refresh this one. The work grows with the graph.
     pub fn notifying_paths(&self) -> Vec<PathBuf> {
         self.graph.notifying_paths(&self.id)

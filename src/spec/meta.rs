@@ -178,6 +178,11 @@ impl Semaphore {
         Semaphore { name: format!(":{count}").into(), count: count.max(1) }
     }
 
+    /// The lock of all vertices of Puppet's catalog. No file can name it.
+    pub(crate) fn of_catalog() -> Self {
+        Semaphore { name: ":puppet".into(), count: 1 }
+    }
+
     /// The lock's name as written, including any `:COUNT`.
     pub fn name(&self) -> &Arc<str> {
         &self.name

@@ -12,6 +12,10 @@ use crate::spec::Fields;
 /// The claims of all resources of a host.
 #[derive(Default)]
 pub(crate) struct Coverage<'a> {
+    /// The objects of Puppet's catalog. It covers all their parts.
+    of_catalog: HashMap<String, &'a ResourceId>,
+    /// Its recursive directories.
+    trees_of_catalog: HashMap<PathBuf, &'a ResourceId>,
     claims: HashMap<Claim, BTreeSet<&'a ResourceId>>,
     /// The paths that must exist, for the sake of their directories.
     paths: BTreeMap<String, &'a ResourceId>,
@@ -36,6 +40,15 @@ impl<'a> Coverage<'a> {
         let mut coverage = Coverage::default();
         for (id, vertex) in &graph.vertices {
             coverage.add(id, &vertex.fields, !vertex.receives.is_empty());
+            if vertex.is_of_catalog() {
+                let tree =
+                    vertex.resource.hints().path.filter(|_| vertex.resource.copies_directory());
+                coverage.trees_of_catalog.extend(tree.map(|path| (path, id)));
+                let object = crate::kind::str_field(&vertex.fields, crate::kind::puppet::OBJECT);
+                coverage
+                    .of_catalog
+                    .insert(object.unwrap_or(id.name().trim_end_matches('/')).to_owned(), id);
+            }
             // An archive, a mount or a key needs its path too.
             if let Some(path) =
                 vertex.resource.hints().path.filter(|_| !undo::removes(&vertex.fields))
@@ -99,7 +112,9 @@ impl<'a> Coverage<'a> {
             part if part.is_in_content() => by(&Claim::new(&claim.object, Part::Content)),
             _ => None,
         };
-        if let Some(id) = by(claim).or_else(by_name).or_else(by_whole) {
+        let in_tree = || claim.path()?.ancestors().find_map(|it| self.trees_of_catalog.get(it));
+        let by_catalog = || self.of_catalog.get(&claim.object).or_else(in_tree).copied();
+        if let Some(id) = by(claim).or_else(by_name).or_else(by_whole).or_else(by_catalog) {
             return Some(Cover { id, copy_of: None });
         }
         let path = claim.path()?;

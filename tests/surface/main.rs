@@ -7,6 +7,7 @@ mod driven;
 mod files;
 mod metas;
 mod order;
+mod puppet;
 mod refused;
 
 use std::collections::BTreeSet;

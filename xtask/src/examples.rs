@@ -80,7 +80,15 @@ pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
     }
     let (nodes, voters) = (chapter.header.nodes, chapter.header.voters);
     let agent = chapter.header.agents.of_node();
-    Ok(Example { page: path, nodes, voters, agent, debian: chapter.header.debian.clone(), files })
+    Ok(Example {
+        page: path,
+        nodes,
+        voters,
+        agent,
+        debian: chapter.header.debian.clone(),
+        is_internal: chapter.header.is_internal,
+        files,
+    })
 }
 
 /// Returns the value of `name=value` in the opening line of a Markdown code block. The line must

@@ -16,6 +16,7 @@ use crate::agent::executor::outcome::describe;
 use crate::agent::executor::received::ReceivedValues;
 use crate::agent::executor::runs::Runs;
 use crate::agent::graph_file::read::ParsedFile;
+use crate::agent::puppet::exports_for;
 use crate::agent::undo::{Preview, lacks, owners};
 use crate::deploy::Directory;
 use crate::diag::Diagnostic;
@@ -49,6 +50,7 @@ pub(in crate::agent) struct DryRun {
     unsettled: BTreeSet<ResourceId>,
     around: RunSurroundings,
     ledger: Arc<Ledger>,
+    puppet: crate::kind::puppet::catalog::Installation,
 }
 
 /// The directory with the files of a dry run. It is removed even if the asker gives up.
@@ -68,6 +70,7 @@ impl Agent {
         Some(DryRun {
             reader: self.deploys.as_ref()?.reader.clone(),
             me: self.exchange.me.clone(),
+            puppet: self.settings.puppet.clone(),
             ledger: self.executor.safeguards.ledger.clone(),
             facts: self.facts.borrow().clone(),
             site: self.exchange.site.clone(),
@@ -107,8 +110,11 @@ impl DryRun {
             findings.into_iter().find(Diagnostic::is_error).map(|it| it.message).unwrap_or_default()
         };
         let (mut outputs, mut graph) = (BTreeMap::new(), Arc::default());
+        let compiler = crate::puppet::compiler();
+        let mut uncompiled = Vec::new();
         for _ in 0..EXPANSIONS {
             source.expand((&self.me, &self.facts), &mut outputs).map_err(first_error)?;
+            source.splice(&self.me, &self.puppet, false);
             let input = Input {
                 program: &source.program,
                 me: &self.me,
@@ -117,7 +123,16 @@ impl DryRun {
                 known: KnownExports { now: true, once: true },
                 overrides: &Overrides::default(),
             };
-            graph = Planner::default().step(Duration::ZERO, input).map_err(first_error)?.graph;
+            let mut planner = Planner::default();
+            graph = planner.step(Duration::ZERO, input).map_err(first_error)?.graph;
+            if let Some(spliced) =
+                source.puppet.as_ref().filter(|it| !it.is_current() && uncompiled.is_empty())
+            {
+                spliced.worker().offer(Some(exports_for(&self.me.host, planner.collected())));
+                uncompiled = self.run(&graph, |it| it.id == compiler).await.0;
+                source.adopt_catalog()?;
+                continue;
+            }
             let is_open = |it: &Vertex| it.id.kind() == OUTPUT && !outputs.contains_key(&it.id);
             let (_, sent) = self.run(&graph, is_open).await;
             let before = outputs.len();
@@ -131,10 +146,12 @@ impl DryRun {
         }
         let is_new = |it: &Vertex| {
             let is_changed = self.running.vertices.get(&it.id).is_none_or(|old| **old != *it);
-            !outputs.contains_key(&it.id) && (is_changed || self.unsettled.contains(&it.id))
+            it.id != compiler
+                && !outputs.contains_key(&it.id)
+                && (is_changed || self.unsettled.contains(&it.id))
         };
         let differences = self.run(&graph, is_new).await.0;
-        Ok([differences, self.undos(graph, &source).await].concat())
+        Ok([uncompiled, differences, self.undos(graph, &source).await].concat())
     }
 
     /// Runs the chosen resources, and those that send values. Returns the differences of the

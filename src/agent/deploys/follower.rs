@@ -31,6 +31,8 @@ use crate::undo::History;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How long to wait before trying again, if fetching or writing a deploy has failed.
 const RETRY: Duration = Duration::from_secs(1);
+/// Old files are removed this long after a deploy, so that nobody waits for that.
+const CLEAN_DELAY: Duration = Duration::from_secs(1);
 /// A host reports this reason if a deploy has cut the host off from its cluster.
 const CUT_OFF: &str = "the host lost contact with the cluster, and reverted to the previous \
      deploy. To revert the other hosts too, run `quorate deploy rollback`. To retry, run \
@@ -83,6 +85,8 @@ struct FollowerState {
     /// earlier if the agent gets a graph.
     fallback: Option<Instant>,
     retry: Option<Instant>,
+    /// When to remove the files of old deploys.
+    clean: Option<Instant>,
 }
 
 impl FollowerState {
@@ -90,6 +94,11 @@ impl FollowerState {
         let before = self.known.replace(deploys).unwrap_or_default();
         let undone = before.iter().filter(|(_, record)| record.rolled_back.is_some());
         self.undone.extend(undone.map(|(id, record)| (id, record.clone())));
+    }
+
+    /// Whether the running deploy is saved, and no other is on its way.
+    fn is_settled(&self) -> bool {
+        self.sent.as_ref() == Some(&self.running) && self.loading.is_none() && self.trial.is_none()
     }
 
     /// The deploys that were rolled back, or that this host has abandoned.
@@ -141,6 +150,11 @@ impl Follower {
                     self.fall_back(&mut state).await;
                 }
                 () = until(state.retry) => state.retry = None,
+                () = until(state.clean), if state.is_settled() => {
+                    state.clean = None;
+                    let running = state.running.clone();
+                    self.reader.save(move |disk| disk.clean(running.as_ref())).await;
+                }
                 event = events.recv() => match event {
                     None => return,
                     Some(FollowEvent::Reset(all)) => state.replace(Deploys::new(&all.entries)),
@@ -266,8 +280,8 @@ impl Follower {
     /// Saves the running deploy for the next start of the agent.
     async fn save(&self, state: &mut FollowerState) {
         let (deploy, inputs) = (state.running.clone(), state.inputs.clone());
-        let is_newest = state.sent.as_ref() == Some(&deploy) && state.loading.is_none();
-        self.reader.save(move |disk| disk.record(deploy.as_ref(), &inputs, is_newest)).await;
+        state.clean.get_or_insert_with(|| Instant::now() + CLEAN_DELAY);
+        self.reader.save(move |disk| disk.record(deploy.as_ref(), &inputs)).await;
         fault::point("deploy-recorded");
         self.saved.send_replace(state.running.clone());
     }

@@ -164,14 +164,11 @@ impl Storage {
         self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the deploy that the agent runs now. If `clean` is true, removes the files of all
-    /// deploys except this one and the previous one. `clean` must be false while a newer deploy is
-    /// being written.
+    /// Records the deploy that the agent runs now.
     pub(super) fn record(
         &self,
         deploy: Option<&RunningDeploy>,
         inputs: &BTreeSet<String>,
-        clean: bool,
     ) -> io::Result<()> {
         if let Some(deploy) = deploy {
             File::open(self.data_file(deploy.id))?.sync_all()?;
@@ -184,12 +181,17 @@ impl Storage {
         }
         let before = read.running.or(read.before);
         let kept = Running { v: VERSION, running, before, abandoned: read.abandoned };
-        self.write(&kept)?;
-        if clean { self.clean(&kept) } else { Ok(()) }
+        self.write(&kept)
     }
 
-    fn clean(&self, kept: &Running) -> io::Result<()> {
+    /// Removes the files of all deploys except the recorded one and the one before it. Do not call
+    /// this while a newer deploy is being written.
+    pub(super) fn clean(&self, running: Option<&RunningDeploy>) -> io::Result<()> {
         let _writing = self.lock();
+        let kept = self.read();
+        if kept.running.as_ref().map(|stored| &stored.deploy) != running || !self.folder.exists() {
+            return Ok(());
+        }
         let all = || kept.running.iter().chain(&kept.before);
         let data: Vec<PathBuf> = all().map(|one| self.data_file(one.deploy.id)).collect();
         for entry in fs::read_dir(&self.folder)? {
@@ -208,7 +210,9 @@ impl Storage {
             let entry = entry?;
             let name = entry.file_name();
             let used = |one: &Stored| name.to_str().is_some_and(|name| one.inputs.contains(name));
-            if !all().any(used) {
+            // A catalog keeps running if newer code does not compile.
+            let environment = || File::open(entry.path().join(crate::kind::puppet::PUPPET));
+            if !all().any(used) && !environment().is_ok_and(|files| files.try_lock().is_err()) {
                 remove(&entry.path())?;
             }
         }
@@ -322,7 +326,8 @@ mod tests {
             let input = one.input("motd").unwrap();
             storage.place(&input).unwrap();
             let inputs = BTreeSet::from([input.address.clone()]);
-            storage.record(Some(&running(id, &one)), &inputs, true).unwrap();
+            storage.record(Some(&running(id, &one)), &inputs).unwrap();
+            storage.clean(Some(&running(id, &one))).unwrap();
             assert_eq!(storage.running(), Some(running(id, &one)));
             assert_eq!(storage.data(&running(id, &one)), Some(one));
         }
@@ -339,7 +344,7 @@ mod tests {
             storage.abandon(running(id, &one)).unwrap();
         }
         storage.save(4, &one).unwrap();
-        storage.record(Some(&running(4, &one)), &BTreeSet::new(), true).unwrap();
+        storage.record(Some(&running(4, &one)), &BTreeSet::new()).unwrap();
         assert_eq!(storage.abandoned(), [running(3, &one), running(2, &one)]);
     }
 

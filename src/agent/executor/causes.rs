@@ -45,7 +45,7 @@ impl Causes {
         self.pending.insert(id.clone(), cause);
     }
 
-    pub(super) fn take(&mut self, id: &ResourceId) -> Option<Cause> {
+    pub(in crate::agent) fn take(&mut self, id: &ResourceId) -> Option<Cause> {
         self.pending.remove(id)
     }
 

@@ -462,8 +462,10 @@ impl Executor {
             matches!(one.state, State::WouldChange | State::Running | State::Failed)
                 || self.held_refreshes.contains(&one.id.resource)
         });
-        for vertex in left.map(|one| one.id.clone()).collect::<Vec<_>>() {
-            self.feed(Event::Touched(vertex)).await;
+        let touched: Vec<_> = left.map(|one| Event::Touched(one.id.clone())).collect();
+        // None may start before its predecessors are due too.
+        for event in [Event::Pause].into_iter().chain(touched).chain([Event::Resume]) {
+            self.feed(event).await;
         }
     }
 
@@ -653,17 +655,8 @@ impl Executor {
         if let (true, Some(saved)) = (refresh && !self.is_paused, &mut self.refreshes) {
             saved.remove(&vertex.resource).await;
         }
-        let mut armed = None;
-        if !polled && (rearm || resource.watches_are_stale()) {
-            let lost = self.watches.error_of(&vertex).is_some();
-            self.watches.remove(&vertex).await;
-            let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();
-            // Notify the engine only if the old or the new watch has an error. A file may change
-            // while the watch is being replaced. Such a change needs no event, because the resource
-            // is about to run and will see it.
-            let news = lost || self.watches.error_of(&vertex).is_some();
-            armed = event.filter(|_| news);
-        }
+        let is_stale = !polled && (rearm || resource.watches_are_stale());
+        let armed = if is_stale { self.rearm(&vertex, &*resource).await } else { None };
         let around = &self.surroundings;
         let managed = self.running.paths.clone();
         let context = Context {
@@ -691,6 +684,31 @@ impl Executor {
         self.failed_changes.run_starts(&vertex, &*resource);
         self.runs.start(vertex, run, resource, context, timeout);
         armed
+    }
+
+    /// Replaces the watches of a vertex. Returns an event if they have failed or work again.
+    async fn rearm(
+        &mut self,
+        vertex: &VertexId,
+        resource: &dyn crate::kind::Resource,
+    ) -> Option<Event> {
+        let lost = self.watches.error_of(vertex).is_some();
+        self.watches.remove(vertex).await;
+        let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();
+        // Notify the engine only if the old or the new watch has an error. A file may change
+        // while the watch is being replaced. Such a change needs no event, because the resource
+        // is about to run and will see it.
+        let news = lost || self.watches.error_of(vertex).is_some();
+        event.filter(|_| news)
+    }
+
+    /// Replaces the watches of a vertex whose run has found new ones.
+    pub(super) async fn watch_again(&mut self, vertex: &VertexId) {
+        if let Some(found) = self.engine.vertex(vertex).cloned()
+            && let Some(event) = self.rearm(vertex, &*found.resource).await
+        {
+            self.feed(event).await;
+        }
     }
 }
 

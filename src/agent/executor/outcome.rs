@@ -168,9 +168,12 @@ impl Executor {
         };
         self.counters.record_run(id.kind(), result, ended.took);
         self.note_flapping(&ended);
-        ended.span.in_scope(|| {
-            self.log_result(&ended.vertex, &ended.result, ended.refreshed, &ended.replaced)
-        });
+        let is_border = ended.resource.is_border();
+        if !is_border {
+            ended.span.in_scope(|| {
+                self.log_result(&ended.vertex, &ended.result, ended.refreshed, &ended.replaced)
+            });
+        }
         if let Some(disks) = &mut self.disk_sync {
             let hints = ended.resource.hints();
             disks.note(&ended.result, &hints, &self.surroundings.state_dir);
@@ -187,7 +190,11 @@ impl Executor {
         }
         let unblocks = matches!(ended.result, Ok(Outcome::Changed(_)))
             && self.engine.count(State::Failed) > 0
-            && (kind::find(id.kind()).is_some_and(|kind| kind.unblocks) || id.kind() == UNDO);
+            && (kind::find(id.kind()).is_some_and(|kind| kind.unblocks)
+                || id.kind() == UNDO
+                || (!is_border
+                    && self.running.graph.vertices.get(id).is_some_and(|it| it.is_of_catalog())));
+        let unblocker = unblocks.then(|| id.clone());
         if self.failed_changes.run_ended(&ended.vertex, &ended.resource, ended.result.is_err()) {
             self.feed(Event::Touched(ended.vertex.clone())).await;
         }
@@ -198,19 +205,21 @@ impl Executor {
         if is_prerequisite {
             self.try_refused_again().await;
         }
-        if unblocks {
-            self.try_failed_again().await;
+        if let Some(changed) = unblocker {
+            self.try_failed_again(changed.kind()).await;
         }
     }
 
     /// Runs the failed resources again for which one more run does no harm.
-    async fn try_failed_again(&mut self) {
+    async fn try_failed_again(&mut self, changed: &str) {
         let checks_first =
             |id: &&VertexId| kind::find(id.resource.kind()).is_some_and(|kind| kind.checks_first);
         let failed = self.engine.vertices().filter(|view| view.state == State::Failed);
         let failed: Vec<_> = failed.map(|view| view.id).filter(checks_first).cloned().collect();
         for vertex in failed {
-            self.feed(Event::Touched(vertex)).await;
+            if self.engine.vertex(&vertex).is_some_and(|it| it.resource.is_unblocked_by(changed)) {
+                self.feed(Event::Touched(vertex)).await;
+            }
         }
     }
 

@@ -189,7 +189,8 @@ impl GraphFile {
         (self.refused_with, self.is_reverted) = (None, false);
         match change {
             Change::None => None,
-            Change::Whole(new) => {
+            Change::Whole(mut new) => {
+                new.puppet.clone_from(&self.source.puppet);
                 Some(Before::Source(std::mem::replace(&mut self.source, Arc::new(new))))
             }
             Change::Edit(edit, text) => {

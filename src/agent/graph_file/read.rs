@@ -38,6 +38,8 @@ pub(crate) struct ParsedFile {
     pub(crate) history: Arc<crate::undo::History>,
     /// Set if the file is a site. The program is then the site's last expansion.
     pub(crate) site: Option<LoadedSite>,
+    /// Set once the program has a place for a catalog of Puppet.
+    pub(crate) puppet: Option<Box<crate::agent::puppet::Spliced>>,
 }
 
 /// The other files that the agent reads together with its graph file.
@@ -88,6 +90,7 @@ impl ParsedFile {
             deploy: None,
             history: Arc::default(),
             site: None,
+            puppet: None,
         }
     }
 

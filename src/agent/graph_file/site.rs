@@ -119,7 +119,7 @@ impl LoadedSite {
     }
 
     /// The summary and the report of errors in this site.
-    pub(super) fn describe(&self, findings: &[Diagnostic]) -> (String, String) {
+    pub(in crate::agent) fn describe(&self, findings: &[Diagnostic]) -> (String, String) {
         let sources = self.source.sources();
         (summary(sources, findings), sources.render_for_log(findings))
     }
@@ -195,13 +195,24 @@ impl ParsedFile {
 
     /// Whether the program has the real fields of all resources.
     pub(crate) fn is_whole(&self) -> bool {
-        self.site.as_ref().is_none_or(|site| site.last.as_ref().is_some_and(|last| last.is_whole))
+        !self.lacks_its_catalog()
+            && self
+                .site
+                .as_ref()
+                .is_none_or(|site| site.last.as_ref().is_some_and(|last| last.is_whole))
+    }
+
+    fn lacks_its_catalog(&self) -> bool {
+        self.puppet.as_ref().is_some_and(|spliced| !spliced.is_current())
     }
 
     /// Whether a declaration has failed without a last result, so that its exports are not known.
     pub(crate) fn lacks_a_result(&self) -> bool {
         let last = self.site.as_ref().and_then(|site| site.last.as_ref());
-        last.is_some_and(|last| !last.is_whole && last.findings.iter().any(Diagnostic::is_error))
+        self.lacks_its_catalog()
+            || last.is_some_and(|last| {
+                !last.is_whole && last.findings.iter().any(Diagnostic::is_error)
+            })
     }
 
     /// The errors because of which the program, or a part of it, is that of an earlier expansion.

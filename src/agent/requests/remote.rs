@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use serde::Deserialize as _;
 use serde_json::json;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 use super::operator::Answerer;
 use crate::agent::exchange::new_key;
 use crate::agent::jobs::Jobs;
+use crate::cluster::leader::writes::NameClaim;
 use crate::cluster::shell::Operator;
 use crate::deploy::Directory;
 use crate::events::{Action, Event, Kind};
@@ -41,12 +42,17 @@ struct Remote {
     answerer: Answerer,
     key: Arc<PrivateKey>,
     jobs: Jobs,
+    claim: watch::Receiver<Option<NameClaim>>,
     /// Allows one dry run at a time.
     dry_run: Semaphore,
 }
 
 /// Starts the task that answers questions, until the agent's loop has ended.
-pub(in crate::agent) fn start(answerer: Answerer, jobs: Jobs) {
+pub(in crate::agent) fn start(
+    answerer: Answerer,
+    jobs: Jobs,
+    claim: watch::Receiver<Option<NameClaim>>,
+) {
     let Some(key) = new_key() else { return };
     jobs.adopt();
     let remote = Arc::new(Remote {
@@ -55,6 +61,7 @@ pub(in crate::agent) fn start(answerer: Answerer, jobs: Jobs) {
         answerer,
         key,
         jobs,
+        claim,
         dry_run: Semaphore::new(1),
     });
     tokio::spawn(async move {
@@ -122,9 +129,27 @@ impl Remote {
         let reply = timeout(limit, self.reply(id, query, &question));
         let Ok(reply) = reply.await else { return Ok(()) };
         let Some(value) = questions::seal(&self.key, asker, &key, &reply) else { return Ok(()) };
-        // etcd lets a host use only a lease whose keys it may all write, so it needs its own.
-        let put = Op::Put { key, value, lease: Some(self.store.grant(LEASE).await?) };
-        self.store.txn(Txn { when: Vec::new(), then: vec![put] }).await.map(drop)
+        let write = |op| Txn { when: Vec::new(), then: vec![op] };
+        let put =
+            |lease| write(Op::Put { key: key.clone(), value: value.clone(), lease: Some(lease) });
+        // etcd lets a host use only a lease whose keys it may all write, so it needs its own. That
+        // of its name saves a round of consensus.
+        let claim = *self.claim.borrow();
+        if let Some(claim) = claim
+            && self.store.txn(put(claim.lease)).await.is_ok()
+        {
+            let (store, delete) = (self.store.clone(), write(Op::Delete { key }));
+            tokio::spawn(async move {
+                for _ in 0..LONGEST.as_secs() / LEASE.as_secs() {
+                    tokio::time::sleep(LEASE).await;
+                    if store.txn(delete.clone()).await.is_ok() {
+                        break;
+                    }
+                }
+            });
+            return Ok(());
+        }
+        self.store.txn(put(self.store.grant(LEASE).await?)).await.map(drop)
     }
 
     /// Lends the rights of a voter, but only to deployers who could take them with a deploy.

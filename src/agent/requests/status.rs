@@ -133,7 +133,7 @@ impl Agent {
             graph: GraphStatus {
                 name: Some(self.executor.running.graph.name.clone()),
                 file: match &self.settings.input {
-                    Input::Yaml(path) => Some(path.display().to_string()),
+                    Input::Yaml(path) | Input::Puppet(path) => Some(path.display().to_string()),
                     Input::Empty => None,
                 },
                 generation: self.executor.running.generation,
@@ -170,6 +170,14 @@ impl Agent {
         let id = &view.id.resource;
         ResourceStatus {
             id: id.to_string(),
+            border: id.kind() == crate::kind::puppet::PUPPET
+                && self
+                    .executor
+                    .running
+                    .graph
+                    .vertices
+                    .get(id)
+                    .is_some_and(|it| it.resource.is_border()),
             state: view.state.into(),
             error: view.error.map(str::to_owned),
             blocked_by: view.blocked_by.iter().map(ToString::to_string).collect(),

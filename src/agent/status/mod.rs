@@ -145,6 +145,9 @@ pub struct GraphStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ResourceStatus {
+    /// Whether it only orders the resources of a catalog, such as the end of a class.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub border: bool,
     /// `KIND[NAME]`.
     pub id: String,
     /// The state of the resource.
@@ -228,9 +231,9 @@ impl Status {
         }
     }
 
-    /// The resources that are in this state.
+    /// The resources that are in this state, without borders.
     pub fn resources_in(&self, state: State) -> impl Iterator<Item = &ResourceStatus> {
-        self.resources.iter().filter(move |resource| resource.state == state)
+        self.resources.iter().filter(move |resource| resource.state == state && !resource.border)
     }
 
     /// Whether the host sees a cluster that has a quorum.

@@ -76,8 +76,8 @@ pub(super) async fn run(
     let checked = new.check(&known, depth).await?;
     tell(&checked.warnings);
     new.submit.allow_undo = new.submit.allow_undo.or(checked.records.then_some(undo::LIMIT));
-    if new.git.is_some() {
-        warn_about_lost_work(path, &known);
+    if let Some(own) = &new.git {
+        warn_about_lost_work(path, own, &known);
     }
     let hosts = show::names(&checked.hosts);
     output.progress(format_args!("checked   {}, no errors for {hosts}\n", new.source.directory));
@@ -369,9 +369,10 @@ fn unfinished(id: u64, error: &CommandError) -> CommandError {
 }
 
 /// Warns if the newest deploy was made from a git commit that this checkout does not contain.
-fn warn_about_lost_work(path: &Path, known: &Known) {
+fn warn_about_lost_work(path: &Path, own: &Checkout, known: &Known) {
     let Some((id, newest)) = known.deploys.newest() else { return };
-    let Some(git) = newest.git.as_ref().filter(|git| source::lacks(path, &git.commit)) else {
+    let is_lost = |git: &&Checkout| git.commit != own.commit && source::lacks(path, &git.commit);
+    let Some(git) = newest.git.as_ref().filter(is_lost) else {
         return;
     };
     let commit: String = git.commit.chars().take(10).collect();

@@ -42,7 +42,7 @@ optional, so `deny: {}` matches every export. ";
 
 /// The text after the options in the help.
 fn after_help() -> String {
-    let powerful = kind::all().iter().filter(|kind| kind.power() == Power::Powerful);
+    let powerful = kind::exportable().filter(|kind| kind.power() == Power::Powerful);
     let powerful: Vec<String> = powerful.map(|kind| format!("`{}`", kind.name())).collect();
     format!(
         "{EXAMPLES}By default, hosts may not export these kinds: {}. To permit them, add an \

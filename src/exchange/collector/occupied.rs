@@ -75,7 +75,10 @@ impl Occupied {
             .iter()
             .filter(|resource| !resource.export.as_ref().is_some_and(|export| export.hidden));
         for resource in here {
-            occupied.fields.insert(resource.id.clone(), resource.fields.clone());
+            // A catalog has the exports that it has collected, under their own names.
+            if resource.id.kind() != kind::puppet::PUPPET {
+                occupied.fields.insert(resource.id.clone(), resource.fields.clone());
+            }
             for subject in Subject::of(&resource.id, &resource.fields, &resource.built) {
                 match subject {
                     // If the local graph manages even one line of a file, no collected resource may

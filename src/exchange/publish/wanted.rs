@@ -182,6 +182,13 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
 
 /// The error for a field that should be sealed but has no value.
 fn missing(terms: &Terms, published: &WantedExport) -> Option<String> {
+    if published.kind == kind::puppet::PUPPET && published.fields.is_empty() {
+        return Some(format!(
+            "XE06 puppet[{}] is not published: it has a Sensitive value; add `puppet: {{export: \
+             {{to: [HOST], seal: [data]}}}}` to the site",
+            shown(&published.name)
+        ));
+    }
     let lacks = |field: &&String| !published.fields.contains_key(field);
     let field = terms.seal.iter().find(lacks)?;
     let id = shown(&format!("{}[{}]", published.kind, published.name));

@@ -36,7 +36,7 @@ pub fn slots(
         let said = said.get(host).cloned().unwrap_or_default();
         let mut slots = BTreeSet::new();
         for channel in channels.iter().filter(|_| !said.decommissioned) {
-            for kind in kind::all() {
+            for kind in kind::exportable() {
                 let ruled = judge.permits((channel.as_str(), kind.name()), host, &said.labels);
                 if ruled.unwrap_or(kind.power() != Power::Powerful) {
                     slots.insert((channel.clone(), kind.name().to_owned()));

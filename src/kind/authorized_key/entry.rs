@@ -18,11 +18,11 @@ const VERSION: u32 = 1;
 /// One key of one user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyEntry {
-    pub(super) user: String,
+    pub(in crate::kind) user: String,
     /// `None` for the usual files in the home directory.
     pub(super) file: Option<PathBuf>,
     /// The fingerprint, because the key may be sealed.
-    pub(super) fingerprint: String,
+    pub(in crate::kind) fingerprint: String,
 }
 
 /// The state file of a resource.

@@ -134,6 +134,26 @@ pub(super) async fn await_work_on(
     waits
 }
 
+/// Waits until no program holds the lock of the package manager.
+pub(super) async fn until_unlocked(cx: &Context) -> Result<(), String> {
+    let files = manager::of_host().map(|manager| manager.lock_files()).unwrap_or_default();
+    let is_inside = std::env::var_os("DPKG_MAINTSCRIPT_PACKAGE").is_some();
+    let goes_on = || !is_inside && locks::holder(&files).is_some();
+    tokio::select! {
+        biased;
+        () = locks::until_free(&files, goes_on, |note| cx.in_graph.note(&note)) => {}
+        () = cx.in_graph.agent_stops() => return Err("the wait for a lock was cancelled".into()),
+    }
+    cx.in_graph.clear_note();
+    Ok(())
+}
+
+/// A digest of the state of a package.
+pub(super) async fn digest_of(name: &str) -> Option<u64> {
+    let manager = manager::of_host().ok()?;
+    Some(blocking(|| manager.look()).await.ok()?.present(name).map_or(0, database::digest))
+}
+
 #[derive(Debug)]
 struct Pkg {
     goal: Goal,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::{select, setting};
 use crate::diag::{Diagnostic, Span, suggest};
 use crate::ident::ResourceId;
+use crate::kind::puppet::{self, PUPPET};
 use crate::kind::{Kind, Power};
 use crate::matching::{Globs, Scope, Template, check_hosts, literal_prefix};
 use crate::spec::rule::{
@@ -80,6 +81,22 @@ pub(crate) fn read(
             reader.take(&mut rule, key, value);
         }
     }
+    if rule.kinds.iter().any(|kind| kind == PUPPET) {
+        if rule.kinds.len() > 1 {
+            reader.say(span, "the kind `puppet` needs a rule of its own");
+        }
+        for Entry { key, .. } in
+            ["set", "unset", "as", "into", "gather"].into_iter().filter_map(find)
+        {
+            reader.say(
+                key.span,
+                format!(
+                    "the kind `puppet` takes no `{}`; use a collector with attributes",
+                    key.text
+                ),
+            );
+        }
+    }
     reader.whole(&rule, entries);
     (sink.mark() == before).then_some(rule)
 }
@@ -119,7 +136,8 @@ impl<'a> Reader<'a> {
                 self.say(value.span, format!("`{name}` is a pattern; list each kind by name"));
                 continue;
             }
-            let kind = self.kind(name, value.span);
+            let kind =
+                if name == PUPPET { Some(&puppet::KIND) } else { self.kind(name, value.span) };
             self.of.extend(kind);
         }
         rule.kinds = names;

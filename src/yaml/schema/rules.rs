@@ -113,7 +113,7 @@ fn wait() -> Value {
 
 fn rule_key(key: &str) -> Value {
     let kinds = json!({"description": "the kind or kinds of exports to select",
-        "anyOf": [{"$ref": "#/$defs/kind"},
+        "anyOf": [{"$ref": "#/$defs/kind"}, {"enum": ["puppet"]},
             {"type": "array", "items": {"$ref": "#/$defs/kind"}}]});
     let channels = json!({"description": "channel or channels to select from; default: `default`",
         "anyOf": [{"$ref": "#/$defs/text"}, {"$ref": "#/$defs/texts"}]});

@@ -7,7 +7,7 @@ use crate::yaml::program::resource::SITE_KEYS;
 
 /// Returns the JSON Schema for the graph file of a site.
 pub fn site_schema() -> Value {
-    let keys = ["language", "graph", "vars", "overrides", "groups", "rollback", "forget"];
+    let keys = ["language", "graph", "vars", "overrides", "groups", "rollback", "forget", "puppet"];
     file("a quorate site", &keys, &["language", "graph"])
 }
 
@@ -33,7 +33,7 @@ fn file(title: &str, own: &[&'static str], required: &[&str]) -> Value {
 }
 
 fn extend_definitions(defs: &mut Value) {
-    defs["use"] = object(&["role", "name", "params"], use_key, &["role"]);
+    defs["use"] = object(&["role", "name", "params", "puppet"], use_key, &["role"]);
     for (name, def) in defs.as_object_mut().into_iter().flatten() {
         if name == "hosts" {
             continue;
@@ -113,6 +113,10 @@ fn file_key(key: &str) -> Value {
             "description": "with `remove`, a resource is undone when it leaves the site"}),
         "rollback" => json!({"enum": ["keep", "undo", null],
             "description": "with `undo`, a rollback undoes the changes of this deploy"}),
+        "puppet" => json!({"type": ["object", "null"], "additionalProperties": false,
+            "properties": {"export": {"type": ["object", "null"],
+                "description": "`to`, `lifetime` and `seal` for all exported resources"}},
+            "description": "settings for the roles that are classes of Puppet"}),
         "forget" => reference("names", "resources and roles that have left, and are not undone"),
         "refresh" => reference("names", "the resources that a `notify` to this role refreshes"),
         _ => Value::Null,
@@ -135,6 +139,9 @@ fn use_key(key: &str) -> Value {
     match key {
         "role" => reference("name", "the role, whose file is `roles/ROLE/role.yaml`"),
         "name" => reference("text", "the name of this use, for `params.name`; default: the role"),
+        "puppet" => {
+            reference("name", "a class of Puppet, which takes the place of the role's file")
+        }
         "params" => reference("set", "values for the parameters of the role"),
         _ => Value::Null,
     }

@@ -42,7 +42,7 @@ struct Goal {
 /// The performance targets. Each entry sets the target for one scenario at one workload size
 /// (number of resources). `docs/performance.md` explains the scenarios and names the reference
 /// machine.
-const GOALS: [(&str, usize, Goal); 50] = [
+const GOALS: [(&str, usize, Goal); 57] = [
     ("apply", 10_000, goal("G1", 1200.0, Some(2.1))),
     ("apply", 100_000, goal("G4", 12_000.0, Some(2.1))),
     ("apply durable", 10_000, goal("G2", 1500.0, Some(1.7))),
@@ -79,6 +79,13 @@ const GOALS: [(&str, usize, Goal); 50] = [
     ("server no-op", ANY, goal("server", 50.0, Some(1.0))),
     ("server no-op peak", ANY, goal("server", 30.0, None)),
     ("server restart extra", ANY, goal("server", 20.0, None)),
+    ("puppet many", ANY, goal("puppet", 10_350.0, Some(1.5))),
+    ("puppet apache", ANY, goal("puppet", 6240.0, Some(1.2))),
+    ("puppet repair file", ANY, goal("puppet", 5.0, None)),
+    ("puppet repair concat", ANY, goal("puppet", 200.0, None)),
+    ("puppet repair service", ANY, goal("puppet", 1000.0, None)),
+    ("puppet memory", ANY, goal("puppet", 160.0, None)),
+    ("puppet idle", ANY, goal("puppet", 0.0, None)),
     ("literal apply", 10_000, goal("site", 1320.0, Some(1.1))),
     ("literal no-op", 10_000, goal("site", 275.0, Some(1.1))),
     ("loop apply", 10_000, goal("site", 1440.0, Some(1.2))),

@@ -1,8 +1,10 @@
-//! The tests of reboots, upgrades and `quorate test`. They take minutes, so only `--long` has them.
+//! The tests of reboots, upgrades, `quorate test` and Puppet that take minutes. Only `--long` has
+//! them.
 
 use std::fs;
 use std::process::Command;
 
+use crate::puppet;
 use crate::servers::Servers;
 
 const VOTERS: &str = "quorate host add --init ssh://h2 ssh://h3 ssh://h4";
@@ -63,7 +65,9 @@ fn engine_upgrade_stops_at_an_agent_that_does_not_start() {
     for hosts in ["ssh://h2 ssh://h3 ssh://h4", "--on all"] {
         laptop.sh(&format!("echo >>/new/q/usr/bin/quorate; {pack}"));
         let upgrade = format!("quorate host upgrade --pause 0 --package /new.tgz {hosts}");
+        let changed = laptop.on("h2", "stat -c %z /usr");
         assert_eq!(laptop.expect(&upgrade, 0, "converged").matches("upgraded to").count(), 3);
+        assert_eq!(laptop.on("h2", "stat -c %z /usr"), changed);
     }
     let upgrade = "quorate host upgrade --pause 0 --package /new.tgz";
     laptop.expect(&format!("{upgrade} --on h2"), 0, "nothing to do");
@@ -82,7 +86,7 @@ fn engine_join_keeps_applied_files_and_hides_its_token() {
         laptop.write("/site/site.yaml", &format!("{head} {{{resources}}}\n"));
     };
     site("file: [{name: /etc/a, content: a}, {name: /etc/b, content: b, hosts: {labels: {b: b}}}]");
-    laptop.expect("quorate apply /site ssh://192.0.2.1", 2, "pass --hostname");
+    laptop.expect("quorate apply /site ssh://127.0.0.1", 2, "pass --hostname");
     laptop.expect("quorate apply --label b=b /site ssh://h2", 0, "2 changed");
     laptop.expect("quorate apply /site ssh://h2", 5, "1 undo held");
     laptop.expect("quorate apply --apply-undos /site ssh://h2", 0, "1 changed");
@@ -130,4 +134,30 @@ fn engine_site_test_finds_a_command_without_a_guard() {
     assert!(code == Some(0) && output.contains("verify    ok      tests/db1.sh"), "{output}");
     let (code, output) = test("");
     assert!(code == Some(1) && output.contains("again     FAILED  db1: exec[db]"), "{output}");
+}
+
+#[test]
+fn engine_mistakes_in_manifests_have_their_places() {
+    let node = puppet::nodes(&["--nodes", "1", "--no-agents"]);
+    puppet::run(&node, "h1", include_str!("puppet/mistakes.sh"));
+}
+
+#[test]
+fn engine_site_mixes_classes_and_roles_of_yaml() {
+    let site = tempfile::tempdir().unwrap();
+    fs::write(site.path().join("site.yaml"), "graph: s\n").unwrap();
+    let site = site.path().to_str().unwrap();
+    let packages = "age,openssh-client,puppet-module-puppetlabs-sshkeys-core";
+    let nodes = puppet::nodes(&["--voters", "1", "--packages", packages, "--deploy", site]);
+    puppet::run(&nodes, "h1", include_str!("puppet/site.sh"));
+}
+
+#[test]
+fn engine_modules_leave_the_same_state_as_under_puppet() {
+    let packages = include_str!("puppet/packages").split_whitespace().collect::<Vec<_>>().join(",");
+    let nodes = puppet::nodes(&["--nodes", "2", "--no-agents", "--packages", &packages]);
+    let [ours, puppets] =
+        ["h1", "h2"].map(|host| puppet::run(&nodes, host, include_str!("puppet/modules.sh")));
+    assert_eq!(ours.lines().zip(puppets.lines()).find(|(ours, puppets)| ours != puppets), None);
+    assert_eq!(ours.len(), puppets.len());
 }

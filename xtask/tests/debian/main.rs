@@ -12,6 +12,7 @@ mod long;
 mod nodes;
 mod past;
 mod pkg;
+mod puppet;
 mod servers;
 mod ssh;
 mod support;

@@ -29,7 +29,10 @@ impl Checked {
     /// difference.
     pub(in crate::cli::deploy) fn describe(&self, change: &ResourceChange) -> [String; 3] {
         let id = |id: &ResourceId| shown_path(&id.to_string());
+        let is_class = change.id.kind() == crate::kind::puppet::PUPPET;
         let (mark, what) = match &change.what {
+            Difference::Added { .. } if is_class => ("+", "compiled on the host".to_owned()),
+            Difference::Changed(_) if is_class => ("~", "compiled on the host".to_owned()),
             Difference::Added { purges: false } => ("+", String::new()),
             Difference::Added { purges: true } => ("+", PURGES.to_owned()),
             Difference::Deleted { by, is_certain: true } => ("-", format!("deleted by {}", id(by))),

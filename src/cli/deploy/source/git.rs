@@ -75,10 +75,16 @@ pub(in crate::cli::deploy) fn checkout(path: &Path) -> Option<Checkout> {
     if !may_be_checkout(&path.canonicalize().ok()?) {
         return None;
     }
-    let commit = git(folder, &["rev-parse", "HEAD"])?;
-    let branch = git(folder, &["symbolic-ref", "--short", "-q", "HEAD"]);
-    let changed = git(folder, &["status", "--porcelain", "--", "."]);
-    Some(Checkout { commit, branch, changed: changed.is_some_and(|text| !text.is_empty()) })
+    let status = git(folder, &["status", "--porcelain=v2", "--branch", "--", "."])?;
+    let header = |key, none| {
+        let value = status.lines().find_map(|line| line.strip_prefix(key));
+        value.filter(|value| *value != none).map(str::to_owned)
+    };
+    Some(Checkout {
+        commit: header("# branch.oid ", "(initial)")?,
+        branch: header("# branch.head ", "(detached)"),
+        changed: status.lines().any(|line| !line.starts_with('#')),
+    })
 }
 
 /// Whether `commit` is missing from the git history of this directory. Also returns true if the git

@@ -183,3 +183,15 @@ fn large_file_is_rejected_before_it_is_read() {
     let alone = read(&site.at("image"), [].iter(), false, &mut String::new());
     assert!(alone.err().unwrap().sentence.contains("is 16 MiB"));
 }
+
+#[test]
+fn modules_of_puppet_stay_without_their_tests() {
+    let site = Site::new(&[], &["puppet/modules/m/manifests/init.pp", "puppet/modules/m/spec/a"]);
+    assert!(site.read(false).0.unwrap().contains("spec/a"), "no role uses Puppet yet");
+    site.write("site.yaml", "language: 3\ngraph: g\nroles: [{role: r, puppet: m}]\n");
+    site.write("../.gitignore", "modules/\n");
+    site.git("init -q ..");
+    let (paths, notes) = site.read(false);
+    assert_eq!(paths.unwrap(), "puppet/modules/m/manifests/init.pp site.yaml");
+    assert!(!notes.contains("warning"), "{notes}");
+}

@@ -92,7 +92,10 @@ impl Listing {
                 drop(add(&name));
                 match read::read(&place) {
                     Ok(text) if is_site(&text) => {
-                        paths_of_site(&place, text).iter().for_each(|path| drop(add(path)));
+                        let (paths, has_puppet) = paths_of_site(&place, text);
+                        paths.iter().for_each(|path| drop(add(path)));
+                        uses.lock().unwrap_or_else(PoisonError::into_inner).has_puppet |=
+                            has_puppet;
                     }
                     Ok(text) => drop(read::locate(yaml::parse(&text), &add)),
                     Err(_) => {}
@@ -149,6 +152,11 @@ impl Listing {
             let (about, name) = (entry.metadata()?, entry.file_name());
             let path = below(folder, &name.to_string_lossy());
             let reason = ignores.reason(&entry.path(), about.is_dir(), inherited);
+            let is_spec = name == "spec"
+                && path.starts_with("puppet/")
+                && ["manifests", "lib"].iter().any(|it| place.join(it).is_dir());
+            let reason =
+                if is_spec && self.uses().has_puppet { Some(Unwanted::Spec) } else { reason };
             let decision = reason.map(|why| (why, self.decide(&path, why, about.is_dir())));
             let inherited = match decision {
                 Some((why, Decision::LeaveOut)) => {
@@ -295,11 +303,13 @@ impl Files for NamedPaths {
     }
 }
 
-fn paths_of_site(graph_file: &Path, text: String) -> Vec<String> {
+/// Also returns whether the site uses Puppet.
+fn paths_of_site(graph_file: &Path, text: String) -> (Vec<String>, bool) {
     let files = SiteDirectory::new(graph_file, AskedPaths::default());
     let paths = Arc::new(NamedPaths { files, named: Mutex::default() });
-    drop(expand::Source::read(SITE_FILE, text, paths.clone(), Roles::Used));
-    std::mem::take(&mut paths.named.lock().unwrap_or_else(PoisonError::into_inner))
+    let source = expand::Source::read(SITE_FILE, text, paths.clone(), Roles::Used).source;
+    let named = std::mem::take(&mut *paths.named.lock().unwrap_or_else(PoisonError::into_inner));
+    (named, source.is_some_and(|source| source.uses_puppet()))
 }
 
 /// Adds a path that a field names. If the way to it has a link to a directory, the real path counts

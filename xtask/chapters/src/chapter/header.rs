@@ -153,6 +153,8 @@ pub struct Header {
     pub agents: Agents,
     /// The settings of Debian, if the nodes run it.
     pub debian: Option<Debian>,
+    /// Whether nodes with an agent are cut off from other networks, by `internet = false`.
+    pub is_internal: bool,
     /// How the cluster is created.
     pub(crate) making: Making,
     /// Features that the machine must have. On other machines, the chapter is not run.
@@ -227,6 +229,7 @@ pub(super) fn idle(language: Language) -> Header {
         voters: 1,
         agents: Agents::Running,
         debian: None,
+        is_internal: false,
         making: Making::Nothing,
         needs: Vec::new(),
         timeout: DEFAULT_TIMEOUT,
@@ -302,6 +305,7 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
     if !has_agent(table, &header) {
         header.machines = Some(machines);
     } else if table.contains_key("os") {
+        header.is_internal = table.contains_key("internet") && !machines.internet;
         header.debian = Some(Debian { packages: machines.packages });
     }
     if problems.is_empty() { Ok(header) } else { Err(problems) }
@@ -336,7 +340,8 @@ fn conflicts(table: &toml::Table, header: &Header, machines: &Machines) -> Vec<S
         Language::One => "needs `language = 2`",
         Language::Two => "does not work on nodes with quorate's `agent`",
     };
-    let keys = MACHINE_KEYS.into_iter().filter(|key| has(key));
+    let keys =
+        MACHINE_KEYS.into_iter().filter(|key| has(key) && !(*key == "internet" && has("os")));
     found.extend(keys.map(|key| format!("header key `{key}` {cause}")));
     if header.names != numbered(header.nodes) {
         found.push(format!("a list of `nodes` {cause}"));
@@ -516,6 +521,11 @@ mod tests {
         let header = read("<!-- quorate: packages = [\"cron\"], os = \"debian\" -->");
         assert_eq!(header.expect("parses").debian, Some(Debian { packages: vec!["cron".into()] }));
         assert_eq!(read("<!-- quorate: nodes = 2 -->").expect("parses").debian, None);
+        assert!(
+            read("<!-- quorate: os = \"debian\", internet = false -->")
+                .expect("parses")
+                .is_internal
+        );
     }
 
     #[test]

@@ -172,7 +172,8 @@ impl Real {
         let (nodes, voters) = (header.nodes, header.voters);
         let (lease, files, logs) = (Lease::Book, Vec::new(), Some(logs));
         let debian = header.debian.clone();
-        let lab = Lab::up(LabSpec { name, nodes, voters, lease, agent, debian, files, logs })?;
+        let spec = LabSpec { name, nodes, voters, lease, agent, debian, files, logs };
+        let lab = if header.is_internal { Lab::internal(spec) } else { Lab::up(spec) }?;
         Real::of(lab, root, packages)
     }
 

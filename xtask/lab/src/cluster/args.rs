@@ -297,6 +297,7 @@ impl Up {
         let Some(name) = &self.example else { return Ok(()) };
         let example = examples(name)?;
         (self.shape.nodes, self.shape.voters) = (example.nodes, Some(example.voters));
+        self.shape.internal |= example.is_internal;
         if let Some(debian) = &example.debian {
             self.shape.os = Some(Os::Debian);
             self.shape.packages.extend_from_slice(&debian.packages);

@@ -127,7 +127,8 @@ impl Lab {
             files: Vec::new(),
             logs: Some(logs),
         };
-        let lab = Lab::start(spec, Some(machines))?;
+        let internal = !machines.internet;
+        let lab = Lab::start(spec, Some(machines), internal)?;
         lab.wait_for_systemd(&lab.nodes())?;
         Ok(lab)
     }

@@ -105,14 +105,19 @@ impl Lab {
     /// The same errors as `cluster up`. After an error, everything that this call created is
     /// removed. If a cluster of this name is still in use, the function fails with a conflict.
     pub fn up(spec: LabSpec) -> anyhow::Result<Lab> {
-        Lab::start(spec, None)
+        Lab::start(spec, None, false)
     }
 
-    fn start(spec: LabSpec, machines: Option<Machines>) -> anyhow::Result<Lab> {
+    /// Like [`Lab::up`], but the nodes reach no other network.
+    pub fn internal(spec: LabSpec) -> anyhow::Result<Lab> {
+        Lab::start(spec, None, true)
+    }
+
+    fn start(spec: LabSpec, machines: Option<Machines>, internal: bool) -> anyhow::Result<Lab> {
         watch_signals();
         names::parse(&spec.name).map_err(|e| Exit::error(2, e))?;
         remember(&spec.name);
-        match undisturbed(make(&spec, machines.as_ref())) {
+        match undisturbed(make(&spec, machines.as_ref(), internal)) {
             Ok(engine) => Ok(Lab { spec, machines, engine, gone: false }),
             Err(failure) => {
                 forget(&spec.name);
@@ -290,7 +295,11 @@ fn undisturbed<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Resu
     done
 }
 
-async fn make(spec: &LabSpec, machines: Option<&Machines>) -> anyhow::Result<Engine> {
+async fn make(
+    spec: &LabSpec,
+    machines: Option<&Machines>,
+    internal: bool,
+) -> anyhow::Result<Engine> {
     let engine = Engine::connect().await?;
     let ui = Ui::new(true, true);
     let _lock = lock::lock(&spec.name)?;
@@ -314,7 +323,7 @@ async fn make(spec: &LabSpec, machines: Option<&Machines>) -> anyhow::Result<Eng
         agent: spec.agent,
         debian: machines.map_or(debian.is_some(), |machines| machines.systemd),
         machines: machines.cloned(),
-        internal: machines.is_some_and(|machines| !machines.internet),
+        internal,
         persist: false,
         memory: if is_small { limits::MEMORY } else { limits::DEBIAN_MEMORY },
         nano_cpus: limits::NANO_CPUS,

@@ -12,19 +12,30 @@ use lab::image;
 use lab::{Agent, Debian, Lab, LabSpec, Lease, NodeFile};
 
 /// The files that each node gets in `/etc/quorate`.
-const FILES: [(&str, &str); 5] = [
+const FILES: [(&str, &str); 6] = [
     ("site.yaml", include_str!("server.yaml")),
     ("site.conf", include_str!("site.conf")),
     ("haproxy.cfg", include_str!("haproxy.cfg")),
     ("server.sh", include_str!("server.sh")),
     ("measure.sh", include_str!("measure.sh")),
+    ("puppet.sh", include_str!("puppet.sh")),
+];
+/// The lines that `puppet.sh` prints, each with its unit.
+const PUPPET_ROWS: [(&str, &str); 7] = [
+    ("puppet many", "ms"),
+    ("puppet apache", "ms"),
+    ("puppet repair file", "ms"),
+    ("puppet repair concat", "ms"),
+    ("puppet repair service", "ms"),
+    ("puppet memory", "MiB"),
+    ("puppet idle", "wakes"),
 ];
 /// The number of resources in the graph.
 const RESOURCES: usize = 17;
 /// How often each node repeats the short measurements.
 const REPEATS: usize = 3;
 /// The time limit of one command.
-const LIMIT: Duration = Duration::from_secs(120);
+const LIMIT: Duration = Duration::from_secs(900);
 
 /// A program that does the task.
 #[derive(Clone, Copy)]
@@ -55,7 +66,8 @@ pub(super) fn run(agent: &Path, rounds: u32, json: Option<&Path>) -> anyhow::Res
         let state = measure(Tool::Agent, &program, &mut ours)?;
         ensure!(state == expected, "the agent set up\n{state}\nbut the script set up\n{expected}");
     }
-    let rows = rows(&ours, &script);
+    eprintln!("Puppet's code");
+    let rows = [rows(&ours, &script), puppet_rows(&program)?].concat();
     table::lines(&rows, &[]).iter().for_each(|line| println!("{line}"));
     if let Some(path) = json {
         table::append_json(&rows, path)?;
@@ -65,7 +77,7 @@ pub(super) fn run(agent: &Path, rounds: u32, json: Option<&Path>) -> anyhow::Res
 
 /// Measures a tool on a new node, and returns the state that its first run has set up.
 fn measure(tool: Tool, program: &[u8], samples: &mut Samples) -> anyhow::Result<String> {
-    let lab = node(program)?;
+    let lab = node(program, &[])?;
     let ask = |what: &str| shell(&lab, &format!("bash /etc/quorate/measure.sh {what}"));
     let (apply, restart) = match tool {
         Tool::Script => ("run bash /etc/quorate/server.sh", "start"),
@@ -95,20 +107,41 @@ fn measure(tool: Tool, program: &[u8], samples: &mut Samples) -> anyhow::Result<
     Ok(state)
 }
 
+/// Measures Puppet's code under the agent. The baseline is `puppet apply`.
+fn puppet_rows(program: &[u8]) -> anyhow::Result<Vec<Row>> {
+    let lab = node(program, &["puppet-agent", "puppet-module-puppetlabs-apache", "apache2"])?;
+    let printed = shell(&lab, "bash /etc/quorate/puppet.sh")?;
+    lab.down()?;
+    let row = |((scenario, unit), line)| {
+        let [ours, limit] = numbers(line)?;
+        Ok(Row {
+            scenario,
+            n: 1,
+            unit,
+            ours,
+            limit: (limit > 0.0).then_some(limit),
+            ..Row::default()
+        })
+    };
+    PUPPET_ROWS.into_iter().zip(printed.lines()).map(row).collect()
+}
+
 /// Starts a node that has the files of the task, and `program` as its agent.
-fn node(program: &[u8]) -> anyhow::Result<Lab> {
+fn node(program: &[u8], packages: &[&str]) -> anyhow::Result<Lab> {
     let file = |(name, text): (&str, &str)| NodeFile {
         node: "h1".to_owned(),
         path: format!("/etc/quorate/{name}"),
         bytes: text.into(),
     };
-    let lab = Lab::up(LabSpec {
+    let lab = Lab::internal(LabSpec {
         name: format!("b-server-{:04x}", std::process::id() & 0xffff),
         nodes: 1,
         voters: 1,
         lease: Lease::Book,
         agent: Agent::Manual,
-        debian: Some(Debian { packages: vec!["time".to_owned()] }),
+        debian: Some(Debian {
+            packages: packages.iter().chain(&["time"]).map(ToString::to_string).collect(),
+        }),
         files: FILES.map(file).to_vec(),
         logs: None,
     })?;

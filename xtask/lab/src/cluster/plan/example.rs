@@ -19,6 +19,8 @@ pub struct Example {
     pub agent: Agent,
     /// The settings of Debian, if the nodes run it.
     pub debian: Option<Debian>,
+    /// Whether the nodes must not reach other networks.
+    pub is_internal: bool,
     /// The files that are copied into the nodes at the start.
     pub files: Vec<Placed>,
 }

@@ -1,0 +1,4 @@
+class profile::balancer {
+  contain haproxy
+  haproxy::listen { 'shop': ipaddress => '*', ports => 8000 }
+}

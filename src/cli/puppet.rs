@@ -1,0 +1,103 @@
+//! The flags for Puppet, and the compilation that `check` and `graph` share.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::connection::block_on;
+use super::findings::Findings;
+use crate::agent::puppet::program_at;
+use crate::deploy::SITE_FILE;
+use crate::diag::{Diagnostic, Severity, Sources, Span};
+use crate::fleet::ask::plain;
+use crate::graph::Program;
+use crate::kind::puppet::Worker;
+use crate::kind::puppet::catalog::{Installation, Problem, Setup};
+use crate::puppet::{self, Splice};
+
+#[derive(clap::Args)]
+#[group(skip)]
+pub(super) struct Flags {
+    /// The program `puppet` [default: the one in PATH or in /opt/puppetlabs/bin]
+    #[arg(
+        long,
+        global = true,
+        env = "QUORATE_PUPPET",
+        value_name = "PROGRAM",
+        help_heading = "Puppet"
+    )]
+    puppet: Option<PathBuf>,
+    /// Directories with Puppet's modules, separated by `:`
+    #[arg(
+        long,
+        global = true,
+        env = "QUORATE_MODULEPATH",
+        value_name = "DIRS",
+        help_heading = "Puppet"
+    )]
+    modulepath: Option<String>,
+}
+
+/// Whether a path is a manifest or an environment. What was a graph file before stays one.
+pub(super) fn is_code(path: &Path) -> bool {
+    let is_graph = |path: &Path| {
+        let text = crate::agent::graph_file::read::read(path).unwrap_or_default();
+        crate::expand::is_site(&text) || crate::yaml::parse(&text).0.is_some()
+    };
+    let Ok(entries) = path.read_dir() else {
+        return path.extension().is_some_and(|end| end == "pp") && !is_graph(path);
+    };
+    let mut files = entries.flatten().map(|entry| entry.path());
+    let is_yaml = |path: &Path| path.extension().is_some_and(|end| end == "yaml");
+    path.join("manifests").is_dir()
+        && !files.any(|it| it.ends_with(SITE_FILE) || (is_yaml(&it) && is_graph(&it)))
+}
+
+impl Flags {
+    pub(super) fn installation(&self) -> Installation {
+        Installation { program: self.puppet.clone(), modulepath: self.modulepath.clone() }
+    }
+
+    /// Compiles the code for this machine. There is no program after an error.
+    pub(super) fn compile(&self, path: &Path) -> Result<(Option<Program>, Findings), String> {
+        let declared = Arc::new(program_at(path)?);
+        let host = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+        let setup = Setup { installation: self.installation(), host, ..Setup::default() };
+        let inputs = puppet::inputs(&declared, setup).unwrap_or_default();
+        let splice = Splice {
+            declared,
+            inputs,
+            worker: Worker::new(false),
+            terms: Arc::default(),
+            compilation: puppet::Compilation::Pending,
+        };
+        let compiled =
+            block_on(async { Ok(splice.worker.compile(&splice.inputs, Arc::default()).await) });
+        let mut findings = Findings::default();
+        let program = compiled.map_err(|error| error.sentence)?.and_then(|holder| {
+            holder
+                .catalog
+                .warnings
+                .iter()
+                .for_each(|it| add(&mut findings, Severity::Warning, it, path));
+            splice.with(&holder.catalog).map_err(|found| Problem::new(found.message))
+        });
+        Ok((program.map_err(|it| add(&mut findings, Severity::Error, &it, path)).ok(), findings))
+    }
+}
+
+fn add(findings: &mut Findings, severity: Severity, problem: &Problem, path: &Path) {
+    let file = problem.file.as_ref().map_or(path, Path::new);
+    let text = std::fs::read_to_string(file).unwrap_or_default();
+    let span = problem.line.map_or_else(Span::default, |line| {
+        let column = problem.column.unwrap_or(1).max(1);
+        let above: usize =
+            text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum();
+        let start =
+            above + text[above..].chars().take(column - 1).map(char::len_utf8).sum::<usize>();
+        Span { start, end: start, line, column }
+    });
+    let here = std::env::current_dir().unwrap_or_default();
+    let sources = Sources::of(&file.strip_prefix(here).unwrap_or(file).display().to_string(), text);
+    let found = Diagnostic { severity, ..Diagnostic::error(span, plain(&problem.message)) };
+    findings.add(None, &Arc::new(sources), &[found]);
+}

@@ -1,0 +1,162 @@
+//! The roles that are classes of Puppet, and the key `puppet` of a site.
+
+use std::sync::Arc;
+
+use serde_json::json;
+
+use super::Source;
+use super::declaration::{Open, Relation};
+use super::ends::Target;
+use super::evaluate::{Failure, Scope, Taint};
+use super::fill::{Expanded, Item, Link, Made};
+use super::form::entry;
+use super::read::{Reader, Role, find};
+use crate::diag::{Diagnostic, Span};
+use crate::kind::puppet::{KIND, PUPPET};
+use crate::spec::rule::Terms;
+use crate::template::{Value, Work};
+use crate::yaml::program::export;
+use crate::yaml::tree::node::{Entry, Node};
+use crate::yaml::{expect, scalar};
+
+/// What holds for all classes of a site.
+#[derive(Default)]
+pub(super) struct SitePuppet {
+    /// The place of the directory `puppet/`, if a role needs it and the site has it.
+    environment: Option<String>,
+    terms: Arc<Terms>,
+    /// Whether any file has a key that only an agent with the ability `puppet` knows.
+    pub(super) is_used: bool,
+}
+
+impl Source {
+    pub(crate) fn uses_puppet(&self) -> bool {
+        self.puppet.is_used
+    }
+
+    /// The terms of all exported resources.
+    pub(crate) fn puppet_terms(&self) -> Arc<Terms> {
+        self.puppet.terms.clone()
+    }
+}
+
+fn is_class(name: &str) -> bool {
+    name.split("::").all(|part| {
+        part.starts_with(|letter: char| letter.is_ascii_lowercase())
+            && part.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+    })
+}
+
+impl Reader<'_> {
+    pub(super) fn site_puppet(&mut self, entries: &[Entry]) -> Option<()> {
+        self.puppet.is_used |= entries.iter().any(|entry| &*entry.key.text == PUPPET);
+        let value = find(entries, PUPPET).filter(|value| self.is_literal(PUPPET, value))?;
+        let entries = expect::map(value, "`puppet`", "with `export`", &mut self.sink)?;
+        self.check_keys(entries, " in `puppet`", &["export"]);
+        let terms = expect::map(find(entries, "export")?, "`export`", "of terms", &mut self.sink)?;
+        self.check_keys(terms, " in `puppet.export`", &["to", "lifetime", "seal"]);
+        let term = |it: &Entry| match &*it.key.text {
+            "to" => Some(entry("to", it.key.span, self.recipients(&it.value))),
+            "lifetime" | "seal" => Some(it.clone()),
+            _ => None,
+        };
+        let terms: Vec<Entry> = terms.iter().filter_map(term).collect();
+        self.puppet.terms =
+            Arc::new(Terms { when_ready: false, ..export::read(&KIND, &terms, &mut self.sink) });
+        Some(())
+    }
+
+    /// Returns the index of the role `name`, whose class is `value`.
+    pub(super) fn role_of_class(&mut self, name: &str, value: &Node) -> Option<usize> {
+        self.puppet.is_used = true;
+        self.is_literal(PUPPET, value).then_some(())?;
+        let class = scalar::text(PUPPET, value, &mut self.sink)?;
+        let class = class.trim_start_matches("::").to_ascii_lowercase();
+        let known = self.roles.iter().position(|role| role.name == name);
+        let is_taken = known.is_some_and(|at| self.roles[at].class.as_ref() != Some(&class));
+        let (message, help) = if !is_class(&class) {
+            (format!("`{class}` is not the name of a class"), "write it as in `profile::web`")
+        } else if is_taken || name.contains('/') || self.files.roles().iter().any(|it| it == name) {
+            (
+                format!("the role {name} cannot be the class {class}"),
+                "choose a name that no other role has",
+            )
+        } else {
+            return known.or_else(|| Some(self.add_class(name, class, value.span)));
+        };
+        self.sink.add(Diagnostic::error(value.span, message).with_help(help));
+        None
+    }
+
+    fn add_class(&mut self, name: &str, class: String, span: Span) -> usize {
+        self.puppet.environment = self.files.locate(PUPPET).ok();
+        let (module, rest) = class.split_once("::").unwrap_or((&class, "init"));
+        let folder = format!("{PUPPET}/modules/{module}/manifests");
+        let file = format!("{folder}/{}.pp", rest.replace("::", "/"));
+        if self.files.read(&file).is_err() && self.files.locate(&folder).is_ok() {
+            let found = Diagnostic::warning(span, format!("the class {class} has no file"));
+            self.sink.add(found.with_help(format!("correct the name, or create {file}")));
+        }
+        let mut role = Role::default();
+        name.clone_into(&mut role.name);
+        role.class = Some(class);
+        role.can_refresh = true;
+        self.roles.push(role);
+        self.roles.len() - 1
+    }
+}
+
+/// Returns what is inside the use of a class: one resource, which a `notify` also refreshes.
+pub(super) fn expand(
+    class: &str,
+    open: &Open,
+    (source, scope): (&Source, Scope<'_>),
+    work: &mut Work,
+) -> Result<Expanded, Failure> {
+    let span = open.form.span;
+    let mut all = Taint::default();
+    let params = open.field("params").map(|form| {
+        form.value(&mut |text| {
+            let (value, taint) = scope.text(text, work)?;
+            if taint.is_empty() {
+                return Ok::<_, Failure>(value);
+            }
+            all.add(&taint);
+            let marked =
+                |value| [("__ptype".into(), "Sensitive".into()), ("__pvalue".into(), value)];
+            Ok(value.map(|value| Value::Map(marked(value).into_iter().collect())))
+        })
+    });
+    let params = params.transpose()?.flatten().map_or_else(|| "{}".to_owned(), json_of);
+    if !all.outputs.is_empty() {
+        let found = Diagnostic::error(span, "the `params` of a class cannot read an output");
+        return Err(Failure::Other(found.with_help("use a fact of Puppet, or `Deferred`")));
+    }
+    let params = if all.is_unknown { all.stamped(&params) } else { params };
+    let spec =
+        crate::puppet::use_of_class(class, &params, source.puppet.environment.as_deref(), span);
+    let links =
+        vec![Link { relation: Relation::Notify, target: Target::Resource(spec.id.clone()), span }];
+    let items = vec![Item::new(Made::Resource(spec)), Item { links, ..Item::new(Made::Refresh) }];
+    Ok(Expanded { secrets: all.secrets, ..Expanded::of(items) })
+}
+
+/// Keeps the order of maps, because Puppet does.
+fn json_of(value: Value) -> String {
+    match value {
+        Value::None => "null".to_owned(),
+        Value::Bool(flag) | Value::Word(flag) => flag.to_string(),
+        Value::Int(number) => number.to_string(),
+        Value::Float(_) => json!(value.into_text().parse::<f64>().ok()).to_string(),
+        Value::Str(text) | Value::Date(text) => json!(text).to_string(),
+        Value::List(items) => {
+            format!("[{}]", Vec::from_iter(items.into_iter().map(json_of)).join(","))
+        }
+        Value::Map(map) => {
+            let pairs = map
+                .into_iter()
+                .map(|(key, it)| format!("{}:{}", json!(key.into_text()), json_of(it)));
+            format!("{{{}}}", Vec::from_iter(pairs).join(","))
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! What the agent and `worker.rb` tell each other about a catalog.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// How to start Puppet: the flags `--puppet` and `--modulepath`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]
+pub struct Installation {
+    /// The program `puppet`.
+    #[serde(skip)]
+    pub program: Option<PathBuf>,
+    /// Replaces Puppet's setting with that name.
+    pub modulepath: Option<String>,
+}
+
+/// What a base process loads. It has no secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]
+pub(crate) struct Setup {
+    #[serde(flatten)]
+    pub(crate) installation: Installation,
+    pub(crate) manifest: Option<String>,
+    pub(crate) environment: Option<String>,
+    pub(crate) host: String,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) groups: Vec<String>,
+}
+
+/// The inputs of a compilation, besides the files, the facts and the exports.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Inputs {
+    pub(crate) setup: Setup,
+    /// Each class, and its parameters as JSON.
+    pub(crate) classes: Vec<(String, String)>,
+    /// A digest of the objects and edges that the catalog must fit.
+    pub(crate) other_roles: u64,
+    /// The place of a declaration that has failed. It may have had a class.
+    pub(crate) failed: Option<String>,
+}
+
+/// The outline of a catalog. The values of its resources stay in the worker.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Catalog {
+    /// In the order in which Puppet would apply them.
+    pub(crate) vertices: Vec<Vertex>,
+    /// The indexes of both ends, and whether the edge refreshes.
+    pub(crate) edges: Vec<(usize, usize, bool)>,
+    pub(crate) exports: Vec<Exported>,
+    /// The types of exported resources that the code collects.
+    pub(crate) asked: Vec<String>,
+    pub(crate) warnings: Vec<Problem>,
+    /// Puppet's `runinterval`, in seconds.
+    pub(crate) interval: u64,
+    /// The paths of the code and of Hiera's data.
+    pub(crate) code: Vec<PathBuf>,
+    /// For each class of a role, the classes that it includes but does not contain.
+    pub(crate) uncontained: BTreeMap<String, Vec<String>>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Vertex {
+    /// Such as `Service[web]` or `Class[Web] begin`.
+    pub(crate) reference: String,
+    pub(crate) work: Work,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Work {
+    /// Only passes a refresh on.
+    Border,
+    /// Another resource does its work.
+    Fragment,
+    Resource(Box<Declared>),
+}
+
+/// A resource of a catalog.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Declared {
+    /// A keyed digest of all that decides what the resource does.
+    pub(crate) digest: String,
+    pub(crate) noop: bool,
+    /// `FILE:LINE`.
+    pub(crate) place: Option<String>,
+    /// The file that it manages as a whole.
+    pub(crate) path: Option<String>,
+    /// The kind and the name of a resource of quorate that manages the same.
+    pub(crate) like: Option<(String, String)>,
+    pub(crate) watches: Vec<String>,
+    pub(crate) is_tree: bool,
+    pub(crate) purges: bool,
+    pub(crate) is_sensitive: bool,
+    /// The file of which it writes a part, or that it creates.
+    pub(crate) target: Option<PathBuf>,
+    /// Set for a file that has no other attributes than these, and no secret.
+    pub(crate) plain: Option<PlainFile>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+pub(crate) struct PlainFile {
+    pub(crate) ensure: Option<String>,
+    pub(crate) content: Option<String>,
+    pub(crate) source: Option<String>,
+    pub(crate) target: Option<String>,
+    pub(crate) owner: Option<String>,
+    pub(crate) group: Option<String>,
+    pub(crate) mode: Option<String>,
+}
+
+/// A resource with `@@`.
+#[derive(Deserialize)]
+pub(crate) struct Exported {
+    pub(crate) reference: String,
+    pub(crate) data: String,
+    pub(crate) is_sensitive: bool,
+}
+
+/// An error or a warning of Puppet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+pub(crate) struct Problem {
+    pub(crate) message: String,
+    pub(crate) file: Option<String>,
+    pub(crate) line: Option<usize>,
+    pub(crate) column: Option<usize>,
+}
+
+impl Problem {
+    pub(crate) fn new(message: impl Into<String>) -> Self {
+        Problem { message: message.into(), ..Problem::default() }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(file) = &self.file {
+            write!(f, "{}:", super::quoted(file))?;
+            self.line.iter().chain(&self.column).try_for_each(|number| write!(f, "{number}:"))?;
+            f.write_str(" ")?;
+        }
+        f.write_str(&super::quoted(&self.message))
+    }
+}

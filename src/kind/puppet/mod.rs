@@ -1,0 +1,102 @@
+//! The kind `puppet`: the resources of a catalog that Puppet has compiled. No file can declare it.
+//!
+//! `worker` has the Ruby processes, `process` talks to them, and `catalog` has their answers.
+//! `applied` runs one resource there. `native` says which resources need no Ruby.
+
+mod applied;
+pub mod catalog;
+pub(crate) mod native;
+mod process;
+mod worker;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+
+pub(crate) use self::applied::Applied;
+pub(crate) use self::worker::{Compiler, Exports, Recheck, Worker};
+use super::{Context, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch, str_field};
+use crate::ident::{NAME_BYTES_MAX, ResourceId, shown_up_to};
+use crate::spec::{Fields, Value};
+
+pub(crate) const PUPPET: &str = "puppet";
+/// The field of an export. It has JSON in the format of a resource in Puppet's catalogs.
+pub(crate) const DATA: &str = "data";
+/// The field with the path, package, unit or account of a resource, as the ledger names it.
+pub(crate) const OBJECT: &str = "object";
+/// A resource has this field if it has a secret.
+pub(crate) const SENSITIVE: &str = "sensitive";
+/// The longest message of Puppet that is passed on, in characters.
+const MESSAGE_MAX: usize = 1_500;
+
+/// Only exports are built from their fields. They go to the compiler, and never run.
+pub(crate) static KIND: Kind = Kind {
+    power: Power::Powerful,
+    sealable: &[DATA],
+    ..Kind::new(PUPPET, &[FieldDef::text(DATA, "the attributes and tags")], build)
+};
+
+/// Rules and the policy see only the name of an export, so its data must have no other.
+fn build(own: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+    #[derive(serde::Deserialize)]
+    struct Data {
+        r#type: String,
+        title: String,
+        #[serde(rename = "tags")]
+        _tags: Vec<String>,
+    }
+    match str_field(fields, DATA).and_then(|data| serde_json::from_str::<Data>(data).ok()) {
+        Some(data) if id(&format!("{}[{}]", data.r#type, data.title)) == *own => {
+            Ok(Arc::new(Idle::Fragment))
+        }
+        _ => {
+            let message = "`data` is no resource of Puppet with this name".to_owned();
+            Err(vec![FieldError { field: Some(DATA), message, help: None }])
+        }
+    }
+}
+
+/// The ID for a reference such as `Service[web]`. A name that must be changed gets a digest.
+pub(crate) fn id(reference: &str) -> ResourceId {
+    if reference.len() <= NAME_BYTES_MAX && !reference.contains(char::is_control) {
+        return ResourceId::new(PUPPET, reference);
+    }
+    let start = shown_up_to(&reference.replace(char::is_control, " "), NAME_BYTES_MAX / 5);
+    ResourceId::new(PUPPET, format!("{start} {:.12}", super::undo::digest(reference)))
+}
+
+pub(crate) fn texts<'a>(all: impl IntoIterator<Item = (&'static str, &'a str)>) -> Fields {
+    let mut fields = Fields::new();
+    for (name, text) in all {
+        fields.insert(name, Value::Str(text.to_owned()));
+    }
+    fields
+}
+
+fn quoted(message: &str) -> String {
+    shown_up_to(&crate::secrets::hide(message), MESSAGE_MAX)
+}
+
+/// A vertex of a catalog that needs no Ruby.
+#[derive(Debug)]
+pub(crate) enum Idle {
+    /// The begin or the end of a class, which passes a refresh on.
+    Border,
+    /// A refresh ends here.
+    Fragment,
+}
+
+#[async_trait]
+impl Resource for Idle {
+    fn watches(&self) -> Vec<Watch> {
+        Vec::new()
+    }
+
+    fn is_border(&self) -> bool {
+        true
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        Ok(if matches!(self, Idle::Border) { super::passed_on(cx) } else { Outcome::Unchanged })
+    }
+}
