@@ -42,7 +42,7 @@ file { '/mnt/before': content => '' } -> exec { 'echo x >>/mnt/tries; false': } 
 file { '/mnt/after': content => '' }
 END
 past() {
-    rm -rf /mnt/*
+    empty_mnt
     mkdir -p /mnt/{empty,old,purged/spared}
     touch /mnt/{was-file,now-link,target,old/a.log,old/b,purged/stray,purged/spared/stays}
     ln -s target /mnt/was-link

@@ -15,7 +15,7 @@ grep -F 'file[/mnt/a]' log
 not test -e /mnt/a
 
 echo '-- an interval keeps the order, and a service that dies does not hold up the rest'
-rm -rf /mnt/*
+empty_mnt
 puppet config set runinterval 20
 printf '[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/true\n' >/etc/systemd/system/brief.service
 cat >paced.pp <<'END'

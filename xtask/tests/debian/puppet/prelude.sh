@@ -1,13 +1,15 @@
 # shellcheck shell=bash
 # The start of each script here. Facter must not ask a metadata service, and Puppet's daemon must not look for its server.
 set -Eeu
+[[ $HOSTNAME == h[1-9] ]] || { echo "run this only on a test node"; exit 2; }
+empty_mnt() { find /mnt -mindepth 1 -delete; }
 export LANG=C.UTF-8
 mkdir -p /etc/facter
 echo 'facts: {blocklist: [EC2, GCE, az_metadata, cloud]}' >/etc/facter/facter.conf
 systemctl -q mask puppet 2>/dev/null
 echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/quick
 cd "$(mktemp -d)"
-rm -rf /mnt/*
+empty_mnt
 trap 'echo "failed: $BASH_COMMAND"; tail -n 40 log' ERR
 trap 'jobs -p | xargs -r kill' EXIT
 
