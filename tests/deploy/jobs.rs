@@ -72,13 +72,8 @@ fn unavailable_host_keeps_all_hosts_from_starting() {
 #[test]
 fn paused_host_starts_nothing_and_long_lines_stay_whole() {
     let cluster = Cluster::before_second_deploy();
-    Said::run(
-        PROGRAM
-            .command()
-            .args(["pause", "--for", "1h", "--prefix"])
-            .arg(cluster.host("h2").state()),
-    )
-    .exits(0);
+    Said::run(PROGRAM.command().args(["pause", "1h", "--prefix"]).arg(cluster.host("h2").state()))
+        .exits(0);
     let refuses = || exec(&cluster, "--on all --dry-run", "").all().contains("h2        paused by");
     wait_for("the report of the pause", || refuses().then_some(()));
     exec(&cluster, "--on all", "touch OUT/h1/runs").exits(1);

@@ -44,7 +44,8 @@ END
 past() {
     empty_mnt
     mkdir -p /mnt/{empty,old,purged/spared}
-    touch /mnt/{was-file,now-link,target,old/a.log,old/b,purged/stray,purged/spared/stays}
+    touch /mnt/{was-file,now-link,old/a.log,old/b,purged/stray,purged/spared/stays}
+    echo old >/mnt/target
     ln -s target /mnt/was-link
 }
 disk() { { find /mnt -printf '%p %y %m %u %l\n'; grep -rn '' /mnt; } | sort; }
