@@ -137,6 +137,12 @@ fn engine_site_test_finds_a_command_without_a_guard() {
 }
 
 #[test]
+fn engine_edits_of_manifests_are_followed() {
+    let node = puppet::nodes(&["--nodes", "1", "--no-agents"]);
+    puppet::run(&node, "h1", include_str!("puppet/running.sh"));
+}
+
+#[test]
 fn engine_mistakes_in_manifests_have_their_places() {
     let node = puppet::nodes(&["--nodes", "1", "--no-agents"]);
     puppet::run(&node, "h1", include_str!("puppet/mistakes.sh"));

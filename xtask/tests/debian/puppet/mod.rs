@@ -20,8 +20,7 @@ pub(crate) fn run(nodes: &Nodes, host: &str, script: &str) -> String {
 }
 
 #[test]
-fn engine_disk_is_as_after_puppet_and_edits_are_followed() {
+fn engine_disk_is_as_after_puppet() {
     let node = nodes(&["--nodes", "1", "--no-agents"]);
     run(&node, "h1", include_str!("differences.sh"));
-    run(&node, "h1", include_str!("running.sh"));
 }
