@@ -67,6 +67,7 @@ mod journal;
 pub mod kind;
 #[doc(hidden)]
 pub mod matching;
+mod mcl;
 #[doc(hidden)]
 pub mod metrics;
 pub mod picture;

@@ -12,7 +12,7 @@ use super::event_loop::Agent;
 use super::exchange::site::{depends_on_labels, writable_store};
 use super::exchange::{Exchange, ExportsView, StoreState};
 use super::graph_file::read::FileChange;
-use super::graph_file::{AfterRead, Change, GraphFile, Loaded, warn_each};
+use super::graph_file::{AfterRead, Before, Change, GraphFile, Loaded, warn_each};
 use crate::diag::Diagnostic;
 use crate::engine::Event;
 use crate::exchange::collector::KnownExports;
@@ -60,6 +60,7 @@ impl Agent {
         // Forget any deploy that was rejected earlier. Otherwise, the agent would retry the
         // rejected deploy, and a successful retry would replace the new deploy.
         self.graph_file.forget_rejected();
+        self.graph_file.waits_until = None;
         match loaded {
             Ok((source, warnings)) => {
                 warn_each(&warnings);
@@ -69,6 +70,7 @@ impl Agent {
             Err(refused) => {
                 warn_each(&refused.report);
                 self.graph_file.error = Some(refused.summary);
+                self.end_old_queries();
             }
         }
         self.settle_deploy();
@@ -171,6 +173,7 @@ impl Agent {
     pub(super) async fn take_file(&mut self, loaded: Loaded) {
         let failing = self.graph_file.error.is_some();
         self.graph_file.waiting = None;
+        self.graph_file.waits_until = None;
         match loaded {
             Ok(FileChange::Same) if !failing => {}
             Ok(FileChange::Same) => self.take_change(Change::None).await,
@@ -182,6 +185,7 @@ impl Agent {
             }
             Err(refused) => self.graph_file.refuse_text(refused),
         }
+        self.end_old_queries();
         self.settle_deploy();
         match self.graph_file.read_ended() {
             AfterRead::ReadAgain => self.graph_file.read_again(),
@@ -207,7 +211,13 @@ impl Agent {
         let was_planned = self.desired.planner.is_of(self.graph_file.program(), &self.exchange.me);
         let before = self.graph_file.apply(change);
         let (outputs, remembered) = (self.graph_file.outputs.clone(), self.desired.planner.clone());
-        let expanded = self.expand().map(drop);
+        let expanded = self.expand().await.map(drop);
+        if let Some(Before::Source(old)) = &before
+            && self.postpones(old)
+        {
+            self.graph_file.outputs = outputs;
+            return self.end_old_queries();
+        }
         // The agent tries a rejected file again whenever the exports or labels change. Such a retry
         // is logged as a change only if the file now compiles.
         let retry = self.graph_file.take_retry();
@@ -228,7 +238,7 @@ impl Agent {
             if retry {
                 self.graph_file.log_change();
             }
-            return;
+            return self.end_old_queries();
         };
         if retry {
             self.desired.completeness.taken = taken;
@@ -248,6 +258,16 @@ impl Agent {
                 self.desired.planner.is_now(self.graph_file.program());
             }
             self.note_certainty();
+        }
+        self.live.offer_again();
+        self.end_old_queries();
+    }
+
+    /// Tries the site that waits, if there is one.
+    pub(super) async fn take_waiting(&mut self) {
+        if let Some(waiting) = self.graph_file.waiting.take() {
+            self.take_change(Change::Whole(waiting)).await;
+            self.settle_deploy();
         }
     }
 
@@ -310,10 +330,7 @@ impl Agent {
             self.publish_turns();
         }
         self.graph_file.retry();
-        if let Some(waiting) = self.graph_file.waiting.take() {
-            self.take_change(Change::Whole(waiting)).await;
-            self.settle_deploy();
-        }
+        self.take_waiting().await;
         let is_due = relabelled || self.graph_file.source.is_unexpanded();
         let is_expanded = is_due && self.expand_again().await;
         let program = self.graph_file.program();

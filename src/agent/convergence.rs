@@ -75,6 +75,7 @@ impl Agent {
     pub(super) async fn report_completeness(&mut self) {
         let complete = self.has_exchanged()
             && self.is_on_disk()
+            && self.graph_file.awaited().next().is_none()
             && self.is_deploy_saved()
             && self.deploys.as_ref().is_none_or(|deploys| deploys.trouble().is_none());
         if complete != self.convergence.is_complete {
@@ -131,6 +132,7 @@ impl Agent {
         }
         let trouble = self.deploys.as_ref().and_then(|deploys| deploys.trouble());
         all.extend(trouble.map(|why| format!("cannot get the newest deploy, retrying: {why}")));
+        all.extend(self.graph_file.awaited().map(|it| format!("{it} has no answer yet")));
         let retried = |one: &VertexView<'_>| one.retry.is_some_and(|next| next.left.is_some());
         let open = (self.executor.engine.vertices())
             .filter(|one| matches!(one.state, State::Pending | State::Running) || retried(one));
@@ -276,7 +278,7 @@ impl Agent {
     pub(super) fn log_convergence(&mut self) -> Option<Event> {
         let quiet = self.executor.is_quiet();
         // New exports may be waiting to be applied. In that case, the agent has not converged yet.
-        let more = quiet && self.exchange.has_new_exports();
+        let more = quiet && (self.exchange.has_new_exports() || self.live.has_news());
         if quiet == self.convergence.is_logged || more {
             return None;
         }
@@ -285,8 +287,13 @@ impl Agent {
             return None;
         }
         let (bad, unpublished) = (self.bad(), self.exchange.unpublished());
-        if bad + unpublished == 0 {
+        let stale = self.graph_file.source.stale().next();
+        let is_clean = bad + unpublished == 0 && stale.is_none();
+        if is_clean {
             tracing::info!("converged");
+        }
+        if let Some(why) = stale {
+            tracing::warn!("converged, but a part is not updated: {why}");
         }
         if bad > 0 {
             tracing::warn!("converged, but {} failed or could not run", counted(bad, "resource"));
@@ -295,11 +302,7 @@ impl Agent {
             tracing::warn!("converged, but could not publish {}", counted(unpublished, "export"));
         }
         if self.settings.converged.is_some_and(|one| one.exit) {
-            return self.shutdown.end(if bad + unpublished == 0 {
-                EXIT_DONE
-            } else {
-                EXIT_PARTIAL
-            });
+            return self.shutdown.end(if is_clean { EXIT_DONE } else { EXIT_PARTIAL });
         }
         None
     }

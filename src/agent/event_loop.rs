@@ -13,6 +13,7 @@ use super::desired::DesiredState;
 use super::exchange::{Exchange, ExchangeEvent};
 use super::executor::{Executor, ExecutorEvent, ExecutorNews};
 use super::graph_file::{GraphFile, Loaded};
+use super::live::Live;
 use super::pause::Pausing;
 use super::requests::Requests;
 use super::requests::operator::Control;
@@ -50,6 +51,7 @@ pub(super) struct Agent {
     /// The current facts of this host.
     pub(super) facts: watch::Receiver<Arc<Facts>>,
 
+    pub(super) live: Live,
     pub(super) graph_file: GraphFile,
     pub(super) exchange: Exchange,
     /// Watches the store for new deploys. Set only if the agent is in a cluster and has no graph
@@ -74,6 +76,7 @@ enum LoopEvent {
     Deploy(DeployEvent),
     Exchange(ExchangeEvent),
     Facts,
+    Answers,
     Cluster,
     Request(Request),
     Control(Control),
@@ -103,6 +106,7 @@ impl Agent {
                 event = next_deploy(&mut self.deploys) => LoopEvent::Deploy(event),
                 event = self.exchange.next() => LoopEvent::Exchange(event),
                 Ok(()) = self.facts.changed() => LoopEvent::Facts,
+                () = self.live.next(), if self.live.is_used() => LoopEvent::Answers,
                 () = changed(&mut self.cluster) => LoopEvent::Cluster,
                 Some(request) = self.requests.socket.requests.recv() => LoopEvent::Request(request),
                 Some(order) = self.requests.socket.controls.recv() => LoopEvent::Control(order),
@@ -137,7 +141,7 @@ impl Agent {
             // A site that has to wait for the labels keeps its cause.
             _ if self.executor.running.generation == 0 || self.graph_file.waiting.is_some() => None,
             LoopEvent::FileRead(_) => Some(Cause::Edit),
-            LoopEvent::Facts | LoopEvent::Executor(_) => Some(Cause::Fact),
+            LoopEvent::Answers | LoopEvent::Facts | LoopEvent::Executor(_) => Some(Cause::Fact),
             LoopEvent::Exchange(ExchangeEvent::Site) => Some(Cause::Label),
             _ => Some(Cause::Export),
         }
@@ -146,6 +150,7 @@ impl Agent {
     /// Reads the graph file again, and retries the resources that have failed.
     pub(super) async fn retry(&mut self) {
         self.undos.plan_again();
+        self.live.retry_failed();
         self.compile_catalog_again().await;
         self.graph_file.read_again();
         if !self.graph_file.revives_after_read() {
@@ -169,6 +174,7 @@ impl Agent {
             }
             LoopEvent::FileRead(loaded) => self.take_file(*loaded).await,
             LoopEvent::Facts => self.facts_changed().await,
+            LoopEvent::Answers => self.answers_changed().await,
             LoopEvent::Deploy(DeployEvent::Prepared(prepared)) => self.take_deploy(*prepared).await,
             LoopEvent::Exchange(ExchangeEvent::Exports) => self.exports_changed().await,
             LoopEvent::Exchange(ExchangeEvent::Site) => self.site_changed().await,
@@ -208,7 +214,8 @@ impl Agent {
     fn next_due(&self) -> Option<Instant> {
         let look = self.desired.next_look(self.executor.clock.start);
         let waits = self.convergence.waits_due;
-        [self.executor.next_due(), look, waits, self.shutdown.deadline(), self.pause.ends]
+        let reload = self.graph_file.waits_until.filter(|_| self.exchange.site.complete);
+        [self.executor.next_due(), look, waits, reload, self.shutdown.deadline(), self.pause.ends]
             .into_iter()
             .flatten()
             .min()
@@ -231,6 +238,9 @@ impl Agent {
         }
         if self.desired.next_look(self.executor.clock.start).is_some_and(|at| at <= now) {
             self.exports_changed().await;
+        }
+        if self.graph_file.waits_until.is_some_and(|at| at <= now) {
+            self.take_waiting().await;
         }
         if self.pause.ends.is_some_and(|at| at <= now) {
             drop(self.set_pause(None).await);

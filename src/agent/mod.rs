@@ -16,6 +16,7 @@ mod expansion;
 pub(crate) mod facts;
 pub mod graph_file;
 pub(crate) mod jobs;
+mod live;
 mod log_buffer;
 mod pause;
 mod private_files;

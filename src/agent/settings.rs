@@ -119,6 +119,8 @@ pub enum Input {
     Yaml(PathBuf),
     /// A manifest or an environment of Puppet.
     Puppet(PathBuf),
+    /// A program in mcl: a file, a directory, or its `metadata.yaml`.
+    Mcl(PathBuf),
     /// No graph file. An agent in a cluster gets its graph from `quorate deploy`. A standalone
     /// agent runs an empty graph.
     Empty,

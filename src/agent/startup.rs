@@ -18,6 +18,7 @@ use super::executor::threads::relay::Relay;
 use super::executor::{EventSources, Executor, RunSurroundings};
 use super::graph_file::read::{Extras, ParsedFile};
 use super::graph_file::{GraphFile, read};
+use super::live::{self, Live};
 use super::pause::Pausing;
 use super::requests::site::SiteRequests;
 use super::requests::socket::Socket;
@@ -106,6 +107,7 @@ fn first_source(settings: &Settings, extras: &Extras) -> Result<ParsedFile, Stri
     let rules = settings.rules.as_deref();
     let loaded = match &settings.input {
         Input::Yaml(path) => read::load(path, extras),
+        Input::Mcl(path) => read::load_mcl(path, extras),
         Input::Puppet(path) => {
             let mut source = ParsedFile::empty();
             source.program =
@@ -287,12 +289,21 @@ impl RunningAgent {
             is_graph_whole: true,
             is_graph_sure: false,
         };
+        let live = Live::new(live::Sources {
+            host: host.clone(),
+            state_dir: state_dir.clone(),
+            files: watches.file_watcher(),
+            store: store.clone(),
+            exports: tasks.exports.clone(),
+            site: granted.clone(),
+        });
         let executor = Executor::new(&settings, watches, sources, surroundings, ledger);
         let agent = Agent {
             state_dir,
             instance: folder.identity().instance,
             cluster: membership.status(),
             facts,
+            live,
             graph_file: GraphFile::new(&settings, source, extras),
             exchange: Exchange::new(tasks, host, noop, granted, heard),
             deploys,
@@ -346,8 +357,9 @@ impl RunningAgent {
         // Declare `temporary` first, so that it is dropped last. Dropping it removes the temporary
         // state directory. The socket in that directory must already be gone by then.
         let RunningAgent { temporary, agent, membership, .. } = self;
-        let Agent { settings, state_dir, mut executor, exchange, shutdown, mut signals, .. } =
-            agent;
+        let Agent {
+            settings, state_dir, mut executor, exchange, shutdown, mut signals, live, ..
+        } = agent;
         // Notify systemd only if the agent really stops. A restart uses `exec`, so the process
         // keeps running.
         if shutdown.restart().is_none() {
@@ -358,6 +370,7 @@ impl RunningAgent {
         if stage == ShutdownStage::Killed {
             executor.runs.kill().await;
         }
+        live.stop(stage == ShutdownStage::Killed).await;
         executor.watches.stop(stage == ShutdownStage::Killed).await;
         // Withdraw the exports if the host leaves the cluster. The host will not come back, so
         // there is no reason to keep them until their lease expires.
@@ -532,7 +545,7 @@ fn config(settings: &Settings, flags: ClusterSettings, state_dir: PathBuf) -> cl
     let graph = match &settings.input {
         _ if exits => cluster::GraphSource::Once,
         Input::Yaml(path) if read::is_stream(path) => cluster::GraphSource::Once,
-        Input::Yaml(_) | Input::Puppet(_) => cluster::GraphSource::File,
+        Input::Yaml(_) | Input::Puppet(_) | Input::Mcl(_) => cluster::GraphSource::File,
         Input::Empty => cluster::GraphSource::Deploys,
     };
     cluster::Config { host, named, state_dir, graph, flags, etcd_path: None, child_program: None }
@@ -586,7 +599,7 @@ async fn watch_sources(settings: &Settings) -> Result<Watching, Refusal> {
         FileWatcher::start().map_err(|why| Refusal::failed(why.to_string()))?;
     let (watched, commands) = Commands::new();
     let mut watches = Watches::new(file_watcher, watched);
-    if let (Input::Yaml(path), true) = (&settings.input, settings.follow) {
+    if let (Input::Yaml(path) | Input::Mcl(path), true) = (&settings.input, settings.follow) {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.clone());
         watches.add_source(path.into()).await.map_err(Refusal::failed)?;
         if let Some(rules) = &settings.rules {
@@ -604,7 +617,7 @@ fn signals() -> Result<Signals, Refusal> {
 
 fn log_start(settings: &Settings, state_dir: &Path) {
     let graph = match &settings.input {
-        Input::Yaml(path) | Input::Puppet(path) => path.display().to_string(),
+        Input::Yaml(path) | Input::Puppet(path) | Input::Mcl(path) => path.display().to_string(),
         Input::Empty if settings.cluster.is_some() => "the graph from `quorate deploy`".to_owned(),
         Input::Empty => "an empty graph".to_owned(),
     };

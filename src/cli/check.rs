@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::findings::{Finding, Findings, has_colour};
 use super::inventory::{self, Listed};
-use crate::agent::graph_file::directory::{AskedPaths, read_site};
+use crate::agent::graph_file::directory::{AskedPaths, read_mcl, read_site};
 use crate::agent::graph_file::read;
 use crate::agent::tell;
 use crate::deploy::SITE_FILE;
@@ -35,6 +35,9 @@ Examples:
 
 Some mistakes in a site show only on a host, such as a variable that has no value there. --hosts \
 finds them without a cluster. `quorate deploy` and `quorate deploy plan` always find them.
+
+A .mcl file or a directory with main.mcl or metadata.yaml is a program in mcl. It is evaluated for \
+this machine without its live values, so no command starts.
 
 A .pp file or a directory with manifests/ is Puppet's code. Puppet compiles it for this machine. \
 Nothing is applied, but its facts and functions run.";
@@ -97,7 +100,11 @@ fn check_all(args: &Args) -> Result<Vec<(String, Findings)>, String> {
     if is_puppet {
         findings = args.puppet.compile(&args.file)?.1;
     }
-    for path in graph_files(&args.file).into_iter().filter(|_| !is_puppet) {
+    let is_mcl = !is_puppet && super::mcl::is_program(&args.file);
+    if is_mcl {
+        check_mcl(&args.file, &hosts, &mut findings)?;
+    }
+    for path in graph_files(&args.file).into_iter().filter(|_| !is_puppet && !is_mcl) {
         graph = read_graph(&path)?;
         if expand::is_site(&graph) {
             let own = |host: &&Listed| graph_file(&args.file, Some(&host.me.host)) == path;
@@ -129,6 +136,30 @@ fn check_all(args: &Args) -> Result<Vec<(String, Findings)>, String> {
     Ok(all)
 }
 
+/// Makes a preview for each of `hosts`, or else for this machine.
+fn check_mcl(path: &Path, hosts: &[Listed], findings: &mut Findings) -> Result<(), String> {
+    let reading = read_mcl(path, AskedPaths::default())?;
+    findings.add(None, &reading.sources, &reading.findings);
+    let Some(source) = reading.source else { return Ok(()) };
+    let name = || HostName::parse(nix::unistd::gethostname().ok()?.to_str()?).ok();
+    let own =
+        hosts.is_empty().then(|| Listed::like_this_machine(name().unwrap_or(any_host().host)));
+    let memo = &mut Memo::default();
+    for host in hosts.iter().chain(&own) {
+        findings.add(
+            own.is_none().then_some(&host.me.host),
+            &reading.sources,
+            &on_host(&source, host, memo),
+        );
+    }
+    Ok(())
+}
+
+fn on_host(source: &expand::Source, host: &Listed, memo: &mut Memo) -> Vec<Diagnostic> {
+    let expansion = source.for_host(host.host(), memo);
+    [expansion.findings, misordered_sets(expansion.program.as_deref(), &host.me)].concat()
+}
+
 fn check_site<'h>(
     path: &Path,
     text: String,
@@ -148,9 +179,7 @@ fn check_site<'h>(
         findings.add(None, &reading.sources, &misordered_sets(program.as_deref(), host.me));
     }
     for host in hosts {
-        let mut expansion = source.for_host(host.host(), memo);
-        expansion.findings.extend(misordered_sets(expansion.program.as_deref(), &host.me));
-        findings.add(Some(&host.me.host), &reading.sources, &expansion.findings);
+        findings.add(Some(&host.me.host), &reading.sources, &on_host(&source, host, memo));
     }
 }
 
@@ -181,6 +210,20 @@ pub(super) fn read_graph(path: &Path) -> Result<String, String> {
         return Err(format!("{} is a directory without {SITE_FILE}; {next}", path.display()));
     }
     read::read(path)
+}
+
+/// Whether a path is a graph file in YAML, or a directory with one.
+pub(super) fn has_graph(path: &Path) -> bool {
+    let is_graph = |path: &Path| {
+        let text = read::read(path).unwrap_or_default();
+        expand::is_site(&text) || yaml::parse(&text).0.is_some()
+    };
+    let Ok(entries) = path.read_dir() else { return is_graph(path) };
+    let mut files = entries.flatten().map(|entry| entry.path());
+    files.any(|path| {
+        path.ends_with(SITE_FILE)
+            || (path.extension().is_some_and(|end| end == "yaml") && is_graph(&path))
+    })
 }
 
 /// All graph files of a directory. Any other path is itself the graph file.
@@ -252,9 +295,10 @@ pub(super) fn program(
     host: impl FnOnce() -> Result<Listed, String>,
 ) -> Result<(Program, Arc<Sources>), Option<String>> {
     let path = &graph_file(path, None);
-    let (name, text) = (path.display().to_string(), read_graph(path)?);
-    let (program, findings, sources) = if expand::is_site(&text) {
-        let mut reading = read_site(path, text, Roles::Used, AskedPaths::default());
+    let name = path.display().to_string();
+    let text = if super::mcl::is_program(path) { None } else { Some(read_graph(path)?) };
+    let (program, findings, sources) = if text.as_deref().is_none_or(expand::is_site) {
+        let mut reading = read_source(path, text)?;
         let mut program = None;
         if let Some(source) = &reading.source {
             let expansion = source.for_host(host()?.host(), &mut Memo::default());
@@ -263,11 +307,20 @@ pub(super) fn program(
         }
         (program, reading.findings, reading.sources)
     } else {
+        let text = text.unwrap_or_default();
         let (program, findings) = read::check(path, &text);
         (program, findings, Arc::new(Sources::of(&name, text)))
     };
     let errors = print_in(&name, &sources, &findings);
     program.filter(|_| errors == 0).map(|program| (program, sources)).ok_or(None)
+}
+
+/// Compiles the site whose graph file has this text. Without one, `path` is a program in mcl.
+pub(super) fn read_source(path: &Path, text: Option<String>) -> Result<expand::Reading, String> {
+    match text {
+        Some(text) => Ok(read_site(path, text, Roles::Used, AskedPaths::default())),
+        None => read_mcl(path, AskedPaths::default()),
+    }
 }
 
 /// Prints the findings and returns the number of errors.

@@ -10,10 +10,9 @@ use super::check;
 use super::findings::Findings;
 use super::inventory::{self, Listed};
 use super::request::{CommandError, document, finish};
-use crate::agent::graph_file::directory::{AskedPaths, read_site};
 use crate::agent::tell;
 use crate::diag::{Diagnostic, nearest};
-use crate::expand::{self, Memo, ResourceStory, Roles, Story, VariableStory};
+use crate::expand::{self, Memo, ResourceStory, Story, VariableStory};
 use crate::ident::{HostName, shown, shown_up_to};
 
 /// The maximum length of a line, in characters. JSON has the whole values.
@@ -98,12 +97,13 @@ fn host(args: &Args) -> Result<Listed, String> {
 /// Returns the output, and whether the site has errors for the host.
 fn answer(args: &Args) -> Result<(String, bool), CommandError> {
     let path = check::graph_file(&args.site, Some(&args.host));
-    let text = check::read_graph(&path).map_err(CommandError::failed)?;
-    if !expand::is_site(&text) {
+    let text = (!super::mcl::is_program(&path)).then(|| check::read_graph(&path));
+    let text = text.transpose().map_err(CommandError::failed)?;
+    if !text.as_deref().is_none_or(expand::is_site) {
         let why = "does not start with `language`; `quorate graph` shows its resources";
         return Err(CommandError::failed(format!("{} {why}", path.display())));
     }
-    let reading = read_site(&path, text, Roles::Used, AskedPaths::default());
+    let reading = check::read_source(&path, text).map_err(CommandError::failed)?;
     let mut findings = Findings::default();
     findings.add(None, &reading.sources, &reading.findings);
     let Some(source) = reading.source else {

@@ -28,6 +28,9 @@ Solid lines are edges that you declared. Dashed lines are edges that quorate add
 Edges that send a refresh have the label `notify`. A dotted outline marks a resource that this \
 host does not apply.
 
+A .mcl file or a directory with main.mcl or metadata.yaml is a program in mcl. It is evaluated for \
+this machine without its live values, so no command starts.
+
 A .pp file or a directory with manifests/ is Puppet's code. Puppet compiles it for this machine. \
 Nothing is applied, but its facts and functions run.
 

@@ -38,6 +38,7 @@ mod listen;
 mod listing;
 mod logging;
 mod man;
+mod mcl;
 mod mgmt;
 mod new;
 mod overview;
@@ -65,6 +66,7 @@ Examples:
   quorate new site/                     write a small site to start from
   quorate run yaml site.yaml            apply a graph and keep it applied
   quorate run --noop yaml site.yaml     only show what would change
+  quorate run lang site.mcl             keep a program in mcl applied
   quorate run puppet site.pp            keep Puppet's code applied
   quorate check site.yaml               list all mistakes in a file
   quorate explain site/ web07 vars.workers

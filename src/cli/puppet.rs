@@ -6,7 +6,6 @@ use std::sync::Arc;
 use super::connection::block_on;
 use super::findings::Findings;
 use crate::agent::puppet::program_at;
-use crate::deploy::SITE_FILE;
 use crate::diag::{Diagnostic, Severity, Sources, Span};
 use crate::fleet::ask::plain;
 use crate::graph::Program;
@@ -39,17 +38,8 @@ pub(super) struct Flags {
 
 /// Whether a path is a manifest or an environment. What was a graph file before stays one.
 pub(super) fn is_code(path: &Path) -> bool {
-    let is_graph = |path: &Path| {
-        let text = crate::agent::graph_file::read::read(path).unwrap_or_default();
-        crate::expand::is_site(&text) || crate::yaml::parse(&text).0.is_some()
-    };
-    let Ok(entries) = path.read_dir() else {
-        return path.extension().is_some_and(|end| end == "pp") && !is_graph(path);
-    };
-    let mut files = entries.flatten().map(|entry| entry.path());
-    let is_yaml = |path: &Path| path.extension().is_some_and(|end| end == "yaml");
-    path.join("manifests").is_dir()
-        && !files.any(|it| it.ends_with(SITE_FILE) || (is_yaml(&it) && is_graph(&it)))
+    let is_manifest = !path.is_dir() && path.extension().is_some_and(|end| end == "pp");
+    (is_manifest || path.join("manifests").is_dir()) && !super::check::has_graph(path)
 }
 
 impl Flags {

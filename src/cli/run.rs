@@ -368,6 +368,13 @@ enum FrontEnd {
         /// Graph file; `-` reads standard input once
         file: PathBuf,
     },
+    /// Apply a program in mcl, the language of mgmt, and reload it when it changes
+    Lang {
+        /// A file, or a directory with main.mcl or metadata.yaml
+        path: PathBuf,
+        #[command(flatten)]
+        downloads: super::mcl::Downloads,
+    },
     /// Apply Puppet's code, and compile it again when it changes; needs Puppet 8
     Puppet {
         /// A manifest, or an environment: a directory with manifests/
@@ -453,7 +460,9 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
             FrontEnd::Yaml { file } if file.join(SITE_FILE).is_file() => {
                 Input::Yaml(file.join(SITE_FILE))
             }
+            FrontEnd::Yaml { file } if super::mcl::is_program(&file) => Input::Mcl(file),
             FrontEnd::Yaml { file } => Input::Yaml(file),
+            FrontEnd::Lang { path, downloads } => downloads.reject().map(|()| Input::Mcl(path))?,
             FrontEnd::Puppet { path } => Input::Puppet(path),
             FrontEnd::Empty | FrontEnd::Stdin => Input::Empty,
         },
@@ -483,7 +492,9 @@ impl Args {
     pub(super) fn file(&self) -> Option<PathBuf> {
         match &self.front_end {
             FrontEnd::Yaml { file } => Some(file.clone()),
-            FrontEnd::Puppet { .. } | FrontEnd::Empty | FrontEnd::Stdin => None,
+            FrontEnd::Lang { .. } | FrontEnd::Puppet { .. } | FrontEnd::Empty | FrontEnd::Stdin => {
+                None
+            }
         }
     }
 }

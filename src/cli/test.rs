@@ -174,9 +174,7 @@ impl Args {
             luggage.files.insert(format!("secrets/{name}/{}", secret.path), (text, false));
             luggage.secrets.insert(secret.variable.clone());
         }
-        let roles = directory
-            .paths()
-            .filter_map(|file| file.strip_prefix("roles/")?.strip_suffix("/role.yaml"));
+        let roles = directory.paths().filter_map(crate::expand::role_of_path);
         let mut unused: BTreeSet<String> = roles.map(plain).collect();
         for node in nodes {
             let resources = program_of(path, node)?.resources;

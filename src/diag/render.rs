@@ -142,8 +142,12 @@ impl Snippet<'_> {
         let far = char_boundary(text, start.saturating_add(NEAR_BYTES));
         let line_end = text[start..far].find(['\n', '\r']).map_or(far, |at| start + at);
         let end = char_boundary(text, span.end).clamp(start, line_end);
+        // Any line of mcl can be inside a string.
+        let is_mcl = self.file_name.ends_with(".mcl");
         if self.secret
-            && let Some(hidden) = secret::secret_start(text, (line_start, line_end))
+            && let Some(hidden) = is_mcl
+                .then_some(line_start)
+                .or_else(|| secret::secret_start(text, (line_start, line_end)))
         {
             // The rest of the line may be secret, so show `…` instead. If the error is in the
             // hidden part, underline the `…`.

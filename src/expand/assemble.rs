@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Expansion;
 use super::declaration::{Declaration, Relation};
-use super::ends::{Pattern, Target, patterns, patterns_here, rule_id};
+use super::ends::{Index, Pattern, Target, patterns, patterns_here, rule_id};
 use super::fill::{Item, Link, Made, RESOURCES_MAX, is_hidden};
 use super::walk::{Frame, Placed, Walk};
 use crate::diag::{Diagnostic, Span};
@@ -118,6 +118,8 @@ struct Assembler<'w> {
     searched: BTreeSet<Span>,
     /// Computed when an end is missing.
     removed: Option<Removed>,
+    /// Likewise, the literal names in each mcl program.
+    literal_names: BTreeMap<Span, HashSet<ResourceId>>,
     edges: usize,
     /// See [`NAMED_MAX`].
     named: usize,
@@ -141,6 +143,7 @@ pub(super) fn of(walk: &Walk<'_>) -> Expansion {
         failures: BTreeMap::new(),
         searched: BTreeSet::new(),
         removed: None,
+        literal_names: BTreeMap::new(),
         edges: 0,
         named: 0,
         is_full: false,
@@ -167,7 +170,9 @@ pub(super) fn of(walk: &Walk<'_>) -> Expansion {
         }
     }
     let (program, sink) = assembler.finish();
-    expansion.is_whole = !program.resources.iter().any(ResourceSpec::is_stand_in);
+    let is_left_out = |it: &Placed<'_>| it.declaration.script().is_some() && it.expanded.is_partial;
+    expansion.is_whole = !walk.placed.iter().any(is_left_out)
+        && !program.resources.iter().any(ResourceSpec::is_stand_in);
     expansion.program = (sink.errors == 0).then(|| Arc::new(program));
     expansion.findings.extend(sink.found);
     expansion
@@ -292,7 +297,10 @@ impl<'w> Assembler<'w> {
 
     fn link(&mut self, placed: &Placed<'_>, item: &Item, owner: Option<Owner>) {
         let (frame, own_span) = (placed.frame, placed.declaration.span);
-        if let Made::Edge(edge) = &item.made {
+        let is_mcl = placed.declaration.script().is_some();
+        if let Made::Edge(edge) = &item.made
+            && (!is_mcl || self.counts_in_mcl(placed, edge))
+        {
             let ends = [(&edge.from, edge.from_span), (&edge.to, edge.to_span)];
             let ends = ends.map(|(id, span)| self.resource(&self.walk.qualified(frame, id), span));
             if let [Some(Member::Resource(from)), Some(Member::Resource(to))] = ends
@@ -315,6 +323,9 @@ impl<'w> Assembler<'w> {
                     let others = self.members_of(link, frame);
                     self.sink = sink;
                     others
+                }
+                (Target::Resource(id), _) if is_mcl && !self.may_have(placed, id, link.span) => {
+                    continue;
                 }
                 (Target::Role(role, None), _) if own.is_empty() => {
                     let found = self.walk.source.role_at(role, link.relation, link.span).err();
@@ -423,12 +434,50 @@ impl<'w> Assembler<'w> {
         members
     }
 
-    fn resource(&mut self, id: &ResourceId, span: Span) -> Option<Member> {
+    /// Whether this host applies a resource, or may collect it.
+    fn has(&self, id: &ResourceId) -> bool {
         let collects = |rule: &FullRule| match &rule.gather {
             Some(gather) => gather.id == *id,
             None => rule.kinds.iter().any(|kind| kind == id.kind()),
         };
-        if self.applied.contains_key(id) || self.rules.iter().any(collects) {
+        self.applied.contains_key(id) || self.rules.iter().any(collects)
+    }
+
+    /// In mcl, an edge can lead to a hidden resource. It has no effect.
+    fn counts_in_mcl(&mut self, placed: &Placed<'_>, edge: &EdgeSpec) -> bool {
+        let has_start = self.may_have(placed, &edge.from, edge.from_span);
+        if has_start && self.hidden.contains_key(&edge.to) && !self.has(&edge.to) {
+            self.resource(&edge.from, edge.from_span);
+            return false;
+        }
+        self.may_have(placed, &edge.to, edge.to_span) && has_start
+    }
+
+    /// Handles an end that mcl names and this host lacks. A preview may have left it out. But
+    /// unlike in YAML, a condition of the same role does not drop an edge.
+    fn may_have(&mut self, placed: &Placed<'_>, id: &ResourceId, span: Span) -> bool {
+        if self.has(id) || self.hidden.contains_key(id) {
+            return true;
+        }
+        if placed.expanded.is_partial {
+            return false;
+        }
+        let own = self.literal_names.entry(placed.declaration.span).or_insert_with(|| {
+            Index::of(std::slice::from_ref(
+                &self.walk.source.roles[self.walk.frames[placed.frame].role],
+            ))
+            .exact
+        });
+        let is_skipped = own.contains(id) && self.failures.is_empty();
+        if is_skipped {
+            let found = Diagnostic::error(span, format!("{id} is not declared on this host"));
+            self.sink.add(found.with_help("give the edge the same condition as the resource"));
+        }
+        !is_skipped
+    }
+
+    fn resource(&mut self, id: &ResourceId, span: Span) -> Option<Member> {
+        if self.has(id) {
             return Some(Member::Resource(id.clone()));
         }
         if self.hidden.contains_key(id) {

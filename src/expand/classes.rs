@@ -142,7 +142,7 @@ pub(super) fn expand(
 }
 
 /// Keeps the order of maps, because Puppet does.
-fn json_of(value: Value) -> String {
+pub(super) fn json_of(value: Value) -> String {
     match value {
         Value::None => "null".to_owned(),
         Value::Bool(flag) | Value::Word(flag) => flag.to_string(),

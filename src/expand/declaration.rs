@@ -11,6 +11,7 @@ use super::form::{
     Consumer, Field, Form, Purpose, Shape, Usage, entry, has_templates, node, scalar,
 };
 use super::hosts::Selector;
+use super::mcl::Script;
 use super::read::{Reader, find};
 use crate::diag::{Diagnostic, Span};
 use crate::kind::puppet::PUPPET;
@@ -47,12 +48,15 @@ pub(super) enum What {
     Use(usize),
     /// The list `refresh` of a role.
     Refresh,
+    /// A whole program.
+    Mcl,
 }
 
 pub(super) enum Body {
     /// A resource without templates and edges is read once, and all hosts share it.
     Fixed(Arc<Expanded>),
     Open(Box<Open>),
+    Mcl(Box<Script>),
 }
 
 /// A declaration that is filled for each host.
@@ -74,6 +78,18 @@ pub(super) enum Relation {
 }
 
 impl Declaration {
+    pub(super) fn script(&self) -> Option<&Script> {
+        if let Body::Mcl(script) = &self.body { Some(script) } else { None }
+    }
+
+    pub(super) fn inputs(&self) -> &[Read] {
+        match &self.body {
+            Body::Fixed(_) => &[],
+            Body::Open(open) => &open.inputs,
+            Body::Mcl(script) => &script.inputs,
+        }
+    }
+
     pub(super) fn role(&self) -> Option<usize> {
         if let What::Use(role) = self.what { Some(role) } else { None }
     }
@@ -108,7 +124,7 @@ fn structure(key: &str) -> Purpose {
 }
 
 /// The purpose of a key that may be a field of `kind`.
-fn purpose_in(kind: Option<&'static Kind>, key: &str) -> Purpose {
+pub(super) fn purpose_in(kind: Option<&'static Kind>, key: &str) -> Purpose {
     let kind = kind.filter(|kind| {
         !kind.places().contains(&key) && !INPUTS.contains(&key) && key != kind::VALIDATE
     });

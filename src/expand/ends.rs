@@ -77,19 +77,22 @@ pub(super) enum Pattern {
     Exact(ResourceId),
     /// A kind, and the fixed start and end of the name.
     Open(String, [String; 2]),
+    /// A name that mcl computes for this kind. It can be any.
+    Computed(String),
 }
 
 impl Pattern {
     pub(super) fn matches(&self, id: &ResourceId) -> bool {
         match self {
             Pattern::Exact(own) => own == id,
+            Pattern::Computed(kind) => kind == id.kind(),
             Pattern::Open(kind, [start, end]) => {
                 kind == id.kind() && id.name().starts_with(start) && id.name().ends_with(end)
             }
         }
     }
 
-    /// Whether the pattern matches every name of its kind.
+    /// Whether the pattern is a template without any fixed text.
     pub(super) fn is_vague(&self) -> bool {
         matches!(self, Pattern::Open(_, ends) if ends.iter().all(String::is_empty))
     }
@@ -127,6 +130,7 @@ fn patterns_of(kind: &str, name: Option<&Form>, open: &Open) -> Vec<Pattern> {
 pub(super) fn patterns(declaration: &Declaration) -> Vec<Pattern> {
     let open = match &declaration.body {
         Body::Open(open) => open,
+        Body::Mcl(script) => return script.patterns(),
         Body::Fixed(expanded) => {
             let id = |made: &Made| match made {
                 Made::Resource(spec) => Some(Pattern::Exact(spec.id.clone())),
@@ -152,7 +156,7 @@ pub(super) fn patterns(declaration: &Declaration) -> Vec<Pattern> {
             }
             all
         }
-        What::Edge | What::Use(_) | What::Refresh => Vec::new(),
+        What::Edge | What::Use(_) | What::Refresh | What::Mcl => Vec::new(),
     }
 }
 
@@ -200,7 +204,7 @@ pub(super) fn successors(open: &Open, scope: Scope<'_>, work: &mut Work) -> Vec<
         for pattern in patterns_of(&name_of(&kind), field_of(to, "name"), open) {
             match pattern {
                 Pattern::Exact(id) => add(Target::Resource(id), to.span),
-                Pattern::Open(..) => add(Target::Like(pattern), to.span),
+                _ => add(Target::Like(pattern), to.span),
             }
         }
     }
@@ -279,7 +283,12 @@ impl Source {
         };
         if relation == Relation::Notify && !self.roles[at + 1].can_refresh {
             let found = Diagnostic::error(span, format!("role {name} cannot be notified"));
-            return Err(found.with_help("list its resources under `refresh`"));
+            let is_mcl = self.roles[at + 1].declarations.iter().any(|it| it.script().is_some());
+            return Err(found.with_help(if is_mcl {
+                "notify one of its resources"
+            } else {
+                "list its resources under `refresh`"
+            }));
         }
         Ok(at + 1)
     }

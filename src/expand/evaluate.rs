@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::form::{Form, Shape, Text, Usage, hash};
+use super::form::{Form, Shape, Text, hash};
 use crate::diag::{Diagnostic, Sources};
 use crate::ident::{ResourceId, listed};
 use crate::template::{
@@ -204,22 +204,11 @@ impl<'a> Scope<'a> {
             let found = match self.note(read) {
                 Some(Note::Failed(why)) => why.clone().with_related(place(), "read here"),
                 Some(Note::Tainted(_)) if read.is_only_tested => continue,
-                Some(Note::Tainted(more)) => match text.purpose.usage {
-                    Usage::Structure => text.purpose.cannot_read(place(), &more.names()),
-                    Usage::Field(kind, field)
-                        if !kind.sealable().contains(&field.name)
-                            && let Some(secret) = more.secrets.first() =>
-                    {
-                        let message =
-                            format!("`{}` cannot contain the secret {secret}", field.name);
-                        let help = "write the secret to a file, and read it there";
-                        Diagnostic::error(place(), message).with_help(help)
-                    }
-                    Usage::Field(..) | Usage::Value => {
-                        taint.add(more);
-                        continue;
-                    }
-                },
+                Some(Note::Tainted(more)) => {
+                    text.purpose.check(more, place).map_err(Failure::Other)?;
+                    taint.add(more);
+                    continue;
+                }
                 Some(Note::Unset(_)) | None => continue,
             };
             return Err(Failure::Other(found));

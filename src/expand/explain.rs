@@ -14,6 +14,7 @@ use super::walk::{Placed, Walk};
 use super::{Host, Memo, Source};
 use crate::diag::{Diagnostic, Span};
 use crate::ident::{ResourceId, listed};
+use crate::mcl::Input;
 use crate::template::{Read, Value, Work, known};
 
 /// The answer to a question about one host. All values are in YAML's flow style.
@@ -154,17 +155,21 @@ impl Walk<'_> {
             }
             Made::Edge(_) | Made::Use(..) | Made::Refresh => BTreeMap::new(),
         };
-        let reads = if let Body::Open(open) = &declaration.body { &open.inputs[..] } else { &[] };
+        let span = match (&item.made, declaration.script()) {
+            (Made::Resource(spec), Some(_)) => spec.span,
+            (Made::Rule(rule), Some(_)) => rule.span,
+            _ => declaration.span,
+        };
         let input =
             |read: &Read| (read.path(), self.scope(*frame).input(read).0.map(|it| one_line(&it)));
         let used = self.frames[*frame].parent.map(|(_, at)| self.placed[at].declaration.span);
         ResourceStory {
             id,
-            place: self.place(declaration.span),
+            place: self.place(span),
             role: used.map(|_| self.path(*frame)),
             used_at: used.map(|span| self.place(span)),
             item: item.item.as_ref().map(one_line),
-            inputs: reads.iter().map(input).collect(),
+            inputs: declaration.inputs().iter().map(input).collect(),
             fields,
         }
     }
@@ -238,6 +243,12 @@ impl Walk<'_> {
             }
         }
         for Placed { declaration, frame, expanded, frames } in &self.placed {
+            if let Some(span) = declaration
+                .script()
+                .and_then(|script| script.mention_of(&Input::Variable(name.to_owned())))
+            {
+                add(format!("role:{}", self.path(*frame)), Some(self.place(span)));
+            }
             let Body::Open(open) = &declaration.body else { continue };
             let Some(place) = place(&mut open.forms()) else { continue };
             let ids = expanded.items.iter().filter_map(|item| self.id_of(*frame, item));
@@ -284,6 +295,9 @@ impl Walk<'_> {
             (Some(expanded), _) => match expanded.error() {
                 Some(error) => {
                     format!("it has an error: {}", fill::one_line(error, &self.source.sources))
+                }
+                None if declaration.script().is_some() => {
+                    "the program does not declare it in a preview of this host".to_owned()
                 }
                 None if expanded.is_partial => "`if` is false".to_owned(),
                 None if expanded.items.is_empty() => "`for_each` has no items".to_owned(),

@@ -78,7 +78,7 @@ impl Source {
         self.roles.iter().enumerate().flat_map(|(at, role)| {
             role.declarations.iter().filter_map(move |declaration| match &declaration.body {
                 Body::Open(open) => Some((at, declaration, &**open)),
-                Body::Fixed(_) => None,
+                Body::Fixed(_) | Body::Mcl(_) => None,
             })
         })
     }

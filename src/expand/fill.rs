@@ -35,7 +35,7 @@ pub(super) const ITEM_BYTES: usize = 512;
 const FINDINGS_MAX: usize = 5;
 
 /// The result of a declaration on one host.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Expanded {
     pub(super) items: Vec<Item>,
     pub(super) findings: Vec<Diagnostic>,
@@ -43,6 +43,8 @@ pub(super) struct Expanded {
     pub(super) is_partial: bool,
     /// The secrets that the fields contain.
     pub(super) secrets: BTreeSet<String>,
+    /// The resources and rules with these secrets. `None` means all items.
+    pub(super) holders: Option<BTreeSet<ResourceId>>,
     /// Identifies the branches that the templates took.
     pub(super) trail: u64,
     /// Set if the items are those of an earlier expansion. Says why there is no new result.
@@ -288,23 +290,27 @@ pub(super) fn items_of(
 
 /// The resource that fails in place of a declaration.
 fn failure(declaration: &Declaration, found: &Diagnostic, sources: &Sources) -> Made {
-    let mut spec = ResourceSpec {
-        id: ResourceId::new("noop", sources.place(declaration.span)),
+    let mut spec = bare_noop(sources.place(declaration.span), declaration.span);
+    stand_in(&mut spec, Some(&one_line(found, sources)), false);
+    Made::Failure(spec)
+}
+
+pub(super) fn bare_noop(name: String, span: Span) -> ResourceSpec {
+    ResourceSpec {
+        id: ResourceId::new("noop", name),
         fields: Fields::new(),
         meta: Arc::default(),
         receives: BTreeMap::new(),
         export: None,
         hosts: None,
-        span: declaration.span,
+        span,
         field_spans: Vec::new(),
         built: Built::default(),
-    };
-    stand_in(&mut spec, Some(&one_line(found, sources)), false);
-    Made::Failure(spec)
+    }
 }
 
 /// Keeps a resource from running with its present fields. A preview has no reason to show.
-fn stand_in(spec: &mut ResourceSpec, why: Option<&str>, waits: bool) {
+pub(super) fn stand_in(spec: &mut ResourceSpec, why: Option<&str>, waits: bool) {
     let like = spec.built.of(&spec.fields).cloned();
     if let Some(why) = why {
         spec.fields.insert(kind::WAITS, crate::spec::Value::Str(why.to_owned()));
@@ -362,6 +368,7 @@ impl<'a> Filler<'a> {
             What::Rule(at) => self.rule(at, open).map(|rule| Made::Rule(Arc::new(rule))),
             What::Use(role) => self.use_of(&self.context.source.roles[role], open),
             What::Refresh => Some(Made::Refresh),
+            What::Mcl => None,
         };
         let (relation, span) = (Relation::After, declaration.span);
         let outputs = self.taint.outputs.iter().cloned().map(Target::Output);

@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::evaluate::Taint;
 use super::read::Reader;
 use crate::diag::{Diagnostic, Sources, Span};
 use crate::facts;
@@ -96,6 +97,21 @@ impl Purpose {
 
     pub(super) fn of(self, consumer: Consumer) -> Self {
         Purpose { consumer, ..self }
+    }
+
+    /// Checks that a value with these secrets and outputs may stand here.
+    pub(super) fn check(&self, taint: &Taint, place: impl Fn() -> Span) -> Result<(), Diagnostic> {
+        match (self.usage, taint.secrets.first()) {
+            (Usage::Structure, _) if !taint.is_empty() => {
+                Err(self.cannot_read(place(), &taint.names()))
+            }
+            (Usage::Field(kind, field), Some(secret)) if !kind.sealable().contains(&field.name) => {
+                let message = format!("`{}` cannot contain the secret {secret}", field.name);
+                let help = "write the secret to a file, and read it there";
+                Err(Diagnostic::error(place(), message).with_help(help))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The error for a secret or an output in a place that decides the structure.

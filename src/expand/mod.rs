@@ -13,6 +13,7 @@
 //! | `walk` | visits the roles of a host, and reuses earlier results |
 //! | `assemble`, `ends` | merge equal declarations, and resolve the ends of edges |
 //! | `classes` | the roles that are classes of Puppet |
+//! | `mcl` | the roles that are programs in mcl |
 //! | `undo_keys` | the keys `gone`, `rollback` and `forget` |
 //! | `exposure`, `lint` | warn about the ways of secrets, and about surprising values |
 //! | `explain` | says where a value or a resource comes from |
@@ -28,6 +29,7 @@ mod fill;
 mod form;
 mod hosts;
 mod lint;
+pub(crate) mod mcl;
 mod read;
 mod undo_keys;
 mod values;
@@ -40,6 +42,7 @@ use std::sync::{Arc, LazyLock};
 pub use self::declaration::USE_KEYS;
 pub use self::evaluate::without_stamps;
 pub use self::explain::{ResourceStory, Step, Story, VariableStory};
+pub(crate) use self::read::role_of_path;
 pub use self::read::{OVERRIDE_KEYS, ROLE_KEYS, SITE_KEYS};
 pub use self::walk::Memo;
 use crate::diag::{Diagnostic, Sources, Span};
@@ -212,6 +215,10 @@ impl Source {
         &self.paths
     }
 
+    pub(crate) fn has_role(&self, name: &str) -> bool {
+        self.roles.iter().any(|role| role.name == name)
+    }
+
     /// What an agent must be able to do for this site.
     pub(crate) fn needs(&self) -> Needs {
         Needs {
@@ -222,6 +229,7 @@ impl Source {
                 .then_some(Ability::Undo)
                 .into_iter()
                 .chain(self.puppet.is_used.then_some(Ability::Puppet))
+                .chain(self.uses_mcl().then_some(Ability::Mcl))
                 .collect(),
         }
     }

@@ -40,6 +40,8 @@ pub const ROLE_KEYS: [&str; 7] =
 /// The keys of an override.
 pub const OVERRIDE_KEYS: [&str; 5] = ["hosts", "if", "set", "add", "secrets"];
 
+/// The names that the file of a role can have. The first one wins.
+const ROLE_FILES: [&str; 2] = ["role.yaml", "role.mcl"];
 /// How deeply roles can use other roles.
 const DEPTH_MAX: usize = 8;
 
@@ -89,8 +91,17 @@ impl Source {
     /// Compiles a site. `text` is the content of its graph file, and `name` is the path of that
     /// file among `files`.
     pub fn read(name: &str, text: String, files: Arc<dyn Files>, roles: Roles) -> Reading {
-        let mut reader = Reader {
-            files: &*files,
+        let mut reader = Reader::new(&*files);
+        let span = reader.add(name, text);
+        let site = reader.parse(span).and_then(|root| reader.site(&root, roles));
+        reader.finish(site, files.clone())
+    }
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(files: &'a dyn Files) -> Self {
+        Reader {
+            files,
             dialect: Dialect::Site2,
             sources: Sources::default(),
             sink: Findings::expanded(),
@@ -106,10 +117,16 @@ impl Source {
             open_roles: Vec::new(),
             texts: BTreeMap::new(),
             paths: BTreeSet::new(),
-        };
-        let span = reader.add(name, text);
-        let site = reader.parse(span).and_then(|root| reader.site(&root, roles));
-        let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = reader;
+        }
+    }
+
+    /// Runs the checks that need all files. `site` has the name, the variables and the overrides.
+    pub(super) fn finish(
+        self,
+        site: Option<(String, Variables, Vec<Override>)>,
+        files: Arc<dyn Files>,
+    ) -> Reading {
+        let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
         let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
         let mut source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
             let (sources, indexed) = (sources.clone(), roles.clone());
@@ -200,7 +217,7 @@ impl Reader<'_> {
     }
 
     /// Parses a file that may be empty.
-    fn parse_optional(&mut self, file: Span) -> Option<Rc<Node>> {
+    pub(super) fn parse_optional(&mut self, file: Span) -> Option<Rc<Node>> {
         let text = self.sources.locate(file).1.trim_start_matches('\u{feff}');
         let mut lines = text.lines().map(|line| line.trim_start_matches("---").trim());
         match lines.all(|line| line.is_empty() || line.starts_with('#')) {
@@ -230,11 +247,16 @@ impl Reader<'_> {
 
     /// Reads a text file once, and returns the span of its text. `named` is the place of its name.
     pub(super) fn load(&mut self, path: &str, named: Span) -> Option<Span> {
+        self.try_load(path).map_err(|why| self.sink.add(Diagnostic::error(named, why))).ok()
+    }
+
+    pub(super) fn try_load(&mut self, path: &str) -> Result<Span, String> {
         if let Some(span) = self.texts.get(path) {
-            return Some(*span);
+            return Ok(*span);
         }
-        let why = match String::from_utf8(self.bytes(path, named)?) {
-            Ok(text) if text.len() <= TEXT_BYTES_MAX => return Some(self.add(path, text)),
+        self.paths.insert(path.to_owned());
+        let why = match String::from_utf8(self.files.read(path)?) {
+            Ok(text) if text.len() <= TEXT_BYTES_MAX => return Ok(self.add(path, text)),
             Ok(_) => format!("it is larger than {} MiB", TEXT_BYTES_MAX >> 20),
             Err(error) => {
                 let good = &error.as_bytes()[..error.utf8_error().valid_up_to()];
@@ -242,8 +264,7 @@ impl Reader<'_> {
                 format!("line {line} is not UTF-8 text; save the file as UTF-8")
             }
         };
-        self.sink.add(Diagnostic::error(named, format!("cannot read {path}: {why}")));
-        None
+        Err(format!("cannot read {path}: {why}"))
     }
 
     /// The entries of a map, or of the YAML file that `value` names.
@@ -361,10 +382,10 @@ impl Reader<'_> {
     fn unused_roles(&mut self) {
         let mut names = self.files.roles();
         names.retain(|name| !self.known_roles.contains_key(name));
-        names.retain(|name| self.files.read(&role_file(name)).is_ok());
+        names.retain(|name| role_files(name).iter().any(|path| self.files.read(path).is_ok()));
         for name in names {
             self.role(&name, Span::default());
-            if let Some(file) = self.texts.get(&role_file(&name)) {
+            if let Some(file) = role_files(&name).iter().find_map(|path| self.texts.get(path)) {
                 let found = Diagnostic::warning(*file, format!("nothing uses the role {name}"));
                 self.sink.add(found.with_help(format!("add `- role: {name}` under `roles`")));
             }
@@ -462,23 +483,38 @@ impl Reader<'_> {
     }
 
     fn role_of_file(&mut self, name: &str, named: Span) -> Option<Role> {
-        let (path, names) = (role_file(name), self.files.roles());
+        let [path, script] = role_files(name);
+        let names = self.files.roles();
         if !names.iter().any(|known| known == name) {
             // A watching agent then notices when the role is created.
             if !name.contains('/') && !name.starts_with('.') {
-                drop(self.files.read(&path));
+                drop([&path, &script].map(|path| self.files.read(path)));
             }
             let found = known("role", name, names.iter().map(String::as_str)).err()?;
             let help = found.help.or(Some(format!("create {path}")));
             self.sink.add(Diagnostic { span: named, help, ..found });
             return None;
         }
+        let folder = format!("roles/{name}/");
+        let has_script = self.files.read(&script).is_ok();
+        if has_script && self.files.read(&path).is_err() {
+            let role = Role { name: name.to_owned(), folder, depth: 1, ..Role::default() };
+            return self
+                .mcl_role(role, &script)
+                .map_err(|why| self.sink.add(Diagnostic::error(named, why)))
+                .ok();
+        }
         let file = self.load(&path, named)?;
+        if has_script {
+            let found =
+                Diagnostic::warning(file, format!("{script} is ignored, because this file exists"));
+            self.sink.add(found.with_help("remove one of the two"));
+        }
         let root = self.parse_optional(file)?;
         let entries = expect::map(&root, "a role", "with `resources`", &mut self.sink)?;
         self.check_keys(entries, " in a role", &[&ROLE_KEYS[..], &[GONE]].concat());
         let gone = self.gone(entries);
-        let folder = format!("roles/{name}/");
+
         let inner = Frame { folder: folder.clone(), has_vars: true, ..Frame::default() };
         let outer = std::mem::replace(&mut self.frame, inner);
         self.open_roles.push(name.to_owned());
@@ -546,6 +582,12 @@ impl Includes for Reader<'_> {
     }
 }
 
-fn role_file(name: &str) -> String {
-    format!("roles/{name}/role.yaml")
+fn role_files(name: &str) -> [String; 2] {
+    ROLE_FILES.map(|file| format!("roles/{name}/{file}"))
+}
+
+/// The role whose first file has this path.
+pub(crate) fn role_of_path(path: &str) -> Option<&str> {
+    let (role, file) = path.strip_prefix("roles/")?.rsplit_once('/')?;
+    ROLE_FILES.contains(&file).then_some(role)
 }

@@ -3,6 +3,7 @@
 mod changes;
 mod exposure;
 mod language3;
+mod mcl;
 mod mistakes;
 mod older_dialects;
 mod structure;
@@ -26,15 +27,23 @@ fn reading(text: &str) -> Reading {
     let (number, text) = text.strip_prefix("language: 3").map_or((2, text), |rest| (3, rest));
     let text =
         format!("--- site.yaml\nlanguage: {number}\ngraph: g\n{}", text.trim_start_matches('\n'));
+    let directory = directory(&text);
+    let (name, text) = directory.site("site.yaml").unwrap();
+    Source::read(name, text, files(directory), Roles::All)
+}
+
+fn directory(text: &str) -> Directory {
     let file = |part: &str| {
         let (path, text) = part.split_once('\n').unwrap_or((part, ""));
         let bytes = if path.ends_with(".age") { AGE.to_owned() + text } else { text.to_owned() };
         SourceFile { path: path.to_owned(), executable: false, bytes: bytes.into() }
     };
-    let directory = Directory::new(text.split("--- ").skip(1).map(file).collect()).unwrap();
-    let (name, text) = directory.site("site.yaml").unwrap();
+    Directory::new(text.split("--- ").skip(1).map(file).collect()).unwrap()
+}
+
+fn files(directory: Directory) -> Arc<dyn Files> {
     let place = |_: &Input<'_>, path: &str| Ok(format!("/in/{}", path.trim_end_matches('/')));
-    Source::read(name, text, Arc::new(DeployedFiles::new(directory, Box::new(place))), Roles::All)
+    Arc::new(DeployedFiles::new(directory, Box::new(place)))
 }
 
 #[track_caller]
@@ -120,6 +129,10 @@ fn findings(text: &str) -> String {
     findings.extend(
         source.iter().flat_map(|it| it.for_host(host.preview(), &mut Memo::default()).findings),
     );
+    lines_of(&findings, &sources)
+}
+
+fn lines_of(findings: &[Diagnostic], sources: &Sources) -> String {
     let line = |found: &Diagnostic| {
         let help = found.help.as_ref().map(|help| format!("; {help}")).unwrap_or_default();
         let related = found.related.iter().map(|(span, _)| format!(" [{}]", sources.place(*span)));

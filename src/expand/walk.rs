@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::declaration::{Body, Declaration, Open, What};
+use super::ends::rule_id;
 use super::evaluate::{Input, Names, Scope, Taint};
 use super::fill::{self, Context, Expanded, ITEM_BYTES, Made, RESOURCES_MAX};
 use super::form::hash;
@@ -25,6 +26,7 @@ pub struct Memo {
     last: Option<(Vec<Arc<Expanded>>, Expansion)>,
     /// What the last expansion says about undoing.
     pub(crate) undo: Arc<UndoPolicy>,
+    pub(crate) mcl: super::mcl::Uses,
 }
 
 struct Entry {
@@ -69,6 +71,17 @@ pub(super) struct Walk<'s> {
 impl Source {
     /// Expands the site for one host.
     pub fn for_host(&self, host: Host<'_>, memo: &mut Memo) -> Expansion {
+        let mut expansion = self.expand_once(host, memo);
+        if host.private.is_some() {
+            while expansion.program.is_none() && memo.mcl.reject(&expansion.findings) {
+                expansion = self.expand_once(host, memo);
+            }
+            memo.mcl.settle(expansion.program.is_some());
+        }
+        expansion
+    }
+
+    fn expand_once(&self, host: Host<'_>, memo: &mut Memo) -> Expansion {
         let walk = match self.walk(host, memo) {
             Ok(walk) => walk,
             Err(found) => return Expansion { findings: vec![found], ..Expansion::default() },
@@ -85,7 +98,8 @@ impl Source {
         let (_, expansion) =
             memo.last.insert(last.unwrap_or_else(|| (results, assemble::of(&walk))));
         let mut expansion = expansion.clone();
-        if !expansion.findings.iter().any(Diagnostic::is_error) {
+        let waits = host.private.is_some() && !memo.mcl.awaited().is_empty();
+        if !waits && !expansion.findings.iter().any(Diagnostic::is_error) {
             expansion.findings.extend(walk.warnings());
             let cut = host.private.map(|private| self.cut_lines(&walk.values.secrets(), private));
             expansion.findings.extend(cut.unwrap_or_default());
@@ -97,10 +111,14 @@ impl Source {
         diag::sort(&mut expansion.findings);
         let holders = &mut expansion.secret_holders;
         for placed in walk.placed.iter().filter(|placed| !placed.expanded.secrets.is_empty()) {
+            let holds =
+                |id: &ResourceId| placed.expanded.holders.as_ref().is_none_or(|it| it.contains(id));
             for item in &placed.expanded.items {
                 match &item.made {
-                    Made::Resource(spec) => drop(holders.resources.insert(spec.id.clone())),
-                    Made::Rule(_) => holders.has_rule = true,
+                    Made::Resource(spec) if holds(&spec.id) => {
+                        holders.resources.insert(spec.id.clone());
+                    }
+                    Made::Rule(rule) => holders.has_rule |= holds(&rule_id(&rule.id)),
                     _ => {}
                 }
             }
@@ -115,14 +133,16 @@ impl Source {
         let Ok(walk) = self.walk(host, memo) else { return BTreeMap::new() };
         let mut all = BTreeMap::new();
         for Placed { declaration, frame, expanded, .. } in &walk.placed {
-            let inputs =
-                if let Body::Open(open) = &declaration.body { &open.inputs[..] } else { &[] };
+            let inputs = declaration.inputs();
             let variables =
                 inputs.iter().filter(|read| read.root == "vars").flat_map(|it| &it.keys);
             let changes = variables.filter_map(|name| walk.values.changes.get(name.as_str()));
             let changes: Vec<usize> = changes.flatten().map(|it| it.change.span.start).collect();
             let signature = hash(&(declaration.span.start, expanded.trail, changes));
             all.extend(expanded.items.iter().filter_map(|item| match &item.made {
+                Made::Resource(spec) if declaration.script().is_some() => {
+                    Some((spec.id.clone(), hash(&(signature, spec.span.start))))
+                }
                 Made::Resource(spec) => Some((walk.qualified(*frame, &spec.id), signature)),
                 Made::Rule(rule) => Some((rule.gather.as_ref()?.id.clone(), signature)),
                 _ => None,
@@ -138,6 +158,7 @@ impl Source {
         let frames = vec![Frame { role: 0, name, parent: None, params, outputs }];
         let (placed, skipped) = Default::default();
         let mut walk = Walk { source: self, values, frames, placed, skipped, work, items: 0 };
+        memo.mcl.begin_walk();
         walk.visit(0, String::new(), host, memo)?;
         Ok(walk)
     }
@@ -201,6 +222,19 @@ impl Walk<'_> {
             }
             let expanded = match &declaration.body {
                 Body::Fixed(expanded) => expanded.clone(),
+                Body::Mcl(script) => {
+                    let mut work = std::mem::take(&mut self.work);
+                    let context = Context {
+                        source: self.source,
+                        role: &self.source.roles[self.frames[frame].role],
+                        scope: self.scope(frame),
+                        is_preview: host.private.is_none(),
+                    };
+                    let expanded =
+                        memo.mcl.expand(script, (&key, self.owner(frame)), context, &mut work);
+                    self.work = work;
+                    expanded
+                }
                 Body::Open(open) => {
                     entries.resize_with(declarations.len(), || None);
                     self.expand(declaration, open, frame, host, &mut entries[at])

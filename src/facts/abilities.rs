@@ -17,15 +17,18 @@ pub enum Ability {
     Jobs,
     /// Running classes of Puppet.
     Puppet,
+    /// Running roles in mcl.
+    Mcl,
 }
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 3] = [Ability::Undo, Ability::Jobs, Ability::Puppet];
+    pub const OWN: [Ability; 4] = [Ability::Undo, Ability::Jobs, Ability::Puppet, Ability::Mcl];
 
     fn features(self) -> &'static str {
         match self {
             Ability::Jobs => "jobs",
+            Ability::Mcl => "mcl",
             Ability::Puppet => "`puppet`",
             Ability::Undo => "`validate`, `undocmd`, `gone`, `rollback` and `forget`",
         }

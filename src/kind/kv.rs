@@ -117,7 +117,11 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
 /// each host has its own key. The caller must then append the host name to the key.
 fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     let key = reader.text("key").unwrap_or(id.name());
-    (format!("{PREFIX}kv/{}", encode_segment(key)), reader.flag("mapped"))
+    (key_in_store(key), reader.flag("mapped"))
+}
+
+pub(crate) fn key_in_store(key: &str) -> String {
+    format!("{PREFIX}kv/{}", encode_segment(key))
 }
 
 /// How a `kv` checks whether the stored value is greater than the wanted value. If the field

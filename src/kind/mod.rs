@@ -78,6 +78,7 @@ pub(crate) use self::directory::led_to;
 pub use self::directory_turn::DirectoryTurns;
 pub(crate) use self::hostname::note_agent_has_machine_name;
 pub(crate) use self::kernel_file::KernelFile;
+pub(crate) use self::kv::key_in_store;
 pub use self::managed_object::{Aspect, Conflict, conflict};
 pub(crate) use self::mount::awaited::AwaitedMounts;
 pub(crate) use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};

@@ -123,6 +123,15 @@ impl Work {
         self.left = self.left.saturating_sub(bytes.saturating_mul(KEPT_BYTE));
     }
 
+    /// Gives a task most of what is left. If the task spends that, the others can still go on.
+    pub(crate) fn share<T>(&mut self, task: impl FnOnce(&mut Work) -> T) -> T {
+        let reserve = self.left / 8;
+        self.left -= reserve;
+        let result = task(self);
+        self.left += reserve;
+        result
+    }
+
     pub(crate) fn is_spent(&self) -> bool {
         self.left == 0
     }

@@ -9,6 +9,7 @@ mod hosts;
 mod jobs;
 mod killing;
 mod losing;
+mod mcl;
 mod planning;
 mod rejecting;
 mod returning;

@@ -43,7 +43,7 @@ pub(crate) fn store_facts(cluster: &Cluster, host: &str, record: &FactsRecord) {
 }
 
 /// The planned changes of a host's resources, as `MARK ID`.
-fn planned(cluster: &Cluster) -> BTreeMap<String, Vec<String>> {
+pub(crate) fn planned(cluster: &Cluster) -> BTreeMap<String, Vec<String>> {
     let plan = cluster.deploy(&["plan", "--json"]).exits(0).json();
     let text = |value: &serde_json::Value| value.as_str().expect("a text").to_owned();
     let host = |host: &serde_json::Value| {
@@ -222,7 +222,7 @@ fn restart_or_lost_key_rewrites_nothing_elsewhere() {
     cluster.gets("h2", "keys", "key-h1 key-h2 new");
 }
 
-const SECRET: &str = "hunter2-Xq9";
+pub(crate) const SECRET: &str = "hunter2-Xq9";
 
 /// Deploys a secret to `h1`, `h2` and `h4`. It is part of a file, and of a rule's result.
 fn with_secret(age: &Age) -> Cluster {
@@ -250,7 +250,7 @@ fn secret_site(line: &str) -> String {
 }
 
 /// The files below `folder` that contain the secret.
-fn leaks(folder: &Path) -> Vec<String> {
+pub(crate) fn leaks(folder: &Path) -> Vec<String> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let found = entries.flat_map(|entry| match entry.file_type() {
         Ok(kind) if kind.is_dir() => leaks(&entry.path()),

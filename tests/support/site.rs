@@ -45,7 +45,7 @@ impl Site {
     pub fn write(&self, name: &str, text: &str) -> PathBuf {
         let path = self.path(name);
         // Write a temporary file and rename it, so that a reader never sees a partial file.
-        let draft = self.path(&format!(".{name}.new"));
+        let draft = self.path(&format!(".{}.new", name.replace('/', "-")));
         std::fs::write(&draft, self.fill(text)).expect("a file");
         std::fs::rename(&draft, &path).expect("a rename");
         path

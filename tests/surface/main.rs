@@ -5,6 +5,7 @@
 mod cluster;
 mod driven;
 mod files;
+mod mcl;
 mod metas;
 mod order;
 mod puppet;

@@ -24,6 +24,7 @@ use crate::engine::{RunId, State, VertexId, timeout_message};
 use crate::exchange::Site;
 use crate::exchange::collector::KnownExports;
 use crate::expand::OUTPUT;
+use crate::expand::mcl::{Answers, Mode};
 use crate::facts::Facts;
 use crate::graph::{Graph, Vertex, ranks};
 use crate::ident::ResourceId;
@@ -44,6 +45,7 @@ pub(in crate::agent) struct DryRun {
     reader: Reader,
     me: ThisHost,
     facts: Arc<Facts>,
+    answers: Arc<Answers>,
     site: Arc<Site>,
     running: Arc<Graph>,
     /// The resources of `running` that are not known to be applied.
@@ -73,6 +75,7 @@ impl Agent {
             puppet: self.settings.puppet.clone(),
             ledger: self.executor.safeguards.ledger.clone(),
             facts: self.facts.borrow().clone(),
+            answers: self.live.answers(),
             site: self.exchange.site.clone(),
             running: self.executor.running.graph.clone(),
             unsettled: unsettled.map(|it| it.id.resource.clone()).collect(),
@@ -113,7 +116,9 @@ impl DryRun {
         let compiler = crate::puppet::compiler();
         let mut uncompiled = Vec::new();
         for _ in 0..EXPANSIONS {
-            source.expand((&self.me, &self.facts), &mut outputs).map_err(first_error)?;
+            source
+                .expand((&self.me, &self.facts), &mut outputs, (self.answers.clone(), Mode::DryRun))
+                .map_err(first_error)?;
             source.splice(&self.me, &self.puppet, false);
             let input = Input {
                 program: &source.program,

@@ -17,6 +17,7 @@ use crate::exchange::roster::interest::Interest;
 use crate::graph::Program;
 use crate::ident::{HostName, ResourceId};
 use crate::matching::ThisHost;
+use crate::spec::CollectRule;
 
 /// Connects the agent's loop to the tasks that publish and follow exports.
 pub(in crate::agent) struct Exchange {
@@ -37,6 +38,8 @@ pub(in crate::agent) struct Exchange {
     /// resource starts to run. This map holds the waiting exports. The key is the ID of the
     /// resource. The value is the index of the export in `tasks.publish`.
     awaited: HashMap<ResourceId, usize>,
+    /// The kinds whose exports an mcl program lists.
+    listed: Vec<&'static str>,
 }
 
 /// Notifies the agent's loop of a change in the exports or in the site data.
@@ -60,7 +63,7 @@ impl Exchange {
     ) -> Self {
         let me = ThisHost { key: tasks.key.clone(), ..ThisHost::new(host) };
         let (site, awaited) = (Arc::default(), HashMap::new());
-        Exchange { tasks, sites, site, me, heard, noop, wanted: 0, awaited }
+        Exchange { tasks, sites, site, me, heard, noop, wanted: 0, awaited, listed: Vec::new() }
     }
 
     /// Waits for the next event. Dropping the future loses no event.
@@ -115,9 +118,24 @@ impl Exchange {
         self.tasks.exports.has_changed().unwrap_or(false)
     }
 
+    /// Also watches the exports of these kinds, even if no rule selects them.
+    pub(in crate::agent) fn list(&mut self, kinds: Vec<&'static str>, program: &Program) {
+        if self.listed != kinds {
+            self.listed = kinds;
+            self.follow(program);
+        }
+    }
+
     /// Watches the store for exports that match the collect rules of `program`.
     pub(in crate::agent) fn follow(&self, program: &Program) {
-        let interest = Some(Interest::of(&program.collect, self.me.clone()));
+        let all_of = |kind: &&str| CollectRule::Legacy {
+            kind: (*kind).to_owned(),
+            pattern: None,
+            span: Default::default(),
+        };
+        let rules =
+            Vec::from_iter(program.collect.iter().cloned().chain(self.listed.iter().map(all_of)));
+        let interest = Some(Interest::of(&rules, self.me.clone()));
         self.tasks.follower.interest.send_if_modified(|before| {
             let differs = *before != interest;
             *before = interest;

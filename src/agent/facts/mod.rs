@@ -1,13 +1,12 @@
 //! Reads the facts of this host, keeps them up to date, and writes them to the store.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
 use self::netlink::Changes;
-use super::watch::FileWatcherHandle;
+use super::watch::{Aside, FileWatcherHandle};
 use crate::exchange::Site;
 use crate::facts::{Facts, Limits, Machine, Network, OsRelease};
 use crate::ident::HostName;
@@ -60,7 +59,8 @@ async fn follow(
     files: FileWatcherHandle,
     senders: [&watch::Sender<Arc<Facts>>; 2],
 ) {
-    let os_release = files.add_aside(&OS_RELEASE.map(Path::new)).await;
+    let mut os_release = Aside::new(files);
+    os_release.watch(OS_RELEASE.map(Into::into).into()).await;
     // The file may have changed before its watch began.
     known.read_os();
     loop {
@@ -70,7 +70,7 @@ async fn follow(
         }
         tokio::select! {
             () = changes.next() => {}
-            () = os_release.notified() => {}
+            () = os_release.changed() => {}
         }
         tokio::time::sleep(COLLECT).await;
         changes.take();

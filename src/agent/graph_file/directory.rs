@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::read;
 use crate::expand::{Files, Reading, Roles, Source};
+use crate::mcl::METADATA;
 
 /// The paths that a site has asked for, including missing ones. A change of any of them can change
 /// the site.
@@ -39,6 +40,16 @@ impl SiteDirectory {
 pub(crate) fn read_site(path: &Path, text: String, roles: Roles, asked: AskedPaths) -> Reading {
     let name = path.file_name().unwrap_or(path.as_os_str()).to_string_lossy();
     Source::read(&name, text, Arc::new(SiteDirectory::new(path, asked)), roles)
+}
+
+/// Compiles a program in mcl. `path` is a file, a directory, or the `metadata.yaml` in one.
+pub(crate) fn read_mcl(path: &Path, asked: AskedPaths) -> Result<Reading, String> {
+    let file = if path.is_dir() { path.join(METADATA) } else { path.to_owned() };
+    let name_of = |path: &Path| Some(path.file_name()?.to_string_lossy().into_owned());
+    let main = name_of(&file).filter(|name| name != METADATA);
+    let name = main.clone().or_else(|| name_of(&file.with_file_name(".").canonicalize().ok()?));
+    let files = Arc::new(SiteDirectory::new(&file, asked));
+    Source::read_mcl(name.as_deref().unwrap_or("main"), main.as_deref(), files)
 }
 
 impl Files for SiteDirectory {

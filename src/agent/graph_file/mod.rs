@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use self::read::{Extras, FileChange, FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
@@ -41,8 +42,10 @@ pub(super) struct GraphFile {
     /// The most recently rejected deploy. An export from another host may have caused the
     /// rejection. So the agent tries this deploy again when the exports change.
     pub(super) candidate: Option<ParsedFile>,
-    /// A new site that waits until the agent knows its labels.
+    /// A new site that waits until the agent knows its labels, or its live values.
     pub(super) waiting: Option<ParsedFile>,
+    /// When that site stops waiting for live values.
+    pub(super) waits_until: Option<Instant>,
     /// The last value of each `output` resource of a site.
     pub(super) outputs: BTreeMap<ResourceId, String>,
 }
@@ -133,6 +136,7 @@ impl GraphFile {
             retries: false,
             candidate: None,
             waiting: None,
+            waits_until: None,
             outputs: BTreeMap::new(),
         }
     }
@@ -140,6 +144,16 @@ impl GraphFile {
     /// The parsed contents of the graph file that the agent runs.
     pub(super) fn program(&self) -> &Arc<Program> {
         &self.source.program
+    }
+
+    /// The running version, and the one that waits.
+    pub(super) fn versions(&self) -> impl Iterator<Item = &ParsedFile> {
+        [&*self.source].into_iter().chain(&self.waiting)
+    }
+
+    /// The names of the queries that either version has no answer for.
+    pub(super) fn awaited(&self) -> impl Iterator<Item = &String> {
+        self.versions().flat_map(ParsedFile::awaited)
     }
 
     /// Waits until the file has been read, and returns the result. If no read is running, waits for
@@ -150,7 +164,7 @@ impl GraphFile {
 
     /// Starts to read the file again. Call this when the file may have changed.
     pub(super) fn read_again(&mut self) {
-        let Input::Yaml(path) = &self.input else {
+        let (Input::Yaml(path) | Input::Mcl(path)) = &self.input else {
             if let Some(candidate) = self.candidate.clone() {
                 self.read.begin(move || Ok(FileChange::Whole(candidate, String::new())));
             }
@@ -161,7 +175,12 @@ impl GraphFile {
         }
         let (path, before) = (path.clone(), Arc::clone(&self.source));
         let extras = self.extras.clone();
-        self.read.begin(move || read::load_again(&path, &extras, &before));
+        let load = if matches!(self.input, Input::Mcl(_)) {
+            read::load_mcl_again
+        } else {
+            read::load_again
+        };
+        self.read.begin(move || load(&path, &extras, &before));
     }
 
     /// Schedules a retry of the failed resources. The retry starts after the agent has finished
@@ -191,6 +210,9 @@ impl GraphFile {
             Change::None => None,
             Change::Whole(mut new) => {
                 new.puppet.clone_from(&self.source.puppet);
+                if let Some((new, old)) = new.site.as_ref().zip(self.source.site.as_ref()) {
+                    new.inherit(old);
+                }
                 Some(Before::Source(std::mem::replace(&mut self.source, Arc::new(new))))
             }
             Change::Edit(edit, text) => {
@@ -275,7 +297,7 @@ impl GraphFile {
 
     /// Logs that the file was changed.
     pub(super) fn log_change(&self) {
-        if let Input::Yaml(path) = &self.input {
+        if let Input::Yaml(path) | Input::Mcl(path) = &self.input {
             tracing::info!("{} changed, loading graph `{}`", path.display(), self.program().name);
         }
     }

@@ -12,12 +12,12 @@ use std::sync::Arc;
 
 use nix::fcntl::OFlag;
 
-use super::directory::{AskedPaths, read_site};
+use super::directory::{AskedPaths, read_mcl, read_site};
 use super::parallel;
 use super::site::{self, LoadedSite, Secrets};
 use crate::deploy::{Directory, RunningDeploy};
 use crate::diag::{self, Diagnostic, Severity, Sources};
-use crate::expand::{self, Roles};
+use crate::expand::{self, Reading, Roles};
 use crate::graph::{PathOf, Program, ResourceSpec};
 use crate::ident::HostName;
 use crate::spec::CollectRule;
@@ -185,23 +185,52 @@ pub(crate) fn load(path: &Path, extras: &Extras) -> Result<(ParsedFile, String),
     let to = Destination::Stderr;
     let text = read_or_refuse(path)?;
     if expand::is_site(&text) {
-        let (source, rules, warnings) = load_site(path, text, extras, to)?;
-        let secrets = Secrets::decrypt(&source, extras);
-        return Ok((ParsedFile::of_site(LoadedSite::new(source, secrets, rules)), warnings));
+        return first_site(read_site(path, text, Roles::Used, extras.asked.clone()), extras);
     }
     let (source, warnings) = parse(path, text, to)?;
     with_rules(source, warnings, extras.rules.as_deref(), to)
 }
 
-/// Compiles a site. Also returns the additional collect rules, and the formatted warnings.
-fn load_site(
+/// Like [`load`], for a program in mcl.
+pub(crate) fn load_mcl(path: &Path, extras: &Extras) -> Result<(ParsedFile, String), FileRefused> {
+    first_site(read_mcl(path, extras.asked.clone()).map_err(FileRefused::new)?, extras)
+}
+
+/// Like [`load_again`], for a program in mcl.
+pub(crate) fn load_mcl_again(
     path: &Path,
-    text: String,
+    extras: &Extras,
+    before: &ParsedFile,
+) -> Result<FileChange, FileRefused> {
+    next_site(read_mcl(path, extras.asked.clone()).map_err(FileRefused::new)?, extras, before)
+}
+
+fn first_site(reading: Reading, extras: &Extras) -> Result<(ParsedFile, String), FileRefused> {
+    let (source, rules, warnings) = accept_site(reading, extras, Destination::Stderr)?;
+    let secrets = Secrets::decrypt(&source, extras);
+    Ok((ParsedFile::of_site(LoadedSite::new(source, secrets, rules)), warnings))
+}
+
+fn next_site(
+    reading: Reading,
+    extras: &Extras,
+    before: &ParsedFile,
+) -> Result<FileChange, FileRefused> {
+    let (source, rules, warnings) = accept_site(reading, extras, Destination::Log)?;
+    if before.site.as_ref().is_some_and(|site| site.is_same(&source, &rules)) {
+        return Ok(FileChange::Same);
+    }
+    let secrets = Secrets::decrypt(&source, extras);
+    Ok(FileChange::Whole(ParsedFile::of_site(LoadedSite::new(source, secrets, rules)), warnings))
+}
+
+/// Returns a site without errors, the additional collect rules, and the formatted warnings.
+fn accept_site(
+    reading: Reading,
     extras: &Extras,
     to: Destination,
 ) -> Result<(expand::Source, Vec<CollectRule>, String), FileRefused> {
-    let (source, warnings) =
-        site::accept(read_site(path, text, Roles::Used, extras.asked.clone()), to)?;
+    let (source, warnings) = site::accept(reading, to)?;
     let (only_rules, warnings) =
         with_rules(ParsedFile::empty(), warnings, extras.rules.as_deref(), to)?;
     Ok((source, only_rules.program.collect.clone(), warnings))
@@ -270,13 +299,7 @@ pub(crate) fn load_again(
     let to = Destination::Log;
     let text = read_or_refuse(path)?;
     if expand::is_site(&text) {
-        let (source, rules, warnings) = load_site(path, text, extras, to)?;
-        if before.site.as_ref().is_some_and(|site| site.is_same(&source, &rules)) {
-            return Ok(FileChange::Same);
-        }
-        let secrets = Secrets::decrypt(&source, extras);
-        let site = ParsedFile::of_site(LoadedSite::new(source, secrets, rules));
-        return Ok(FileChange::Whole(site, warnings));
+        return next_site(read_site(path, text, Roles::Used, extras.asked.clone()), extras, before);
     }
     if extras.rules.is_some() || before.site.is_some() {
         let (source, warnings) = parse(path, text, to)?;

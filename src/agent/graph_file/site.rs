@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::read::{Destination, Extras, FileRefused, ParsedFile, duplicate_name};
 use super::{age, warn_each};
 use crate::agent::private_files;
 use crate::deploy::sealed::Sealed;
 use crate::diag::{Diagnostic, Sources, Span};
+use crate::expand::mcl::{Answers, Mode, Queries};
 use crate::expand::{Expansion, Host, Memo, OUTPUT, Private, Reading, SecretHolders, Source};
 use crate::facts::Facts;
 use crate::graph::{Graph, Program};
@@ -36,6 +37,8 @@ pub(crate) struct LoadedSite {
     facts: Arc<Facts>,
     /// Why the newest expansion had no program.
     error: Option<String>,
+    /// The queries of mcl that had no answer in the newest expansion.
+    awaited: Vec<String>,
 }
 
 #[derive(Clone)]
@@ -105,6 +108,18 @@ impl LoadedSite {
             undo,
             facts,
             error,
+            awaited: Vec::new(),
+        }
+    }
+
+    fn memo(&self) -> MutexGuard<'_, Memo> {
+        self.memo.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tells the mcl roles their results in `old`.
+    pub(super) fn inherit(&self, old: &LoadedSite) {
+        if !Arc::ptr_eq(&self.memo, &old.memo) {
+            self.memo().mcl.inherit(&old.memo().mcl);
         }
     }
 
@@ -114,6 +129,7 @@ impl LoadedSite {
         self.source.sources() == other.sources()
             && self.source.secrets().eq(other.secrets())
             && self.rules == rules
+            && self.source.has_the_files_that_it_read()
             // An error may be due to an input file or a key that exists by now.
             && !self.last.as_deref().is_some_and(has_error)
     }
@@ -211,8 +227,25 @@ impl ParsedFile {
         let last = self.site.as_ref().and_then(|site| site.last.as_ref());
         self.lacks_its_catalog()
             || last.is_some_and(|last| {
-                !last.is_whole && last.findings.iter().any(Diagnostic::is_error)
+                !last.is_whole
+                    && (!self.awaited().is_empty()
+                        || last.findings.iter().any(Diagnostic::is_error))
             })
+    }
+
+    /// What the mcl roles have asked in the newest expansion.
+    pub(crate) fn queries(&self) -> Queries {
+        self.site.as_ref().map(|site| site.memo().mcl.queries.clone()).unwrap_or_default()
+    }
+
+    /// Whether a role that runs now would have to wait for answers in this version of the site.
+    pub(crate) fn would_interrupt(&self) -> bool {
+        self.site.as_ref().is_some_and(|site| site.memo().mcl.would_interrupt())
+    }
+
+    /// The names of those queries that had no answer.
+    pub(crate) fn awaited(&self) -> &[String] {
+        self.site.as_ref().map_or(&[], |site| &site.awaited)
     }
 
     /// The errors because of which the program, or a part of it, is that of an earlier expansion.
@@ -227,6 +260,7 @@ impl ParsedFile {
         &mut self,
         (me, facts): (&ThisHost, &Facts),
         outputs: &mut BTreeMap<ResourceId, String>,
+        (answers, mode): (Arc<Answers>, Mode),
     ) -> Result<bool, Vec<Diagnostic>> {
         let Some(site) = &mut self.site else { return Ok(false) };
         let secrets = match (&site.secrets, &me.key) {
@@ -246,9 +280,14 @@ impl ParsedFile {
         }
         let private = Private { secrets, outputs: outputs.clone() };
         let host = Host { me, facts, private: Some(&private) };
-        let new = site
-            .source
-            .for_host(host, &mut site.memo.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut memo = site.memo();
+        memo.mcl.answers = answers;
+        memo.mcl.mode = mode;
+        let new = site.source.for_host(host, &mut memo);
+        let awaited = memo.mcl.awaited();
+        let undo = memo.undo.clone();
+        drop(memo);
+        site.awaited = awaited;
         let Some(program) = new.program.clone() else { return Err(new.findings) };
         let before = site.last.as_ref().and_then(|last| last.program.as_ref());
         let is_new = before.is_none_or(|before| *before != program);
@@ -258,7 +297,7 @@ impl ParsedFile {
             *outputs = own.filter_map(|spec| outputs.remove_entry(&spec.id)).collect();
         }
         site.log(&new);
-        site.undo = site.memo.lock().unwrap_or_else(PoisonError::into_inner).undo.clone();
+        site.undo = undo;
         site.facts = Arc::new(facts.clone());
         (site.last, site.error) = (Some(Box::new(new)), None);
         Ok(is_new)

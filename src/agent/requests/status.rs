@@ -133,7 +133,9 @@ impl Agent {
             graph: GraphStatus {
                 name: Some(self.executor.running.graph.name.clone()),
                 file: match &self.settings.input {
-                    Input::Yaml(path) | Input::Puppet(path) => Some(path.display().to_string()),
+                    Input::Yaml(path) | Input::Puppet(path) | Input::Mcl(path) => {
+                        Some(path.display().to_string())
+                    }
                     Input::Empty => None,
                 },
                 generation: self.executor.running.generation,

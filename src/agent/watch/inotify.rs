@@ -17,9 +17,10 @@ use nix::dir::{Dir, Type};
 use nix::fcntl::{AtFlags, OFlag};
 use nix::sys::stat::{Mode, SFlag, fstatat};
 use thiserror::Error;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
+use super::aside::{ASIDE_IDS, Listeners};
 use super::error::{Refusal, WatchError};
 use super::mounted::Mounted;
 use super::paths::{Happened, PathRegistry, Scope, WatchCommand, Wd};
@@ -37,9 +38,6 @@ const COMMAND_QUEUE: usize = 64;
 
 /// How long the kernel needs to free removed watches.
 const MOMENT: Duration = Duration::from_millis(1);
-
-/// The first watch ID of [`FileWatcherHandle::add_aside`].
-const ASIDE_IDS: u64 = 1 << 63;
 
 /// Reports that a watched path has changed, or that its watch has failed or recovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +91,7 @@ enum Command {
 pub struct FileWatcherHandle {
     commands: mpsc::Sender<Command>,
     moves: OwnMoves,
-    aside: Arc<Notify>,
+    pub(super) aside: Listeners,
 }
 
 impl FileWatcherHandle {
@@ -121,17 +119,6 @@ impl FileWatcherHandle {
         vec![Some(ended); count]
     }
 
-    /// Watches paths for a task outside the agent's loop, without a second inotify instance. Their
-    /// changes go to the result, not to the channel of events. Only one task can use this.
-    pub(crate) async fn add_aside(&self, paths: &[&Path]) -> Arc<Notify> {
-        for (id, path) in (ASIDE_IDS..).zip(paths) {
-            if let Err(error) = self.add(id, (*path).into(), Scope::Entry).await {
-                tracing::debug!(error = error.message, "cannot watch {}", path.display());
-            }
-        }
-        self.aside.clone()
-    }
-
     /// A handle for tests. It watches nothing, and calls `answer` to get the result for each path.
     #[cfg(test)]
     pub fn answering(answer: impl Fn(&str) -> Option<WatchError> + Send + 'static) -> Self {
@@ -144,7 +131,7 @@ impl FileWatcherHandle {
                 }
             }
         });
-        FileWatcherHandle { commands, moves: OwnMoves::default(), aside: Arc::default() }
+        FileWatcherHandle { commands, moves: OwnMoves::default(), aside: Listeners::default() }
     }
 
     /// Returns a handle that a resource uses to announce a rename in advance. The parameter `id` is
@@ -179,7 +166,7 @@ pub struct FileWatcher {
     descriptors: HashMap<Wd, WatchDescriptor>,
     registry: PathRegistry,
     pending: Pending,
-    aside: Arc<Notify>,
+    aside: Listeners,
     moves: OwnMoves,
     /// The renames that the agent has begun. For each rename, inotify sends `MOVED_FROM` and then
     /// `MOVED_TO`, both with the same cookie. Between these two events, this map holds the cookie
@@ -209,7 +196,7 @@ impl FileWatcher {
         let queue = InotifyQueue::open(inotify).map_err(FileWatcherError::Runtime)?;
         let (commands, requests) = mpsc::channel(COMMAND_QUEUE);
         let (events, receiver) = mpsc::channel(EVENT_QUEUE);
-        let (moves, aside) = (OwnMoves::default(), Arc::new(Notify::new()));
+        let (moves, aside) = (OwnMoves::default(), Listeners::default());
         let watcher = FileWatcher {
             queue,
             kernel,
@@ -239,8 +226,8 @@ impl FileWatcher {
                 permit = events.reserve(), if !self.pending.is_empty() => {
                     let Ok(permit) = permit else { return };
                     match self.pending.pop() {
-                        Some((ASIDE_IDS.., false)) => self.aside.notify_one(),
-                        Some((ASIDE_IDS.., true)) | None => {}
+                        Some((id @ ASIDE_IDS.., unclosed)) => self.aside.notify(id, unclosed),
+                        None => {}
                         Some((id, unclosed)) => {
                             let error = self.error(id);
                             permit.send(WatchEvent { id, happened: true, error, unclosed });

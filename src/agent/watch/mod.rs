@@ -16,6 +16,7 @@
 //! A directory in a path may be a symbolic link. The agent then watches the link's target. However,
 //! it does not notice when an ancestor of that target changes.
 
+mod aside;
 mod commands;
 mod error;
 mod id_map;
@@ -30,6 +31,7 @@ pub(crate) mod vertices;
 
 pub use error::WatchError;
 
+pub(super) use self::aside::Aside;
 pub(super) use self::commands::{CommandEvents, Commands};
 pub use self::inotify::{
     FileWatcher, FileWatcherError, FileWatcherHandle, WatchEvent, WatchRequest,

@@ -94,7 +94,7 @@ impl Line {
     }
 
     /// Passes the command to a shell unchanged.
-    pub(super) fn shell(shell: &str, cmd: &str) -> Self {
+    pub(crate) fn shell(shell: &str, cmd: &str) -> Self {
         let args = vec!["-c".to_owned(), cmd.to_owned()];
         Line { program: shell.to_owned(), args, ..Line::default() }
     }

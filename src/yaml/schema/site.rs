@@ -137,7 +137,7 @@ fn override_key(key: &str) -> Value {
 
 fn use_key(key: &str) -> Value {
     match key {
-        "role" => reference("name", "the role, whose file is `roles/ROLE/role.yaml`"),
+        "role" => reference("name", "the role, whose file is `roles/ROLE/role.yaml` or `role.mcl`"),
         "name" => reference("text", "the name of this use, for `params.name`; default: the role"),
         "puppet" => {
             reference("name", "a class of Puppet, which takes the place of the role's file")

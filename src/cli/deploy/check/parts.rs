@@ -11,6 +11,7 @@ use crate::cli::deploy::source::shown_path;
 use crate::deploy::preview::Inputs;
 use crate::deploy::{DeployedFiles, Directory, Input};
 use crate::diag::{Diagnostic, Sources, Span};
+use crate::expand::mcl::Mode;
 use crate::expand::{Expansion, Files, Memo, Roles, Source, is_site};
 use crate::facts::{Ability, Needs};
 use crate::fleet::known::Known;
@@ -118,6 +119,7 @@ fn expand(source: &Source, memo: &mut Memo, host: &HostName, known: &Known) -> E
     let found = match too_old(&source.needs(), host, known) {
         Some(found) => found,
         None if known.facts.contains_key(host) => {
+            memo.mcl.mode = Mode::Plan;
             return known.preview(host, |host| source.for_host(host, memo));
         }
         None => {
@@ -214,6 +216,7 @@ impl Parts {
         let mut all = BTreeMap::new();
         for (name, source) in &self.sites {
             let mut memo = Memo::default();
+            memo.mcl.mode = Mode::Plan;
             for (host, _) in self.expanded.iter().filter(|(_, part)| part.name == *name) {
                 all.insert(
                     host.clone(),

@@ -165,7 +165,8 @@ fn unused_graph(parts: &Parts, path: &str, known: &Known) -> Option<String> {
     };
     // Hosts that join later use `site.yaml`. And the target of a link is used under another name.
     let is_used = path == SITE_FILE || parts.files.values().any(|part| part.text() == text);
-    if let Some(role) = path.strip_prefix("roles/").and_then(|it| it.strip_suffix("/role.yaml"))
+    if let Some(role) = crate::expand::role_of_path(path)
+        && !parts.sites.values().any(|site| site.has_role(role))
         && !parts.sites.is_empty()
     {
         return Some(format!("warning: nothing uses the role {}\n", shown(role)));

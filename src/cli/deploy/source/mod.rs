@@ -64,7 +64,8 @@ impl Source {
 
 /// Rejects a mistyped path. Unlike [`read`], this needs no answer from the cluster.
 pub(super) fn must_exist(path: &Path) -> Result<(), CommandError> {
-    fs::metadata(path).map(drop).map_err(|why| unreadable(path, &why))
+    fs::metadata(path).map_err(|why| unreadable(path, &why))?;
+    crate::cli::mcl::must_be_in_a_site(path).map_err(failed)
 }
 
 /// Reads a directory, or a single graph file. `notes` gets the lines for the user about entries
@@ -75,6 +76,7 @@ pub(in crate::cli) fn read<'a>(
     allow_incomplete: bool,
     notes: &mut String,
 ) -> Result<Source, CommandError> {
+    must_exist(path)?;
     let about = fs::metadata(path).map_err(|why| unreadable(path, &why))?;
     if !about.is_dir() {
         check_limits([(SITE_FILE, about.len().max(1))].into_iter()).map_err(failed)?;

@@ -1,0 +1,51 @@
+//! What the commands share for programs in mcl.
+
+use std::path::Path;
+
+use super::check::has_graph;
+use crate::mcl::METADATA;
+
+/// The flags with which mgmt fetches modules.
+#[derive(clap::Args)]
+#[group(skip)]
+pub(super) struct Downloads {
+    #[arg(long, hide = true)]
+    download: bool,
+    #[arg(long, hide = true)]
+    update: bool,
+    #[arg(long, hide = true, value_name = "DIR")]
+    module_path: Option<String>,
+}
+
+impl Downloads {
+    pub(super) fn reject(&self) -> Result<(), String> {
+        let flags = [
+            ("--download", self.download),
+            ("--update", self.update),
+            ("--module-path", self.module_path.is_some()),
+        ];
+        let next = "copy each module to modules/HOST/PATH/ beside the program";
+        let given = flags.iter().find(|(_, is_given)| *is_given);
+        given.map_or(Ok(()), |(flag, _)| Err(format!("{flag} is not supported; {next}")))
+    }
+}
+
+/// Whether a path names a program. What was a graph file before stays one.
+pub(super) fn is_program(path: &Path) -> bool {
+    let is_named = path.extension().is_some_and(|end| end == "mcl") || path.ends_with(METADATA);
+    (is_named || ["main.mcl", METADATA].iter().any(|file| path.join(file).is_file()))
+        && !has_graph(path)
+}
+
+/// Rejects a program where only a site can go.
+pub(super) fn must_be_in_a_site(path: &Path) -> Result<(), String> {
+    if !is_program(path) {
+        return Ok(());
+    }
+    Err(format!(
+        "{} is a program in mcl; make it a role, and pass the directory of its site:\n  \
+         site/site.yaml            {{language: 3, graph: site, roles: [main]}}\n  \
+         site/roles/main/role.mcl  the program, with its other files beside it",
+        path.display()
+    ))
+}

@@ -1,0 +1,276 @@
+//! The entries of a resource or a `collect`: their trees, and what they may be made of.
+
+use std::rc::Rc;
+
+use super::items::Maker;
+use crate::diag::{Diagnostic, Span, without_details};
+use crate::expand::declaration::{Relation, purpose_in};
+use crate::expand::ends::Target;
+use crate::expand::evaluate::Taint;
+use crate::expand::fill::Link;
+use crate::expand::form::{Usage, entry, node, scalar};
+use crate::kind::{Kind, Power};
+use crate::mcl::{Data, Entry, Key, Origins, Resource, Value, field_name};
+use crate::template::Template;
+use crate::yaml::program::meta;
+use crate::yaml::tree::node::{self as tree, Node};
+
+/// Each field with its name in YAML.
+pub(super) fn fields(resource: &Resource) -> impl Iterator<Item = (&str, &Entry)> {
+    resource.entries.iter().filter_map(|entry| match &entry.key {
+        Key::Field(name) => Some((field_name(resource.end.kind, name), entry)),
+        Key::Meta(_) => None,
+    })
+}
+
+/// A meta parameter. Of `Meta` and `Meta:KEY`, the later one wins.
+pub(super) fn meta<'r>(resource: &'r Resource, name: &str) -> Option<&'r Entry> {
+    resource.entries.iter().rfind(|entry| matches!(&entry.key, Key::Meta(own) if **own == *name))
+}
+
+/// A meta parameter that is known, and is neither false nor an empty list.
+pub(super) fn set_meta<'r>(resource: &'r Resource, name: &str) -> Option<&'r Entry> {
+    meta(resource, name).filter(|entry| match &entry.value.data {
+        Data::Unknown | Data::Bool(false) => false,
+        Data::List(items) => !items.is_empty(),
+        _ => true,
+    })
+}
+
+/// Whether a list of `Meta` has this item, or may have it.
+fn may_list(resource: &Resource, name: &str, item: &str) -> bool {
+    let has = |items: &[Value]| items.iter().flat_map(Value::text).any(|it| it == item);
+    meta(resource, name).is_some_and(|list| list.value.list().map_or(true, has))
+}
+
+pub(super) fn map<'k>(span: Span, entries: impl IntoIterator<Item = (&'k str, Node)>) -> Node {
+    node(
+        span,
+        tree::Data::Map(
+            entries.into_iter().map(|(key, value)| entry(key, value.span, value)).collect(),
+        ),
+    )
+}
+
+pub(super) fn list(span: Span, items: impl IntoIterator<Item = Node>) -> Node {
+    node(span, tree::Data::List(items.into_iter().map(Rc::new).collect()))
+}
+
+/// A rule takes each text for a template, so it needs `quotes`.
+fn tree_of(value: &Value, span: Span, quotes: bool) -> Node {
+    match &value.data {
+        Data::Str(text) if quotes => scalar(span, &Template::quote(text), false),
+        Data::Str(text) => scalar(span, text, false),
+        Data::List(items) => list(span, items.iter().map(|item| tree_of(item, span, quotes))),
+        Data::Map(entries) => map(
+            span,
+            entries
+                .iter()
+                .filter_map(|(key, it)| Some((key.text().ok()?, tree_of(it, span, quotes)))),
+        ),
+        _ => scalar(span, &value.to_string(), true),
+    }
+}
+
+pub(super) fn literal(entry: &Entry) -> Node {
+    tree_of(&entry.value, entry.span, false)
+}
+
+/// Turns `u=rw,go=r` into `0644`. `None` unless it sets all permissions.
+fn octal(mode: &str) -> Option<String> {
+    let mut digits = [None; 3];
+    for clause in mode.split(',') {
+        let (who, rights) = clause.split_once('=').filter(|(who, _)| !who.is_empty())?;
+        let digit = rights.chars().try_fold(0, |all, right| Some(all | 1 << "xwr".find(right)?))?;
+        for letter in who.replace('a', "ugo").chars() {
+            digits["ugo".find(letter)?] = Some(digit);
+        }
+    }
+    Some(format!("0{}{}{}", digits[0]?, digits[1]?, digits[2]?))
+}
+
+/// The links to the outputs that a statement reads.
+pub(super) fn after_outputs(taint: &Taint, span: Span) -> Vec<Link> {
+    let link = |id| Link { relation: Relation::After, target: Target::Output(id), span };
+    taint.outputs.iter().cloned().map(link).collect()
+}
+
+impl Maker<'_, '_> {
+    /// The trees of the known fields.
+    pub(super) fn known_fields<'r>(&mut self, resource: &'r Resource) -> Vec<(&'r str, Node)> {
+        let kind = resource.end.kind;
+        let mut all = Vec::with_capacity(resource.entries.len() + 1);
+        for (name, Entry { value, span, .. }) in fields(resource) {
+            self.work.keep(value.as_whole().1);
+            let tree = match (name, &value.data) {
+                (_, Data::Unknown) => continue,
+                ("mode", Data::Str(mode)) if mode.contains(['=', '+', '-']) => {
+                    let Some(digits) = octal(mode) else {
+                        self.error(
+                            *span,
+                            "this symbolic mode is not supported",
+                            "write \"0644\", or set u, g and o, as in \"u=rw,go=r\"",
+                        );
+                        continue;
+                    };
+                    scalar(*span, &digits, false)
+                }
+                ("only_show" | "expect_recv", Data::List(names)) => {
+                    let name = |it: &Value| {
+                        scalar(*span, field_name(kind, &it.to_string().to_lowercase()), false)
+                    };
+                    list(*span, names.iter().map(name))
+                }
+                _ => tree_of(value, *span, resource.collects),
+            };
+            all.push((name, tree));
+        }
+        all
+    }
+
+    /// The key `meta`, if the statement needs it.
+    pub(super) fn known_meta(&mut self, resource: &Resource) -> Option<(&'static str, Node)> {
+        let first = resource.entries.iter().find(|entry| matches!(entry.key, Key::Meta(_)))?;
+        if let Some(reverse) = set_meta(resource, "reverse") {
+            self.error(
+                reverse.span,
+                "`Meta:reverse` is not supported",
+                "write `gone: remove` where a site uses the role",
+            );
+        }
+        if let Some(poll) = meta(resource, "poll").filter(|poll| poll.value.data == Data::Int(-1)) {
+            self.error(
+                poll.span,
+                "`Meta:poll => -1` is not supported",
+                "write seconds, or 0 to watch for changes",
+            );
+        }
+        let known =
+            |key| Some((key, literal(meta(resource, key).filter(|it| !it.value.is_unknown())?)));
+        let lacks_burst = meta(resource, "burst").is_some_and(|burst| burst.value.is_unknown());
+        let keys = meta::KEYS.into_iter().filter(|key| !(lacks_burst && *key == "limit"));
+        Some(("meta", map(first.span, keys.filter_map(known))))
+    }
+
+    /// Reports what a reader of YAML has found. Its message could quote a secret or a live value.
+    pub(super) fn report_about(&mut self, resource: &Resource, found: Diagnostic) {
+        let entry = resource
+            .entries
+            .iter()
+            .find(|it| it.span == found.span && !it.value.origins.is_empty());
+        let Some(Entry { key: Key::Field(name) | Key::Meta(name), value, .. }) = entry else {
+            return self.report(found);
+        };
+        if found.is_error() && !value.is_unknown() {
+            let taint = self.world.taint(&value.origins);
+            let hidden = if taint.is_empty() { "a live value".to_owned() } else { taint.names() };
+            self.error(found.span, without_details(Some(name), &hidden), "check that value");
+        }
+    }
+
+    /// Begins a statement. Checks where its secrets, outputs and foreign values go, and returns the
+    /// first two.
+    pub(super) fn check_origins(&mut self, resource: &Resource) -> Taint {
+        self.used_at = resource.used_at;
+        let end = &resource.end;
+        let is_named_by_place = end
+            .kind
+            .places()
+            .first()
+            .is_some_and(|place| fields(resource).all(|it| it.0 != *place));
+        self.check_foreign(
+            end.kind,
+            &end.names.origins,
+            is_named_by_place && !resource.collects,
+            end.span,
+        );
+        if resource.collects && set_meta(resource, "hidden").is_none() {
+            self.check_consent(resource);
+        }
+        let mut all = Taint::default();
+        for (name, Entry { value, span, .. }) in
+            fields(resource).filter(|it| !it.1.value.origins.is_empty())
+        {
+            let purpose = purpose_in(Some(end.kind), name);
+            let is_place = matches!(purpose.usage, Usage::Structure);
+            self.check_foreign(
+                end.kind,
+                &value.origins,
+                is_place || matches!(name, "cmd" | "url"),
+                *span,
+            );
+            let taint = self.world.taint(&value.origins);
+            match purpose.check(&taint, || *span) {
+                Err(found) => self.report(found),
+                Ok(()) => taint
+                    .secrets
+                    .first()
+                    .into_iter()
+                    .for_each(|it| self.check_secret(resource, (name, *span), it)),
+            }
+            all.add(&taint);
+        }
+        self.result.secrets.extend(all.secrets.iter().cloned());
+        all
+    }
+
+    fn check_foreign(&mut self, kind: &Kind, origins: &Origins, is_risky: bool, span: Span) {
+        if origins.has_other_hosts() && (is_risky || kind.power() == Power::Powerful) {
+            let message = format!(
+                "another host chooses this value, and so controls what `{}` does",
+                kind.name()
+            );
+            self.report(
+                Diagnostic::warning(span, message)
+                    .with_help("use a variable or a label, unless you trust all hosts"),
+            );
+        }
+    }
+
+    fn check_secret(&mut self, resource: &Resource, (field, span): (&str, Span), secret: &str) {
+        let is_published = !resource.collects
+            && ["export", "hidden"].iter().any(|it| set_meta(resource, it).is_some());
+        if is_published && !may_list(resource, "seal", field) {
+            let help =
+                format!("add `Meta:seal => [\"{field}\"]`, and name each host in `Meta:export`");
+            self.error(span, format!("the export has the secret {secret} in `{field}`"), &help);
+        }
+        if (resource.end.kind.name(), field) == ("file", "content")
+            && fields(resource).all(|it| it.0 != "mode")
+        {
+            self.error(
+                resource.end.span,
+                "the file contains a secret but has no mode",
+                "add `mode => \"0600\"`",
+            );
+        }
+    }
+
+    /// The checks of a `collect` that need no names, and so hold in every preview.
+    fn check_consent(&mut self, resource: &Resource) {
+        let end = &resource.end;
+        let kind = end.kind.name();
+        let is_placed = match end.kind.places().first() {
+            _ if kind == "file" => end.names.origins.live().next().is_none(),
+            Some(place) => fields(resource).any(|(name, _)| name == *place),
+            None => true,
+        };
+        if end.kind.power() == Power::Powerful && !may_list(resource, "allow", "power") {
+            let help =
+                "add `Meta:allow => [\"power\"]`, and name the trusted `host` of each export";
+            self.error(
+                end.span,
+                format!(
+                    "a collected `{kind}` can take control of this host, so it needs `Meta:allow`"
+                ),
+                help,
+            );
+        } else if !is_placed && meta(resource, "within").is_none() {
+            let message = "another host could choose the path, so this needs `Meta:within`";
+            self.error(end.span, message, "add `Meta:within => \"/DIRECTORY/\"`");
+        }
+        if let Some(within) = meta(resource, "within") {
+            self.check_foreign(end.kind, &within.value.origins, true, within.span);
+        }
+    }
+}

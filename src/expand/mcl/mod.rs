@@ -1,0 +1,209 @@
+//! A program in mcl is a role with one declaration. This file reads it.
+//!
+//! `uses` evaluates each use of such a role, and keeps its last good result. `world` gives the
+//! evaluation its inputs. `items`, `resources` and `rules` turn its declarations into trees for the
+//! readers of YAML, and `fields` checks where secrets and live values go.
+
+mod fields;
+mod items;
+mod resources;
+mod rules;
+mod uses;
+mod world;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+
+pub(crate) use self::uses::{Answers, Mode, Queries, Uses};
+use self::world::{FileText, read_of};
+use super::declaration::{Body, Declaration, Relation, What};
+use super::ends::{Pattern, Target};
+use super::evaluate::{Note, Scope};
+use super::fill::Link;
+use super::form::{Form, Shape, hash};
+use super::read::{Reader, Role, find};
+use super::values::{Definition, Variable};
+use super::{Files, Reading, Source};
+use crate::diag::{Diagnostic, Severity, Span};
+use crate::ident::ResourceId;
+use crate::mcl::{self, Input, Loader, METADATA, Metadata, Written};
+use crate::template::{Dialect, Read, known};
+use crate::yaml::findings::Findings;
+use crate::yaml::{expect, scalar};
+
+const METADATA_KEYS: [&str; 5] = ["main", "path", "files", "license", "parentpathblock"];
+
+/// A compiled program.
+pub(super) struct Script {
+    program: mcl::Program,
+    /// The hash of its files.
+    texts: u64,
+    /// The inputs that it mentions.
+    pub(super) inputs: Vec<Read>,
+    /// The files that `deploy.readfile` has asked for.
+    files: Mutex<BTreeMap<String, FileText>>,
+}
+
+impl Script {
+    /// The resources that the program can declare.
+    pub(super) fn patterns(&self) -> Vec<Pattern> {
+        let pattern = |(kind, name): (&str, Written<'_>)| match name {
+            Written::Literal(name) => Pattern::Exact(ResourceId::new(kind, name)),
+            Written::Between(_) => Pattern::Computed(kind.to_owned()),
+        };
+        BTreeSet::from_iter(self.program.resources().map(|(kind, name, _)| (kind, name)))
+            .into_iter()
+            .map(pattern)
+            .collect()
+    }
+
+    /// The links to what would run after the program, as far as its text says.
+    fn successors(&self) -> Vec<Link> {
+        let link = |(kind, name, span): (&str, Written<'_>, Span)| {
+            let target = match name {
+                Written::Literal(name) => Target::Resource(ResourceId::new(kind, name)),
+                // This would also hold up the resources that the program waits for.
+                Written::Between(["", ""]) => return None,
+                Written::Between(ends) => {
+                    Target::Like(Pattern::Open(kind.to_owned(), ends.map(str::to_owned)))
+                }
+            };
+            Some(Link { relation: Relation::Before, target, span })
+        };
+        self.program.successors().filter_map(link).collect()
+    }
+
+    /// Identifies the texts of the program, and the inputs that they mention.
+    fn version(&self, scope: Scope<'_>) -> u64 {
+        let inputs = self.inputs.iter().map(|read| match scope.input(read) {
+            (value, Some(Note::Tainted(taint)), _) => (value, taint.stamp),
+            (value, ..) => (value, 0),
+        });
+        hash(&(self.texts, Vec::from_iter(inputs)))
+    }
+
+    /// The first place at which the program mentions an input.
+    pub(super) fn mention_of(&self, wanted: &Input) -> Option<Span> {
+        self.program.inputs().find(|(input, ..)| *input == wanted).map(|(_, span, _)| span)
+    }
+}
+
+impl Source {
+    /// Compiles a site whose only content is a program. Without `main`, its metadata names it.
+    pub(crate) fn read_mcl(
+        name: &str,
+        main: Option<&str>,
+        files: Arc<dyn Files>,
+    ) -> Result<Reading, String> {
+        let mut reader = Reader::new(&*files);
+        reader.dialect = Dialect::Site3;
+        let main = main.map_or_else(|| reader.metadata("").main, str::to_owned);
+        reader.roles[0] = reader.mcl_role(Role::default(), &main)?;
+        Ok(reader.finish(Some((name.to_owned(), BTreeMap::new(), Vec::new())), files.clone()))
+    }
+
+    fn scripts(&self) -> impl Iterator<Item = &Script> {
+        self.roles.iter().filter_map(|role| role.declarations.first()?.script())
+    }
+
+    pub(super) fn uses_mcl(&self) -> bool {
+        self.scripts().next().is_some()
+    }
+
+    /// Whether `deploy.readfile` would still get what it has got.
+    pub(crate) fn has_the_files_that_it_read(&self) -> bool {
+        self.scripts().all(|script| {
+            let read = script.files.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            read.iter().all(|(path, text)| *text == world::file_text(&*self.files, path))
+        })
+    }
+}
+
+impl Reader<'_> {
+    /// Fills a role, or the site itself, with the program at `path`.
+    pub(super) fn mcl_role(&mut self, mut role: Role, path: &str) -> Result<Role, String> {
+        let mut sink = Findings::default();
+        let program =
+            mcl::Program::compile((&role.folder, path), !role.name.is_empty(), self, &mut sink)?;
+        sink.found.into_iter().for_each(|found| self.sink.add(found));
+        for (input, span, has_default) in program.inputs() {
+            let checked = match input {
+                Input::Fact(name) => known("fact", name, crate::facts::NAMES),
+                Input::Variable(name) => {
+                    self.read_variables.insert(name.clone());
+                    known("variable", name, self.variables.iter().map(String::as_str))
+                }
+                Input::Parameter(name) if name != "name" => {
+                    let nothing =
+                        Form { span, shape: Shape::Scalar { text: String::new(), plain: true } };
+                    role.params
+                        .insert(name.clone(), Variable { span, default: Definition::new(nothing) });
+                    Ok(())
+                }
+                _ => Ok(()),
+            };
+            if let Err(found) = checked {
+                let severity = if has_default { Severity::Warning } else { Severity::Error };
+                let help = found.help.or(Some("declare it under `vars` in the site".to_owned()));
+                self.sink.add(Diagnostic { span, severity, help, ..found });
+            }
+        }
+        let inputs: BTreeSet<&Input> = program.inputs().map(|(input, ..)| input).collect();
+        let inputs = inputs.into_iter().map(read_of).collect();
+        let span = program.span();
+        let texts = hash(&Vec::from_iter(program.files().map(|file| self.sources.locate(file).1)));
+        let body = Body::Mcl(Script { program, texts, inputs, files: Mutex::default() }.into());
+        role.declarations.push(Declaration {
+            what: What::Mcl,
+            span,
+            selector: None,
+            body,
+            gone: None,
+        });
+        Ok(role)
+    }
+
+    fn read_metadata(&mut self, module: &str, metadata: &mut Metadata) -> Option<()> {
+        let path = format!("{module}{METADATA}");
+        self.files.read(&path).ok()?;
+        let file = self.load(&path, Span::default())?;
+        let root = self.parse_optional(file)?;
+        let entries = expect::map(&root, METADATA, "with `main` or `path`", &mut self.sink)?;
+        self.check_keys(entries, "", &METADATA_KEYS);
+        for (key, end, target) in
+            [("main", "", &mut metadata.main), ("path", "/", &mut metadata.modules)]
+        {
+            let Some(value) = find(entries, key) else { continue };
+            let Some(text) = scalar::text(key, value, &mut self.sink).filter(|it| !it.is_empty())
+            else {
+                continue;
+            };
+            match mcl::inside(module, &(text + end)) {
+                Some(path) => *target = path,
+                None => {
+                    let found =
+                        Diagnostic::error(value.span, format!("`{key}` is outside of the site"));
+                    self.sink.add(found.with_help("write a relative path inside the site"));
+                }
+            }
+        }
+        Some(())
+    }
+}
+
+impl Loader for Reader<'_> {
+    fn text(&mut self, path: &str) -> Result<(String, Span), String> {
+        let span = self.try_load(path)?;
+        Ok((self.sources.locate(span).1.to_owned(), span))
+    }
+
+    fn metadata(&mut self, module: &str) -> Metadata {
+        let mut metadata = Metadata::usual(module);
+        self.read_metadata(module, &mut metadata);
+        metadata
+    }
+
+    fn shown(&self, path: &str) -> String {
+        self.files.shown(path)
+    }
+}

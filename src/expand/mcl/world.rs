@@ -1,0 +1,186 @@
+//! Gives one evaluation the values of its host, and notes what it reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::sync::PoisonError;
+
+use super::{Answers, Queries, Script};
+use crate::diag::{Diagnostic, Span};
+use crate::expand::evaluate::{self, Note, Taint};
+use crate::expand::fill::Context;
+use crate::expand::{Files, classes};
+use crate::mcl::{Answer, Fault, Input, Origin, Origins, Query, Type, Value, World};
+use crate::template::{self, Read};
+
+/// How many queries a host can follow, and how many of them can be commands.
+const QUERIES_MAX: usize = 1_000;
+const COMMANDS_MAX: usize = 32;
+
+/// See [`World::file`].
+pub(super) type FileText = Option<Result<Value, &'static str>>;
+
+pub(super) fn file_text(files: &dyn Files, path: &str) -> FileText {
+    match files.read(path) {
+        Ok(bytes) => {
+            Some(String::from_utf8(bytes).map(Value::from).map_err(|_| "is not UTF-8 text"))
+        }
+        Err(_) => files.locate(path).ok().map(|_| Err("is not a file that can be read")),
+    }
+}
+
+/// An input as a template would name it.
+pub(super) fn read_of(input: &Input) -> Read {
+    let (root, keys): (_, &[&str]) = match input {
+        Input::Host => ("me", &["host"]),
+        Input::Labels => ("me", &["labels"]),
+        Input::Groups => ("me", &["groups"]),
+        Input::Fact(name) => ("me", &["facts", name]),
+        Input::Variable(name) => ("vars", &[name]),
+        Input::Parameter(name) => ("params", &[name]),
+    };
+    Read {
+        root: root.to_owned(),
+        keys: keys.iter().map(|key| (*key).to_owned()).collect(),
+        ..Read::default()
+    }
+}
+
+/// All that has decided the result of an evaluation.
+#[derive(Default)]
+pub(super) struct Seen {
+    pub(super) inputs: Vec<(Read, evaluate::Input)>,
+    /// The files and directories of the site.
+    pub(super) files: BTreeSet<String>,
+    /// Each query with its name in messages, and with its answer.
+    pub(super) queries: BTreeMap<Query, (String, Option<Answer>)>,
+}
+
+pub(super) struct HostWorld<'a> {
+    pub(super) script: &'a Script,
+    pub(super) context: Context<'a>,
+    pub(super) answers: &'a Answers,
+    /// The queries of all uses so far.
+    pub(super) queries: &'a mut Queries,
+    pub(super) seen: Seen,
+    pub(super) converted: BTreeMap<Input, (Type, Result<Value, Fault>)>,
+    /// One for each [`Origin::Private`].
+    pub(super) taints: Vec<Taint>,
+}
+
+impl HostWorld<'_> {
+    pub(super) fn taint(&self, origins: &Origins) -> Taint {
+        let mut all = Taint::default();
+        origins.private().for_each(|number| all.add(&self.taints[number]));
+        all
+    }
+
+    /// Warns where `yes` or `no` of YAML has become the text `true` or `false`.
+    pub(super) fn surprises(&self) -> Vec<Diagnostic> {
+        let is_word = |input| {
+            matches!(
+                self.context.scope.input(&read_of(input)).0.as_deref(),
+                Some(template::Value::Word(_))
+            )
+        };
+        let words =
+            self.converted.iter().filter(|(input, (ty, _))| *ty == Type::Str && is_word(input));
+        let warning = |span| {
+            Diagnostic::warning(
+                span,
+                "a word such as `no` in the site gives `false` or `true` here",
+            )
+            .with_help("put that word in quotes")
+        };
+        words.filter_map(|(input, _)| self.script.mention_of(input)).map(warning).collect()
+    }
+
+    fn convert(&mut self, read: Read, ty: &Type) -> Result<Value, Fault> {
+        let state = self.context.scope.input(&read);
+        let name = read.path();
+        self.seen.inputs.push((read, state.clone()));
+        let (value, note, _) = state;
+        let origins = match note {
+            Some(Note::Failed(why)) => return Err(Fault::fatal("", "").saying(why)),
+            Some(Note::Unset(why)) => return Err(Fault::missing("").saying(why)),
+            Some(Note::Tainted(taint)) => {
+                self.taints.push(taint);
+                Origins::of(Origin::Private(self.taints.len() - 1))
+            }
+            None => Origins::default(),
+        };
+        let Some(value) = value.filter(|value| **value != template::Value::None) else {
+            return Err(Fault::missing(format!("${name} has no value on this host")));
+        };
+        let json = classes::json_of((*value).clone()).parse().unwrap_or_default();
+        match Value::of_json(&json, ty) {
+            _ if self.taint(&origins).is_unknown => Ok(Value::unknown(origins)),
+            Ok(value) => Ok(value.with(&origins)),
+            Err(why) => Err(Fault::fatal(
+                format!("${name} {why}"),
+                "correct its value in the site, or its use here",
+            )),
+        }
+    }
+}
+
+impl World for HostWorld<'_> {
+    fn input(&mut self, input: &Input, ty: &Type) -> Result<Value, Fault> {
+        if let Some((_, known)) = self.converted.get(input).filter(|(own, _)| own == ty) {
+            return known.clone();
+        }
+        let value = self.convert(read_of(input), ty);
+        self.converted.insert(input.clone(), (ty.clone(), value.clone()));
+        value
+    }
+
+    fn ask(
+        &mut self,
+        query: Query,
+        call: &dyn Display,
+        span: Span,
+    ) -> Result<Option<Answer>, Fault> {
+        if let Some((_, answer)) = self.seen.queries.get(&query) {
+            return Ok(answer.clone());
+        }
+        if !self.queries.contains_key(&query) {
+            let is_command = |query: &&Query| matches!(query, Query::Command(_));
+            let commands = || self.queries.keys().filter(is_command).count();
+            if self.queries.len() >= QUERIES_MAX
+                || (is_command(&&query) && commands() >= COMMANDS_MAX)
+            {
+                let message = format!(
+                    "a host can follow at most {QUERIES_MAX} live values, {COMMANDS_MAX} of them \
+                     commands"
+                );
+                return Err(Fault::fatal(message, "read several values from one file"));
+            }
+        }
+        let name = format!("{call} at {}", self.context.scope.sources.place(span));
+        let answer = self.answers.get(&query).cloned();
+        self.queries.insert(query.clone(), name.clone());
+        self.seen.queries.insert(query, (name, answer.clone()));
+        Ok(answer)
+    }
+
+    fn file(&mut self, path: &str) -> FileText {
+        self.seen.files.insert(path.to_owned());
+        let mut files = self.script.files.lock().unwrap_or_else(PoisonError::into_inner);
+        files
+            .entry(path.to_owned())
+            .or_insert_with(|| file_text(&*self.context.source.files, path))
+            .clone()
+    }
+
+    fn locate(&mut self, path: &str) -> Option<String> {
+        self.seen.files.insert(path.to_owned());
+        self.context.source.files.locate(path).ok()
+    }
+
+    fn private_names(&self, origins: &Origins) -> String {
+        self.taint(origins).names()
+    }
+
+    fn is_preview(&self) -> bool {
+        self.context.is_preview
+    }
+}
