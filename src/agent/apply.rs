@@ -17,7 +17,7 @@ use crate::diag::Diagnostic;
 use crate::engine::Event;
 use crate::exchange::collector::KnownExports;
 use crate::exchange::collector::Problems;
-use crate::graph::{Collected, Graph};
+use crate::graph::{Collected, Graph, Program};
 use crate::planner::{self, Input, Plan};
 use crate::yaml::Edit;
 
@@ -297,6 +297,24 @@ impl Agent {
         };
         self.graph_file.apply(Change::Edit(edit, text));
         self.graph_file.log_change();
+        self.run_amended(graph).await;
+    }
+
+    /// Applies a new expansion. Compiles only the resources that differ from those of `old`, if the
+    /// rest of the graph is unaffected.
+    pub(super) async fn take_expansion(&mut self, old: &Program) {
+        let GraphFile { source, refused_with, .. } = &self.graph_file;
+        let runs_old = refused_with.is_none()
+            && source.puppet.is_none()
+            && !self.desired.completeness.is_lacking;
+        let changed = source.program.edited_since(old).filter(|_| runs_old && source.is_whole());
+        match changed.and_then(|it| self.desired.planner.amend(&it, &self.settings.everywhere())) {
+            Some(graph) => self.run_amended(graph).await,
+            None => self.apply_desired().await,
+        }
+    }
+
+    async fn run_amended(&mut self, graph: Arc<Graph>) {
         self.report_completeness().await;
         self.exchange.forget_awaited();
         if !Arc::ptr_eq(&graph, self.base_graph()) {

@@ -92,8 +92,9 @@ impl Agent {
         if self.graph_file.waiting.as_ref().is_some_and(is_ready) {
             self.take_waiting().await;
         }
+        let old = self.graph_file.program().clone();
         if self.expand_again().await {
-            self.apply_desired().await;
+            self.take_expansion(&old).await;
         }
         self.live.rest_after(start.elapsed());
     }

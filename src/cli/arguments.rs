@@ -67,18 +67,23 @@ fn expand(path: &Path, home: Option<&Path>) -> Result<PathBuf, String> {
 
 /// Parses `run site.yaml` as `run yaml site.yaml`.
 fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> Option<ArgMatches> {
-    let Some(ContextValue::String(word)) = refusal.get(ContextKind::InvalidSubcommand) else {
-        return None;
+    let word = match (refusal.kind(), refusal.get(ContextKind::InvalidSubcommand)) {
+        (ErrorKind::InvalidSubcommand, Some(ContextValue::String(word))) => word.as_str(),
+        // A graph file can have the name of a front end that was added later.
+        (ErrorKind::MissingRequiredArgument, _) => {
+            ["lang", "puppet"].into_iter().find(|word| args.iter().any(|it| it == word))?
+        }
+        _ => return None,
     };
     let is_run = args.get(1).is_some_and(|first| first == "run");
     let is_file = word == "-" || word.contains(['.', '/']) || Path::new(word).is_file();
-    if refusal.kind() != ErrorKind::InvalidSubcommand || !is_run || !is_file {
+    if !is_run || !is_file {
         return None;
     }
     // The subcommand `yaml` is missing before the file name. But the same file name can occur twice
     // in the command line, for example once as the value of `--collect`. So try inserting `yaml`
     // before each occurrence, until the command line parses.
-    let places = (2..args.len()).rev().filter(|at| args[*at] == **word);
+    let places = (2..args.len()).rev().filter(|at| args[*at] == *word);
     places.into_iter().find_map(|at| {
         let mut args = args.to_vec();
         args.insert(at, "yaml".into());

@@ -290,6 +290,18 @@ impl Program {
         Cow::Owned(program)
     }
 
+    /// The resources that differ from those of `old`, if both programs have the same resources,
+    /// edges and exports, and no rules.
+    pub(crate) fn edited_since(&self, old: &Program) -> Option<Vec<ResourceSpec>> {
+        let is_alike = (&self.name, self.resources.len(), &self.edges)
+            == (&old.name, old.resources.len(), &old.edges);
+        (is_alike && self.collect.is_empty() && old.collect.is_empty()).then_some(())?;
+        let edited = self.resources.iter().zip(&old.resources).filter(|(new, old)| new != old);
+        edited
+            .map(|(new, old)| (new.id == old.id && new.export == old.export).then(|| new.clone()))
+            .collect()
+    }
+
     /// Searches the `hosts` lists for a name that differs from this host's name only in
     /// capitalisation. For example, returns `Web1` if this host is `web1`.
     pub fn name_in_other_case(&self, host: &ThisHost) -> Option<&str> {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use nix::sys::signal::Signal;
-use support::{Agent, Site, quorate, wait_for, wait_with};
+use support::{Agent, PROGRAM, Said, Site, quorate, wait_for, wait_with};
 
 const LANG: [&str; 2] = ["lang", "DIR/main.mcl"];
 /// Counts its runs in the file `runs`.
@@ -179,6 +179,16 @@ fn downloads_and_lone_deploys_name_the_next_step() {
     quorate(&["run", "--tmp-prefix", "lang", "--download", &file])
         .says("--download is not supported");
     site.ask(&["deploy", &file]).exits(1).says("site/roles/main/role.mcl");
-    site.write("main.mcl", "graph: yaml\n");
-    quorate(&["check", &file]).exits(0);
+}
+
+#[test]
+fn graph_files_stay_yaml_whatever_their_names() {
+    let site = Site::new();
+    for (command, name) in
+        [("check", "main.mcl"), ("run --tmp-prefix --converged-timeout 0", "lang")]
+    {
+        site.write(name, "graph: yaml\n");
+        Said::run(PROGRAM.command().current_dir(site.folder()).args(command.split(' ')).arg(name))
+            .exits(0);
+    }
 }

@@ -31,6 +31,8 @@ pub(super) struct Maker<'a, 'w> {
     /// `None` if the result can never change.
     pub(super) built: Option<&'a mut Built>,
     pub(super) receives: BTreeMap<ResourceId, BTreeMap<String, ReceiveSpec>>,
+    /// The entries of the last `collect` of each export, by its ID and its host.
+    pub(super) collected: BTreeMap<(ResourceId, String), Arc<[Entry]>>,
     /// How many rules each kind has so far.
     pub(super) rules: BTreeMap<&'static str, usize>,
     /// Differs whenever the real value behind a placeholder may differ.
@@ -72,6 +74,7 @@ pub(super) fn of(
         before,
         built: can_change.then_some(built),
         receives: BTreeMap::new(),
+        collected: BTreeMap::new(),
         rules: BTreeMap::new(),
         stamp,
         hides_a_change: is_partial,

@@ -12,8 +12,9 @@ use crate::expand::ends::Target;
 use crate::expand::evaluate::Taint;
 use crate::expand::fill::{Item, Link, Made};
 use crate::expand::form::scalar;
+use crate::ident::ResourceId;
 use crate::kind::{self, Power};
-use crate::mcl::{Data, Edge, Key, Resource, Value};
+use crate::mcl::{Data, Edge, Entry, Key, Resource, Value};
 use crate::template::{Bindings, Template};
 use crate::yaml::findings::Findings;
 use crate::yaml::rules::rule;
@@ -81,11 +82,37 @@ impl Maker<'_, '_> {
                 help,
             );
         }
+        self.check_conflicts(resource, &all);
         if end.kind.name() != "file" || set_meta(resource, "within").is_some() {
             return self.rule(resource, &all, None, &taint);
         }
         for same in all.chunk_by(|a, b| a.0 == b.0).take(RULES_MAX + 1) {
             self.rule(resource, same, Some(same[0].0), &taint);
+        }
+    }
+
+    /// Only the first rule gets an export, so other fields in a later one would have no effect.
+    fn check_conflicts(&mut self, resource: &Resource, all: &[Wanted<'_>]) {
+        let covers = |one: &[Entry], other: &[Entry]| {
+            let mut fields = one.iter().filter(|it| matches!(it.key, Key::Field(_)));
+            fields.all(|own| {
+                other
+                    .iter()
+                    .any(|it| it.key == own.key && it.value.to_string() == own.value.to_string())
+            })
+        };
+        for (name, host) in all {
+            let id = ResourceId::new(resource.end.kind.name(), *name);
+            if let Some(first) =
+                self.collected.insert((id.clone(), (*host).to_owned()), resource.entries.clone())
+                && !(covers(&first, &resource.entries) && covers(&resource.entries, &first))
+            {
+                return self.error(
+                    resource.end.span,
+                    format!("{id} is collected twice, with different fields"),
+                    "make both equal, or remove one",
+                );
+            }
         }
     }
 

@@ -143,7 +143,8 @@ impl<'a> Parser<'a> {
             ";" => "start a new line for each statement, and put `,` between items",
             "\n" => "complete it in this line; a line can end after a comma or an opening bracket",
             "" => "close each bracket that is open",
-            _ => &format!("put {what} here"),
+            ")" | "]" | "}" => "complete the text before this bracket, or remove the bracket",
+            _ => &format!("remove it, or put {what} before it"),
         };
         mistake(token.span, format!("expected {what}, but found {found}"), help)
     }
