@@ -42,7 +42,7 @@ struct Goal {
 /// The performance targets. Each entry sets the target for one scenario at one workload size
 /// (number of resources). `docs/performance.md` explains the scenarios and names the reference
 /// machine.
-const GOALS: [(&str, usize, Goal); 57] = [
+const GOALS: [(&str, usize, Goal); 63] = [
     ("apply", 10_000, goal("G1", 1200.0, Some(2.1))),
     ("apply", 100_000, goal("G4", 12_000.0, Some(2.1))),
     ("apply durable", 10_000, goal("G2", 1500.0, Some(1.7))),
@@ -90,6 +90,12 @@ const GOALS: [(&str, usize, Goal); 57] = [
     ("literal no-op", 10_000, goal("site", 275.0, Some(1.1))),
     ("loop apply", 10_000, goal("site", 1440.0, Some(1.2))),
     ("loop no-op", 10_000, goal("site", 300.0, Some(1.2))),
+    ("mcl apply", 10_000, goal("site", 1730.0, Some(1.2))),
+    ("mcl no-op", 10_000, goal("site", 360.0, Some(1.2))),
+    ("mcl change", 300, goal("site", 3.0, None)),
+    ("mcl change", 10_000, goal("site", 50.0, None)),
+    ("plan-mcl first", 1000, goal("site", 5000.0, None)),
+    ("plan-mcl change", 1000, goal("site", 5000.0, None)),
     ("plan first", 1000, goal("site", 3000.0, None)),
     ("plan first peak", 1000, goal("site", 500.0, None)),
     ("plan change", 1000, goal("site", 3000.0, None)),

@@ -1,4 +1,5 @@
-//! Applies the same files from three graph files. The one without `language` is the baseline.
+//! Applies the same files from four graph files. The one without `language` is the baseline for
+//! YAML, and `for_each` is the baseline for mcl.
 //!
 //! Each run has a new folder, and nothing is deleted before the end, as in `bench engine`.
 
@@ -22,21 +23,27 @@ pub(super) enum Spelling {
     Literal,
     /// With one `for_each`.
     Loop,
+    /// With one `for`.
+    Mcl,
 }
 
-pub(super) const SPELLINGS: [(&str, Spelling); 3] =
-    [("plain", Spelling::Plain), ("literal", Spelling::Literal), ("loop", Spelling::Loop)];
+pub(super) const SPELLINGS: [(&str, Spelling); 4] = [
+    ("plain", Spelling::Plain),
+    ("literal", Spelling::Literal),
+    ("loop", Spelling::Loop),
+    ("mcl", Spelling::Mcl),
+];
 
 /// The rows of the first and the second run, for each spelling after the baseline.
-const SCENARIOS: [[&str; 2]; 2] =
-    [["literal apply", "literal no-op"], ["loop apply", "loop no-op"]];
+const SCENARIOS: [[&str; 2]; 3] =
+    [["literal apply", "literal no-op"], ["loop apply", "loop no-op"], ["mcl apply", "mcl no-op"]];
 
 /// The content of a file, without its line break.
 fn line(number: &str) -> String {
     format!("{number} {}", "x".repeat(94))
 }
 
-/// Writes `site.yaml` into `folder`, and returns its path. The graph fills `folder/target`.
+/// Writes a graph file into `folder`, and returns its path. The graph fills `folder/target`.
 pub(super) fn prepare(
     spelling: Spelling,
     options: &Options,
@@ -52,6 +59,7 @@ pub(super) fn prepare(
     };
     let each = || (0..count).map(|number| resource(&number.to_string())).collect();
     let (language, resources): (_, String) = match spelling {
+        Spelling::Mcl => return program(count, folder),
         Spelling::Plain => ("", each()),
         Spelling::Literal => (&*first_line, each()),
         Spelling::Loop => {
@@ -60,6 +68,19 @@ pub(super) fn prepare(
     };
     let file = folder.join("site.yaml");
     fs::write(&file, format!("{language}graph: bench\nresources:\n  file:\n{resources}"))?;
+    Ok(file)
+}
+
+fn program(count: u32, folder: &Path) -> anyhow::Result<PathBuf> {
+    let path = folder.join("target/f${n}");
+    let content = line("${n}") + "\n";
+    let text = format!(
+        "import \"convert\"\nimport \"iter\"\nfor $i, $item in iter.range({count}) {{\n\
+         $n = convert.int_to_str($item)\n\
+         file {path:?} {{ mode => \"0644\", content => {content:?} }}\n}}\n"
+    );
+    let file = folder.join("site.mcl");
+    fs::write(&file, text)?;
     Ok(file)
 }
 
@@ -80,7 +101,8 @@ fn run_twice(bench: &Bench, spelling: Spelling, count: usize) -> anyhow::Result<
     let folder = bench.fresh()?;
     let mut command: Vec<OsString> = vec![bench.agent.clone().into(), "run".into()];
     command.extend(["--prefix".into(), folder.join("state").into()]);
-    command.extend(["--no-watch", "--converged-timeout", "0", "yaml"].map(OsString::from));
+    let front_end = if matches!(spelling, Spelling::Mcl) { "lang" } else { "yaml" };
+    command.extend(["--no-watch", "--converged-timeout", "0", front_end].map(OsString::from));
     command.push(prepare(spelling, &bench.options, &folder)?.into());
     let first = timed(&command, &folder.join("log1"))?;
     let changed = inspect(count, &folder)?;
@@ -102,10 +124,12 @@ pub(super) fn in_each_spelling(bench: &mut Bench) -> anyhow::Result<()> {
         let figures: Vec<Figure> = rounds.iter().map(|round| round[run]).collect();
         median(&figures).context("there were no rounds")
     };
-    let [plain, others @ ..] = &runs;
-    for (rounds, scenarios) in others.iter().zip(SCENARIOS) {
+    let [plain, literal, each, mcl] = &runs;
+    for ((rounds, baseline), scenarios) in
+        [(literal, plain), (each, plain), (mcl, each)].into_iter().zip(SCENARIOS)
+    {
         for (run, scenario) in scenarios.into_iter().enumerate() {
-            let limit = Some(ms(middle(plain, run)?.wall));
+            let limit = Some(ms(middle(baseline, run)?.wall));
             bench.add(Row { limit, ..Row::of(scenario, count, &middle(rounds, run)?) });
         }
     }

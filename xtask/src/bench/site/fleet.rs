@@ -127,10 +127,19 @@ fn role(name: &str, services: usize) -> Value {
     }})
 }
 
-/// Writes the site into `folder`. With `collects`, it also has an export and a collect rule.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Variant {
+    Plain,
+    /// With an export and a collect rule.
+    Collects,
+    /// With roles in mcl.
+    Mcl,
+}
+
+/// Writes the site into `folder`.
 pub(super) fn write(
     folder: &Path,
-    collects: bool,
+    variant: Variant,
     timeout: u32,
     language: u32,
 ) -> anyhow::Result<()> {
@@ -138,9 +147,16 @@ pub(super) fn write(
     for (name, services) in ROLES {
         let folder = folder.join("roles").join(name);
         fs::create_dir_all(&folder)?;
+        if variant == Variant::Mcl {
+            let mut text = include_str!("service.mcl").to_owned();
+            text.extend((0..services).map(|n| format!("include service(\"{name}{n}\")\n")));
+            fs::write(folder.join("role.mcl"), text)?;
+            continue;
+        }
         fs::write(folder.join("role.yaml"), spelt(&format!("{:#}\n", role(name, services))))?;
         fs::write(folder.join("main.conf"), spelt(TEMPLATE))?;
     }
-    let site = SITE.replace("TIMEOUT", &timeout.to_string()) + if collects { EXCHANGE } else { "" };
+    let site = SITE.replace("TIMEOUT", &timeout.to_string())
+        + if variant == Variant::Collects { EXCHANGE } else { "" };
     Ok(fs::write(folder.join("site.yaml"), format!("language: {language}\n{site}"))?)
 }

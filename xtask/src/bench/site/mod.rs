@@ -1,6 +1,7 @@
-//! `cargo xtask bench site`: measures what a site costs on one host (`files`), and how long
-//! `quorate deploy plan` takes for many hosts (`plan`). `fleet` generates the site of these hosts.
+//! `cargo xtask bench site`: measures what a site costs on one host (`files`, `clock`), and how
+//! long `quorate deploy plan` takes for many hosts (`plan`). `fleet` generates their site.
 
+mod clock;
 mod files;
 mod fleet;
 mod plan;
@@ -12,6 +13,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use serde_json::json;
 
+use self::fleet::Variant;
 use super::table::{self, Row, number};
 
 /// The options of `cargo xtask bench site`.
@@ -37,10 +39,12 @@ pub(super) struct Options {
 
 type Measure = fn(&mut Bench) -> anyhow::Result<()>;
 
-const ROWS: [(&str, bool, Measure); 3] = [
+const ROWS: [(&str, bool, Measure); 5] = [
     ("files", true, files::in_each_spelling),
     ("plan", true, plan::without_rules),
     ("plan-collect", true, plan::with_a_rule),
+    ("plan-mcl", true, plan::in_mcl),
+    ("clock", true, clock::among_few_and_many),
 ];
 
 struct Bench {
@@ -104,8 +108,13 @@ pub(super) fn write_sites(options: &Options, folder: &Path) -> anyhow::Result<Ex
     for (name, spelling) in files::SPELLINGS {
         files::prepare(spelling, options, &folder.join(name))?;
     }
-    fleet::write(&folder.join("fleet"), false, fleet::TIMEOUT, options.language)?;
-    fleet::write(&folder.join("fleet-collect"), true, fleet::TIMEOUT, options.language)?;
+    for (name, variant) in [
+        ("fleet", Variant::Plain),
+        ("fleet-collect", Variant::Collects),
+        ("fleet-mcl", Variant::Mcl),
+    ] {
+        fleet::write(&folder.join(name), variant, fleet::TIMEOUT, options.language)?;
+    }
     let hosts: Vec<_> = (0..options.most_hosts()).map(fleet::host).collect();
     fs::write(folder.join("hosts.json"), json!({"v": 1, "hosts": hosts}).to_string())?;
     println!(

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
+use super::fleet::Variant;
 use super::{Bench, fleet};
 use crate::bench::table::{Row, exponent, ms};
 use crate::bench::timed::{Figure, median, timed};
@@ -42,7 +43,7 @@ pub(super) fn without_rules(bench: &mut Bench) -> anyhow::Result<()> {
     counts.dedup();
     let mut measured = Vec::new();
     for count in counts {
-        let figures = first_and_changed(bench, count, false)?;
+        let figures = first_and_changed(bench, count, Variant::Plain)?;
         let scenarios = [["plan first", "plan first peak"], ["plan change", "plan change peak"]];
         add(bench, scenarios, count, figures);
         measured.push((count, figures.map(|figure| ms(figure.wall))));
@@ -59,12 +60,25 @@ pub(super) fn without_rules(bench: &mut Bench) -> anyhow::Result<()> {
 /// Measures the largest number of hosts, with balancers that gather the exports of web hosts.
 pub(super) fn with_a_rule(bench: &mut Bench) -> anyhow::Result<()> {
     let count = bench.options.most_hosts();
-    let figures = first_and_changed(bench, count, true)?;
+    let figures = first_and_changed(bench, count, Variant::Collects)?;
     let scenarios = [
         ["plan-collect first", "plan-collect first peak"],
         ["plan-collect change", "plan-collect change peak"],
     ];
     add(bench, scenarios, count, figures);
+    Ok(())
+}
+
+/// Measures the largest number of hosts, with the same roles in mcl.
+pub(super) fn in_mcl(bench: &mut Bench) -> anyhow::Result<()> {
+    let count = bench.options.most_hosts();
+    let figures = first_and_changed(bench, count, Variant::Mcl)?;
+    add(
+        bench,
+        [["plan-mcl first", "plan-mcl first peak"], ["plan-mcl change", "plan-mcl change peak"]],
+        count,
+        figures,
+    );
     Ok(())
 }
 
@@ -86,7 +100,7 @@ fn records(number: usize) -> [Value; 3] {
         "deploy": {"follows": true}});
     [
         ("h", json!({"v": 1, "labels": host["labels"]})),
-        ("f", json!({"v": 1, "language": 3, "facts": host["facts"]})),
+        ("f", json!({"v": 1, "language": 3, "abilities": ["mcl"], "facts": host["facts"]})),
         ("conv", report),
     ]
     .map(|(prefix, value)| {
@@ -96,7 +110,7 @@ fn records(number: usize) -> [Value; 3] {
 }
 
 /// Measures the plan of the first deploy. Stores it, and measures the plan of a changed variable.
-fn first_and_changed(bench: &Bench, count: usize, collects: bool) -> anyhow::Result<[Figure; 2]> {
+fn first_and_changed(bench: &Bench, count: usize, variant: Variant) -> anyhow::Result<[Figure; 2]> {
     let (agent, etcd) = (bench.agent.clone(), crate::bench::etcd()?);
     let programs = Programs { agent, etcd, certificates: None, timers: None };
     let folder = bench.fresh()?;
@@ -114,11 +128,11 @@ fn first_and_changed(bench: &Bench, count: usize, collects: bool) -> anyhow::Res
     command.extend(["deploy".into(), "plan".into(), site.clone().into()]);
     command.extend(["--prefix".into(), real.state().into()]);
 
-    fleet::write(&site, collects, fleet::TIMEOUT, bench.options.language)?;
+    fleet::write(&site, variant, fleet::TIMEOUT, bench.options.language)?;
     verify(&command, count, fleet::RESOURCES)?;
     let first = measure(bench, &command, &folder.join("first.log"))?;
     real.store(&programs, &site)?;
-    fleet::write(&site, collects, fleet::TIMEOUT + 1, bench.options.language)?;
+    fleet::write(&site, variant, fleet::TIMEOUT + 1, bench.options.language)?;
     verify(&command, count, fleet::READERS)?;
     Ok([first, measure(bench, &command, &folder.join("change.log"))?])
 }
