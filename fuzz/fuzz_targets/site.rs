@@ -1,5 +1,6 @@
 //! Reads any text as a site, and expands it for several hosts. Lines of `====`
-//! separate the files: `site.yaml`, the roles `a` and `b`, a template, and `data.yaml`.
+//! separate the files: `site.yaml`, the roles `a` and `b`, a template, and `data.yaml`. A text
+//! that starts with `#` is a role in mcl instead, and the file that each of its imports gets.
 //!
 //! Checks that all findings can be printed, that a memo does not change a preview, and that no
 //! message contains a secret.
@@ -20,6 +21,14 @@ use serde_json::json;
 /// Messages must not contain this word, which is in each secret.
 const MARK: &str = "zq7hidden";
 
+/// The site around a role in mcl.
+const AROUND_MCL: &str = "language: 3
+graph: g
+vars: {a: {port: 1, names: [x]}, b: 2, pw: }
+overrides: [{hosts: [web1], secrets: {pw: pw.age}}]
+resources: {output: [{name: key, file: /key}]}
+roles: [{role: m, after: 'output[key]'}]";
+
 /// The parts of the input.
 struct Parts(Vec<String>);
 
@@ -27,8 +36,9 @@ impl Files for Parts {
     fn read(&self, path: &str) -> Result<Vec<u8>, String> {
         let at = match path {
             "site.yaml" => 0,
-            "roles/a/role.yaml" => 1,
+            "roles/a/role.yaml" | "roles/m/role.mcl" => 1,
             "roles/b/role.yaml" => 2,
+            _ if path.ends_with(".mcl") && !path.ends_with("role.mcl") => 2,
             _ if path.ends_with("template") => 3,
             _ if path.ends_with("data.yaml") => 4,
             _ if path.ends_with(".age") => return Ok(b"age-encryption.org/v1\n".to_vec()),
@@ -38,7 +48,8 @@ impl Files for Parts {
     }
 
     fn roles(&self) -> Vec<String> {
-        vec!["a".to_owned(), "b".to_owned()]
+        let names: &[&str] = if self.0[0] == AROUND_MCL { &["m"] } else { &["a", "b"] };
+        names.iter().map(|name| (*name).to_owned()).collect()
     }
 
     fn locate(&self, path: &str) -> Result<String, String> {
@@ -51,7 +62,8 @@ fuzz_target!(|text: &str| {
     if text.contains(MARK) {
         return;
     }
-    let parts: Vec<String> = text.split("\n====\n").map(|part| format!("{part}\n")).collect();
+    let mut parts = Vec::from_iter(text.starts_with('#').then(|| AROUND_MCL.to_owned()));
+    parts.extend(text.split("\n====\n").map(|part| format!("{part}\n")));
     let reading = Source::read("site.yaml", parts[0].clone(), Arc::new(Parts(parts)), Roles::All);
     print(&reading.sources, &reading.findings);
     let has_errors = reading.findings.iter().any(Diagnostic::is_error);
@@ -77,6 +89,7 @@ fn print(sources: &Sources, findings: &[Diagnostic]) {
     let shown = sources.render(findings, false);
     assert_eq!(shown.is_empty(), findings.is_empty(), "{shown}");
     assert!(!shown.contains('\u{1b}'), "control characters in the output: {shown}");
+    assert!(!shown.contains("error: the check has missed"), "unsound types: {shown}");
     assert!(!shown.contains(MARK), "a secret in the output: {shown}");
 }
 
