@@ -330,9 +330,11 @@ async fn fill_store(afterwards: Duration) -> Duration {
     assert_eq!(before.len(), 3);
 
     // Fill most of the store. Every host must then show a warning in its status.
-    let large = "x".repeat(100_000);
-    for n in 0..34 {
-        assert!(put(&store, &format!("/quorate/1/kv/large{n}"), &large).await, "{n}");
+    // Each commit of etcd copies the last few values. With large ones, the copies would fill the
+    // rest of the store on a slow machine.
+    let text = "x".repeat(20_000);
+    for n in 0..170 {
+        assert!(put(&store, &format!("/quorate/1/kv/large{n}"), &text).await, "{n}");
     }
     for host in [&founder, &second, &third] {
         let says = |s: &ClusterStatus| {
@@ -342,7 +344,6 @@ async fn fill_store(afterwards: Duration) -> Duration {
         until(host, "the warning", says).await;
     }
 
-    let text = "x".repeat(20_000);
     let mut puts = 0;
     while put(&store, "/quorate/1/kv/a", &text).await {
         puts += 1;
