@@ -482,7 +482,8 @@ impl<'w> Assembler<'w> {
         }
         if self.hidden.contains_key(id) {
             let message = format!("{id} is only exported, and not applied on this host");
-            self.sink.add(Diagnostic::error(span, message));
+            let help = "apply it here too, or remove the edge";
+            self.sink.add(Diagnostic::error(span, message).with_help(help));
             return None;
         }
         self.missing(id, span)

@@ -259,9 +259,10 @@ impl Index {
                 let near = nearest(id.name(), same_kind.map(|other| other.name()));
                 let other_kind =
                     || known.iter().find(|it| it.name() == id.name()).copied().cloned();
-                let meant =
-                    near.map(|name| ResourceId::new(id.kind(), name)).or_else(other_kind)?;
-                Some(format!("did you mean {}?", shown(&meant)))
+                Some(match near.map(|name| ResourceId::new(id.kind(), name)).or_else(other_kind) {
+                    Some(meant) => format!("did you mean {}?", shown(&meant)),
+                    None => "declare it, or remove the edge".to_owned(),
+                })
             },
         );
     }

@@ -152,7 +152,8 @@ impl Importer<'_> {
         if self.open.len() > LEVELS_MAX {
             return Err(error(format!("imports can be nested only {LEVELS_MAX} deep")));
         }
-        self.file(place).map(Import::File).map_err(error)
+        let unread = |why| error(why).with_help("correct the path of the import, or that file");
+        self.file(place).map(Import::File).map_err(unread)
     }
 
     /// The file at `path` in `module`, or the first file if `path` is a directory.

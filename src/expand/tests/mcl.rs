@@ -106,6 +106,8 @@ fn programs_give_their_recorded_outputs() {
             let report = lines_of(&findings, &sources);
             let errors = Vec::from_iter(findings.iter().filter(|found| found.is_error()));
             assert_eq!(errors.is_empty(), title.starts_with("accepts"), "{title}\n{report}");
+            let has_next_step = |it: &&Diagnostic| it.help.is_some() || it.message.contains("; ");
+            assert!(errors.iter().all(has_next_step), "{title}\n{report}");
             if let marks @ 1.. = text.matches("# error").count() {
                 let line = |span: Span| sources.locate(span).1.lines().nth(span.line - 1).unwrap();
                 let marked = errors.iter().filter(|found| line(found.span).ends_with("# error"));

@@ -124,7 +124,7 @@ fn with_slash(path: &str) -> String {
 }
 
 fn below(call: &Call<'_, '_>, folder: &str, path: &Value) -> Outcome<String> {
-    inside(folder, path.text()?.trim_start_matches('/'))
+    inside(folder, &format!("./{}", path.text()?))
         .ok_or_else(|| call.misused("the path leaves the site"))
 }
 

@@ -138,7 +138,7 @@ fn check_name(name: &str, exported: bool, span: Span, sink: &mut Findings) {
         }
         _ => return,
     };
-    sink.add(Diagnostic::error(span, wrong));
+    sink.add(Diagnostic::error(span, wrong).with_help("choose another name"));
 }
 
 /// Collects the settings of a resource while its keys are being read.
