@@ -75,6 +75,9 @@ const PHRASES: &[(&str, Class)] = &[
     ("request cluster id mismatch", Class::Foreign),
     ("due to cluster id mismatch", Class::Foreign),
     ("walpb: crc mismatch", Class::Disk),
+    ("wal: crc mismatch", Class::Disk),
+    // The damage is in the fields around a record of the log, which its checksum does not cover.
+    ("discovery failed: proto: ", Class::Disk),
     ("integer overflow", Class::Disk),
     ("checksum mismatch", Class::Disk),
     ("invalid database", Class::Disk),
@@ -119,18 +122,16 @@ struct Json {
 /// Parses one line. Not every line is JSON: etcd 3.4 reports invalid flags as plain text, because
 /// its logger has not started yet.
 pub fn read(text: &str) -> Line {
-    let lower = text.to_lowercase();
-    let class = PHRASES.iter().find(|(phrase, _)| lower.contains(phrase)).map(|(_, class)| *class);
-    match serde_json::from_str::<Json>(text) {
-        Ok(Json { level, msg, error }) => {
-            let message = match error {
-                Some(error) if !error.is_empty() => format!("{msg}: {error}"),
-                _ => msg,
-            };
-            Line { level, message, class }
+    let (level, message) = match serde_json::from_str::<Json>(text) {
+        Ok(Json { level, msg, error: Some(error) }) if !error.is_empty() => {
+            (level, format!("{msg}: {error}"))
         }
-        Err(_) => Line { level: "error".into(), message: text.trim().into(), class },
-    }
+        Ok(Json { level, msg, .. }) => (level, msg),
+        Err(_) => ("error".into(), text.trim().into()),
+    };
+    let lower = format!("{text}\n{message}").to_lowercase();
+    let class = PHRASES.iter().find(|(phrase, _)| lower.contains(phrase)).map(|(_, class)| *class);
+    Line { level, message, class }
 }
 
 /// The phrases of an election, each with the start of the event's text. The ID of a member follows
@@ -214,6 +215,21 @@ mod tests {
         ] {
             let line = read(text);
             assert_eq!((line.level.as_str(), line.class), (level, class), "{text}");
+        }
+    }
+
+    #[test]
+    fn unreadable_record_is_damage_only_at_the_start() {
+        for error in [
+            "proto: Record: wiretype end group for non-group",
+            "proto: wrong wireType = 4 for field Crc",
+            "proto: illegal wireType 7",
+        ] {
+            let class = |msg| {
+                read(&format!(r#"{{"level":"fatal","msg":"{msg}","error":"{error}"}}"#)).class
+            };
+            assert_eq!(class("discovery failed"), Some(Class::Disk), "{error}");
+            assert_eq!(class("failed to unmarshal Raft message"), None, "{error}");
         }
     }
 
