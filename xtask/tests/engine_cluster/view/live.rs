@@ -270,7 +270,7 @@ fn plain_processes_cannot_be_cut_off() {
 /// The order of the steps of several hosts is certain only if their events arrive in time.
 mod timing {
     use super::*;
-    use crate::within;
+    use crate::{limits_speed, within};
 
     #[test]
     fn engine_election_guards_and_keyboard() {
@@ -323,8 +323,10 @@ mod timing {
             format!(" votes for {new}."),
             format!("{new} leads. The cluster had no leader for "),
         ];
+        // The story leaves out the votes if their events are more than a second late.
+        let mut expected = expected.iter().filter(|it| limits_speed() || !it.contains(" votes"));
         let mut rest = said.iter();
-        assert!(expected.iter().all(|part| rest.any(|it| it.contains(part))), "{said:#?}");
+        assert!(expected.all(|part| rest.any(|it| it.contains(part))), "{said:#?}");
 
         page.host_becomes(&new, "leader");
         page.reach(".back");

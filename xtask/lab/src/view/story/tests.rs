@@ -82,6 +82,17 @@ fn late_rival_does_not_depose_the_winner() {
 }
 
 #[test]
+fn late_events_of_the_winner_are_no_second_election() {
+    let said = sentences([
+        seen(100, "h1", "power", json!("killed")),
+        event(1_100, "h3", "election elected 2"),
+        event(2_500, "h2", "election candidate 2"),
+        event(2_501, "h2", "election elected 2"),
+    ]);
+    assert_eq!(said[1..], ["h2 leads. The cluster had no leader for 1.0\u{a0}s."]);
+}
+
+#[test]
 fn stopped_cluster_is_not_created_again() {
     let (_, steps) = Story::of_recording(vec![
         seen(0, "h1", "power", json!("stopped")),

@@ -334,6 +334,8 @@ impl World {
         let Some(member) = self.nodes.get(&event.subject).cloned() else { return Vec::new() };
         let is_leader = self.leader.as_ref() == Some(&member);
         let news = match event.action {
+            // A leader reports its loss before it asks for votes, so this event has arrived late.
+            Action::Candidate if is_leader => None,
             Action::Candidate => {
                 self.depose(t);
                 self.end_claims(t);
