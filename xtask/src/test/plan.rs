@@ -179,8 +179,8 @@ impl Job {
         let needs_engine = !program.is_of_agent() && function.starts_with("engine_");
         let subject = match (program.name.as_str(), modules.first()) {
             ("engine_cluster", Some(&"view")) => "view",
-            ("machines" | "books" | "debian" | "templates", Some(&"long"))
-            | ("ansible", Some(&"live")) => "machines",
+            ("ansible", Some(&"live")) => "machines",
+            _ if program.kind == "test" && modules.contains(&"long") => "machines",
             _ if needs_engine => "containers",
             _ => group_of(program),
         };
@@ -480,6 +480,7 @@ mod tests {
             built("", "test", "life", &ONLY_SPEED),
             built("xtask", "test", "engine_cluster", &ALONE),
             built("xtask", "test", "machines", &["long::engine_new_system"]),
+            built("xtask", "test", "books", &["pages::long::engine_clients"]),
             built("", "test", "deploy", &WITH_OWN_ETCD.map(|(name, _)| name)),
             built("xtask", "bin", "xtask", &["bench::timing::tests::sums", "lab::engine_lab"]),
             built("xtask", "test", "engine_cluster", &["figures::engine_up", "local::up"]),
@@ -529,7 +530,7 @@ mod tests {
             names
         };
         assert_eq!(tests(&[Tier::Quick, Tier::Rest]), tests(&[Tier::Full]));
-        let only_long = ONLY_SPEED.len() + 1;
+        let only_long = ONLY_SPEED.len() + 2;
         assert_eq!(
             tests(&[Tier::Full]).len() + only_long,
             built().iter().flat_map(Built::tests).count()
