@@ -63,6 +63,8 @@ pub(super) struct Options {
     ///   files            many files, written out and from a loop
     ///   plan             `quorate deploy plan` for many hosts
     ///   plan-collect     the same with an export and a collect rule
+    ///   plan-mcl         `plan` with a role in mcl
+    ///   clock            one file of a program in mcl follows the clock
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "ROWS")]
     pub(super) rows: Vec<String>,
     /// For `bench cluster`: measure without TLS
