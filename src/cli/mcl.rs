@@ -30,11 +30,24 @@ impl Downloads {
     }
 }
 
+fn is_named_as_program(path: &Path) -> bool {
+    path.extension().is_some_and(|end| end == "mcl")
+        || path.ends_with(METADATA)
+        || ["main.mcl", METADATA].iter().any(|file| path.join(file).is_file())
+}
+
 /// Whether a path names a program. What was a graph file before stays one.
 pub(super) fn is_program(path: &Path) -> bool {
-    let is_named = path.extension().is_some_and(|end| end == "mcl") || path.ends_with(METADATA);
-    (is_named || ["main.mcl", METADATA].iter().any(|file| path.join(file).is_file()))
-        && !has_graph(path)
+    is_named_as_program(path) && !has_graph(path)
+}
+
+/// Rejects a graph file or a site where only a program can go.
+pub(super) fn must_not_be_yaml(path: &Path) -> Result<(), String> {
+    // Reading a stream could block.
+    if (path.is_file() || path.is_dir()) && !is_named_as_program(path) && has_graph(path) {
+        return Err(format!("{} is YAML, not mcl; use `quorate run yaml`", path.display()));
+    }
+    Ok(())
 }
 
 /// Rejects a program where only a site can go.

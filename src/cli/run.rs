@@ -462,7 +462,11 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
             }
             FrontEnd::Yaml { file } if super::mcl::is_program(&file) => Input::Mcl(file),
             FrontEnd::Yaml { file } => Input::Yaml(file),
-            FrontEnd::Lang { path, downloads } => downloads.reject().map(|()| Input::Mcl(path))?,
+            FrontEnd::Lang { path, downloads } => {
+                downloads.reject()?;
+                super::mcl::must_not_be_yaml(&path)?;
+                Input::Mcl(path)
+            }
             FrontEnd::Puppet { path } => Input::Puppet(path),
             FrontEnd::Empty | FrontEnd::Stdin => Input::Empty,
         },

@@ -57,10 +57,12 @@ impl Findings {
             if let Some(named) = syntax_errors::named(&diagnostic.message) {
                 diagnostic.message = syntax_errors::shown(&diagnostic.message);
                 let there = format!("the text contains {named}");
-                diagnostic.help = Some(match diagnostic.help.take() {
-                    Some(help) => format!("{} {}", syntax_errors::shown(&help), capital(&there)),
-                    None => there,
-                });
+                diagnostic.help =
+                    Some(match diagnostic.help.as_deref().map(syntax_errors::shown) {
+                        Some(help) if help.ends_with('?') => format!("{help} {}", capital(&there)),
+                        Some(help) => format!("{help}; {there}"),
+                        None => there,
+                    });
             }
             shorten(&mut diagnostic.message);
             diagnostic.help.as_mut().map(shorten);

@@ -182,6 +182,17 @@ fn downloads_and_lone_deploys_name_the_next_step() {
 }
 
 #[test]
+fn yaml_and_streams_are_no_programs() {
+    let site = Site::new();
+    let yaml = site.write("site.yaml", "graph: g\n");
+    for (path, advice) in
+        [(yaml.to_str().unwrap(), "use `quorate run yaml`"), ("-", "save it as a file")]
+    {
+        quorate(&["run", "--tmp-prefix", "lang", path]).says(advice);
+    }
+}
+
+#[test]
 fn graph_files_stay_yaml_whatever_their_names() {
     let site = Site::new();
     for (command, name) in

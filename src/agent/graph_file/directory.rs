@@ -45,6 +45,10 @@ pub(crate) fn read_site(path: &Path, text: String, roles: Roles, asked: AskedPat
 /// Compiles a program in mcl. `path` is a file, a directory, or the `metadata.yaml` in one.
 pub(crate) fn read_mcl(path: &Path, asked: AskedPaths) -> Result<Reading, String> {
     let file = if path.is_dir() { path.join(METADATA) } else { path.to_owned() };
+    if read::has_no_directory(&file) {
+        let why = "a program in mcl cannot come from standard input, /dev or /proc";
+        return Err(format!("{why}; save it as a file in another directory"));
+    }
     let name_of = |path: &Path| Some(path.file_name()?.to_string_lossy().into_owned());
     let main = name_of(&file).filter(|name| name != METADATA);
     let name = main.clone().or_else(|| name_of(&file.with_file_name(".").canonicalize().ok()?));

@@ -370,10 +370,14 @@ pub(crate) fn finish(resources: &mut [ResourceSpec], path_of: PathOf<'_>) -> Vec
     mistakes
 }
 
+/// Whether relative paths cannot start at the graph file at `path`.
+pub(super) fn has_no_directory(path: &Path) -> bool {
+    is_stream(path) || ["/dev", "/proc"].iter().any(|folder| path.starts_with(folder))
+}
+
 /// Resolves a relative path against the directory of the graph file at `path`.
 pub(super) fn beside(path: &Path, relative: &str) -> Result<String, String> {
-    let devices = ["/dev", "/proc"].iter().any(|folder| path.starts_with(folder));
-    if is_stream(path) || devices {
+    if has_no_directory(path) {
         return Err(format!(
             "{relative} is a relative path. Use an absolute path if the graph comes from \
              standard input, /dev or /proc"

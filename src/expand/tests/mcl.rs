@@ -133,6 +133,12 @@ fn programs_give_their_recorded_outputs() {
 }
 
 #[test]
+fn lone_carriage_return_ends_a_line() {
+    let program = previewed("noop \"a\" {} # a\rnoop \"b\" {\r}\r").0.program.unwrap();
+    assert_eq!(ids(&program), ["noop[a]", "noop[b]"]);
+}
+
+#[test]
 fn byte_order_mark_and_crlf_change_nothing() {
     let text = "# a\nfile \"/f\" { # b\n\tcontent => \"one\ntwo\",\n}\n";
     let [clean, other] = [text.to_owned(), format!("\u{feff}{}", text.replace('\n', "\r\n"))];

@@ -80,7 +80,7 @@ pub(super) fn of(text: &str, file: Span) -> Vec<Token<'_>> {
         Cursor { rest, place: Span { start: file.start + text.len() - rest.len(), ..file } };
     let mut all: Vec<Token<'_>> = Vec::new();
     loop {
-        cursor.take(length(cursor.rest, |letter| matches!(letter, ' ' | '\t' | '\r')));
+        cursor.take(length(cursor.rest, |letter| matches!(letter, ' ' | '\t')));
         if cursor.rest.starts_with('#') {
             cursor.take(length(cursor.rest, |letter| letter != '\n' && letter != '\r'));
             continue;
@@ -88,7 +88,7 @@ pub(super) fn of(text: &str, file: Span) -> Vec<Token<'_>> {
         let rest = cursor.rest;
         let (sort, bytes) = match rest.chars().next() {
             None => (Sort::FileEnd, 0),
-            Some('\n') => (Sort::LineEnd, 1),
+            Some('\n' | '\r') => (Sort::LineEnd, 1),
             Some('"') => string(rest),
             Some('$') => (Sort::Variable, 1 + length(&rest[1..], is_in_path)),
             Some('0'..='9') => (Sort::Number, length(rest, is_in_path)),
@@ -99,6 +99,7 @@ pub(super) fn of(text: &str, file: Span) -> Vec<Token<'_>> {
             }
         };
         let (text, span) = cursor.take(bytes);
+        let text = if sort == Sort::LineEnd { "\n" } else { text };
         if sort != Sort::LineEnd || all.last().is_some_and(|last| last.sort != sort) {
             all.push(Token { sort, text, span });
         }
