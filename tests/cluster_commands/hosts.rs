@@ -11,7 +11,7 @@ use quorate::cluster::requests::{Answer, Request};
 use serde_json::Value;
 use support::etcd::{etcd, ports};
 use support::writer::Writer;
-use support::{Agent, PROGRAM, Said, host, wait_with};
+use support::{Agent, PROGRAM, Said, host, wait_for, wait_with};
 
 /// A test host, together with its agent process if one is running.
 pub(crate) struct Host {
@@ -147,10 +147,11 @@ impl Host {
         self.end()
     }
 
-    /// Kills the agent. Its etcd ends with it.
+    /// Kills the agent, and waits until its etcd has ended too. Until then, etcd may still write.
     pub(crate) fn kill(&mut self) {
         self.signal(Signal::SIGKILL);
         self.end();
+        wait_for("its etcd ends", || self.etcds().is_empty().then_some(()));
     }
 }
 
