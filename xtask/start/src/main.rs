@@ -99,7 +99,7 @@ fn plan(arguments: &[OsString], toolkit: bool, agent: bool, given: bool) -> Plan
         (false, true) => Plan {
             programs: vec!["xtask", "quorate"],
             message: Some(
-                "First start: cargo compiles the toolkit and the agent. This takes 3 to 4 minutes \
+                "First start: cargo compiles the toolkit and the agent. This takes 4 to 7 minutes \
                  on 2 processors. Later starts take a second.",
             ),
         },
