@@ -2,6 +2,7 @@
 //! find. Each check takes text and returns a list of problems.
 
 mod documents;
+mod features;
 mod finding;
 mod modules;
 mod packages;
@@ -160,27 +161,39 @@ fn check_sources(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
     found
 }
 
-/// Checks the dependencies of a Linux build for forbidden licences and duplicate versions.
-/// [`packages::PERMISSIONS`] lists what is allowed.
-fn check_packages(root: &Path) -> anyhow::Result<Vec<Finding>> {
-    let mut cargo = paths::cargo();
-    cargo.args(["metadata", "--format-version", "1", "--locked", "--all-features"]);
-    cargo.args(["--filter-platform", "x86_64-unknown-linux-gnu"]).current_dir(root);
-    let output = cargo.output().context("cannot list the packages with cargo")?;
+/// Runs a command of cargo that reads the manifests, and returns its output.
+fn ask_cargo(root: &Path, arguments: &[&str]) -> anyhow::Result<String> {
+    let output = paths::cargo().args(arguments).arg("--locked").current_dir(root).output();
+    let output = output.context("cannot list the packages with cargo")?;
     if !output.status.success() {
         bail!(
             "cannot list the packages with cargo: {}",
             String::from_utf8_lossy(&output.stderr).trim()
         );
     }
-    let metadata: Metadata = serde_json::from_slice(&output.stdout)
-        .context("cannot read the output of cargo metadata")?;
+    String::from_utf8(output.stdout).context("the output of cargo is not UTF-8")
+}
+
+/// Checks the dependencies of a Linux build for forbidden licences, duplicate versions, and
+/// features that only the tested agent has. [`packages::PERMISSIONS`] lists what is allowed.
+fn check_packages(root: &Path) -> anyhow::Result<Vec<Finding>> {
+    let platform = "--filter-platform=x86_64-unknown-linux-gnu";
+    let metadata =
+        ask_cargo(root, &["metadata", "--format-version=1", "--all-features", platform])?;
+    let metadata: Metadata =
+        serde_json::from_str(&metadata).context("cannot read the output of cargo metadata")?;
+    let tree = |selection: &[&str]| ask_cargo(root, &[&features::TREE, selection].concat());
+    let installed = tree(&["--package=quorate", "--edges=normal,no-proc-macro"])?;
+    let tested = tree(&["--workspace", "--edges=normal,dev,no-proc-macro"])?;
+
     let path = root.join(packages::PERMISSIONS);
     let text = std::fs::read_to_string(&path)
         .with_context(|| format!("cannot read {}", path.display()))?;
     let permissions: Permissions =
         toml::from_str(&text).with_context(|| format!("cannot read {}", packages::PERMISSIONS))?;
-    Ok(packages::check(&metadata, &permissions))
+    let mut found = packages::check(&metadata, &permissions);
+    found.extend(features::check(&installed, &tested, &permissions.harmless_features));
+    Ok(found)
 }
 
 #[cfg(test)]

@@ -21,6 +21,9 @@ pub(super) struct Permissions {
     /// Packages that may occur in several versions, with the reason.
     #[serde(default)]
     duplicates: BTreeMap<String, String>,
+    /// Features that only the tested agent has, each as `PACKAGE/FEATURE` and with the reason.
+    #[serde(default)]
+    pub(super) harmless_features: BTreeMap<String, String>,
 }
 
 /// The fields of `cargo metadata` that the checks read.
