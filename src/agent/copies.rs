@@ -243,4 +243,21 @@ mod tests {
         assert!(sizes.values().sum::<u64>() <= COPIES_BYTES_MAX);
         assert_eq!(sizes.keys().next(), Some(&4));
     }
+
+    #[test]
+    fn diff_is_refused_once_the_file_holds_a_secret() {
+        let state = tempfile::tempdir().unwrap();
+        let path = state.path().join("conf");
+        fs::write(&path, "password = sesame\n").unwrap();
+        let header = serde_json::json!({"v": 1, "path": path});
+        fs::create_dir(state.path().join(FOLDER)).unwrap();
+        fs::write(state.path().join(FOLDER).join("1"), format!("{header}\nby hand\n")).unwrap();
+        assert!(read(state.path(), 1, true).is_ok());
+
+        set_mark(state.path(), &path, true);
+        let expected =
+            format!("{} now holds a secret; print the copy without --diff", path.display());
+        assert_eq!(read(state.path(), 1, true).err(), Some(expected));
+        assert!(read(state.path(), 1, false).is_ok());
+    }
 }

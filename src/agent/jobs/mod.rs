@@ -4,6 +4,8 @@
 
 mod folder;
 pub(crate) mod process;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::path::Path;
