@@ -233,7 +233,7 @@ async fn start_with_conflicting_directory_name_or_port_is_rejected() {
 /// agent.
 #[test]
 fn killed_agent_leaves_no_etcd_and_rejoins() {
-    const NAME: &str = "killed_agent_leaves_no_etcd_and_rejoins";
+    const NAME: &str = "etcd::killed_agent_leaves_no_etcd_and_rejoins";
     const VARIABLE: &str = "QUORATE_TEST_AGENT";
     let runtime = tokio::runtime::Runtime::new().unwrap();
     if let Some(spec) = std::env::var_os(VARIABLE) {

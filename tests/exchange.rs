@@ -31,11 +31,8 @@ use quorate::store::{
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-#[path = "exchange/coming.rs"]
 mod coming;
-#[path = "exchange/presence.rs"]
 mod presence;
-#[path = "exchange/sealed.rs"]
 mod sealed;
 
 use support::etcd::{etcd, ports};

@@ -98,7 +98,7 @@ fn long_path(path: &Path) {
     write(path, format!("graph: g\nresources:\n  exec:\n  - {{name: e, creates: {long}}}\n"));
 }
 
-const ALL: [Hostile; 21] = [
+static ALL: [Hostile; 21] = [
     Hostile { name: "billion laughs", make: laughs, said: "values after the aliases are expanded" },
     Hostile {
         name: "copies of a text",
@@ -166,6 +166,15 @@ const ALL: [Hostile; 21] = [
     Hostile { name: "a ring of 20,000", make: long_ring, said: "dependency cycle" },
 ];
 
+/// The inputs that take seconds to read.
+const LARGE: [&str; 4] =
+    ["copies of a text", "16 MiB of line breaks", "names of a megabyte", "a ring of 20,000"];
+
+/// The inputs for an agent. It has the reader of `check`, so only a long run repeats [`LARGE`].
+fn for_an_agent() -> impl Iterator<Item = &'static Hostile> {
+    ALL.iter().filter(|hostile| support::scaled(!LARGE.contains(&hostile.name), true))
+}
+
 fn put(site: &Site, hostile: &Hostile) {
     let draft = site.path("draft");
     (hostile.make)(&draft);
@@ -203,7 +212,7 @@ fn check_rejects_hostile_files_in_bounded_memory() {
 
 #[test]
 fn run_rejects_hostile_files_before_start() {
-    for hostile in &ALL {
+    for hostile in for_an_agent() {
         let site = Site::new();
         put(&site, hostile);
         let (state, file) = (site.fill("DIR/state"), site.fill("DIR/site.yaml"));
@@ -222,7 +231,7 @@ fn running_agent_keeps_its_graph_after_hostile_edits() {
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let right = || site.read("f").filter(|text| text == "x");
     wait_for("the file is made", right);
-    for hostile in &ALL {
+    for hostile in for_an_agent() {
         let name = hostile.name;
         // Remove the graph file first. One of the inputs is a directory, and a directory cannot be
         // renamed over a file.

@@ -5,20 +5,16 @@
 //! One number, the seed, determines a whole simulation. `QUORATE_SEEDS=N` tries N seeds. A failed
 //! test prints its seed, and `QUORATE_SEED=S` repeats the simulation with seed S.
 
-#[path = "membership/agent.rs"]
 mod agent;
-#[path = "membership/decider.rs"]
 mod decider;
-#[path = "membership/etcd.rs"]
 mod etcd;
-#[path = "membership/world.rs"]
 mod world;
 
 use world::World;
 
 /// The number of seeds to try in the quick tier.
-const FIRST_SEEDS: u64 = 40;
-/// The number of seeds to try in all, if `QUORATE_SEEDS` is not set.
+const FIRST_SEEDS: u64 = 15;
+/// The number of seeds that `--long` tries in all, if `QUORATE_SEEDS` is not set.
 const SEEDS: u64 = 200;
 
 fn asked(name: &str) -> Option<u64> {

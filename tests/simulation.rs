@@ -5,17 +5,14 @@
 //! One number, the seed, determines a whole simulation. `QUORATE_SEEDS=N` tries N seeds. A failed
 //! simulation prints its seed. To repeat that simulation, set `QUORATE_SEED` to the printed seed.
 
-#[path = "simulation/agent.rs"]
 mod agent;
-#[path = "simulation/store.rs"]
 mod store;
-#[path = "simulation/world.rs"]
 mod world;
 
 use world::World;
 
 /// How many seeds the test tries if `QUORATE_SEEDS` is not set.
-const SEEDS: u64 = 100;
+const SEEDS: u64 = 30;
 
 fn asked(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;

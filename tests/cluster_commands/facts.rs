@@ -9,7 +9,7 @@ use quorate::store::etcd::{Access, ChannelOptions, Endpoints, EtcdStore};
 use serde_json::{Value, json};
 use support::{PROGRAM, Said, wait_with};
 
-use crate::hosts::{Host, hosts, up};
+use crate::cluster_commands::hosts::{Host, hosts, up};
 
 /// Waits until the row of the host `name` in `host list --json` is as wanted, and returns it.
 pub(crate) fn row(at: &Host, name: &str, wanted: impl Fn(&Value) -> bool) -> Value {

@@ -10,7 +10,7 @@ use quorate::store::{LeaseId, Op, Store, StoreError, Txn};
 use serde_json::Value;
 use support::{Said, wait_with};
 
-use crate::hosts::{Host, up};
+use crate::cluster_commands::hosts::{Host, up};
 
 /// Waits until `look` returns a value.
 fn wait<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
@@ -212,7 +212,7 @@ fn host_cannot_write_records_of_another_with_auth() {
     let four = ["f-h1", "f-h2", "f-h3", "f-h4"];
     until_collected(&late, &four);
     hosts.iter().for_each(|host| until_collected(host, &four));
-    crate::facts::row(&late, "h4", |row| row["language"] == 3);
+    crate::cluster_commands::facts::row(&late, "h4", |row| row["language"] == 3);
     let not_here = late.cluster(&["auth", "disable"]);
     assert_eq!(not_here.code, 3, "{}", not_here.all());
     assert!(not_here.err.contains("because it needs the CA key"), "{}", not_here.all());

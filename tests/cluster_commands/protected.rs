@@ -10,7 +10,7 @@ use quorate::cluster::tls::succession::{Stage, Step};
 use support::etcd::etcd;
 use support::{PROGRAM, wait_for};
 
-use crate::hosts::{Host, hosts, of, up};
+use crate::cluster_commands::hosts::{Host, hosts, of, up};
 
 fn founder() -> Host {
     let mut host = Host::new("h1");

@@ -36,7 +36,7 @@ mod timing {
         let hosts = hosts(3, 3);
         let before = hosts[0].cluster(&["status", "--json"]).json();
         let leader = before["cluster"]["leader"].as_str().unwrap().to_owned();
-        let pids: Vec<i32> = hosts.iter().map(crate::hosts::Host::pid).collect();
+        let pids: Vec<i32> = hosts.iter().map(crate::cluster_commands::hosts::Host::pid).collect();
         let writer = writer(&hosts);
         let said = hosts[1].cluster(&["roll", "--pause", "1", "--json"]);
         let written = writer.end();

@@ -7,7 +7,7 @@ use serde_json::Value;
 use support::Said;
 use support::authority::Authority;
 
-use crate::hosts::{Host, hosts, of, up};
+use crate::cluster_commands::hosts::{Host, hosts, of, up};
 
 fn lost(host: &Host) {
     host.until("no quorum", |report| report["cluster"]["quorum"] == false);

@@ -6,7 +6,7 @@ use quorate::store::Store as _;
 use serde_json::Value;
 use support::{PROGRAM, Said, wait_for, wait_with};
 
-use crate::cluster::Cluster;
+use crate::deploy::cluster::Cluster;
 
 /// Runs `quorate WORDS` on `h1`.
 fn run(cluster: &Cluster, words: &[&str]) -> Said {

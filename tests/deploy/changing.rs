@@ -1,7 +1,7 @@
 //! Tests the first deploy, repeated and simultaneous deploys, deploys to only some hosts, and
 //! rollbacks.
 
-use crate::cluster::{Cluster, put, records};
+use crate::deploy::cluster::{Cluster, put, records};
 
 #[test]
 fn second_deploy_runs_only_resources_of_changed_files() {

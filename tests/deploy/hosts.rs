@@ -5,7 +5,7 @@ use quorate::exchange::records::keys;
 use quorate::store::Change;
 use support::StatusExt;
 
-use crate::cluster::Cluster;
+use crate::deploy::cluster::Cluster;
 
 #[test]
 fn offline_host_applies_only_the_newest_deploy() {

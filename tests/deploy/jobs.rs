@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use support::{PROGRAM, Said, wait_for};
+use support::{PROGRAM, Said, StatusExt, wait_for};
 
-use crate::cluster::Cluster;
+use crate::deploy::cluster::Cluster;
 
 /// Builds `quorate exec FLAGS -- sh -c SCRIPT` for `h1`.
 fn command(cluster: &Cluster, flags: &str, script: &str) -> std::process::Command {
@@ -92,8 +92,8 @@ fn job_that_vanishes_is_unknown_and_never_repeated() {
 }
 
 #[test]
-fn gate_stops_at_a_new_failure_and_at_a_lost_quorum() {
-    let mut cluster = Cluster::before_second_deploy();
+fn gate_stops_at_a_new_failure() {
+    let cluster = Cluster::before_second_deploy();
     let flags = "--converge --allow-gap --pause 0";
     exec(&cluster, &format!("--on h2,h3 {flags}"), "true").exits(0).says("converged on deploy 1");
     let spoil = &format!(
@@ -103,11 +103,35 @@ fn gate_stops_at_a_new_failure_and_at_a_lost_quorum() {
         cluster.host("h2").state().display()
     );
     exec(&cluster, &format!("--on h2,h3 {flags}"), spoil).exits(6).says("h3        not started");
+}
 
-    let script = "touch OUT/h3/runs; while [ -e OUT/h3/runs ]; do sleep 0.1; done";
-    let mut caller = command(&cluster, "--on h3 --wait 1 --timeout 15", script);
+#[test]
+fn gate_stops_before_a_host_costs_the_quorum() {
+    let mut cluster = Cluster::of_voters();
+    cluster.manages(&[]);
+    let script = "printf x >>OUT/h1/runs; until [ -e OUT/h1/go ]; do sleep 0.1; done";
+    let mut caller = command(&cluster, "--on h1,h2 --converge --pause 0 --wait 20", script);
     let caller = std::thread::spawn(move || Said::run(&mut caller));
-    wait_for("the start of the job", || cluster.file("h3", "runs"));
+    wait_for("the start of the job", || cluster.file("h1", "runs"));
+
+    cluster.kill("h3");
+    cluster.agent("h1").until(|status| status.voters() == 2);
+    fs::write(cluster.path("h1", "go"), "").unwrap();
+    caller.join().unwrap().exits(4).says("no host may go down").says("h1        not started");
+    assert_eq!(cluster.file("h1", "runs").unwrap(), "x");
+}
+
+#[test]
+fn job_starts_no_further_host_after_a_lost_quorum() {
+    let mut cluster = Cluster::before_second_deploy();
+    let script = "printf x >>OUT/h1/runs; while [ -e OUT/h1/runs ]; do sleep 0.1; done";
+    let flags = "--on h2,h3 --converge --allow-gap --pause 0 --wait 10 --timeout 5";
+    let mut caller = command(&cluster, flags, script);
+    let caller = std::thread::spawn(move || Said::run(&mut caller));
+    wait_for("the start of the job", || cluster.file("h1", "runs"));
+
     cluster.kill("h1");
-    caller.join().unwrap().exits(4).says("repeat the command with --resume");
+    let said = caller.join().unwrap().exits(4).says("repeat the command with --resume");
+    said.says("h3        not started");
+    assert_eq!(cluster.file("h1", "runs").unwrap(), "x");
 }

@@ -8,7 +8,7 @@ use quorate::deploy;
 use quorate::store::Store;
 use support::{Agent, StatusExt, wait_with};
 
-use crate::cluster::{Cluster, noise};
+use crate::deploy::cluster::{Cluster, noise};
 
 /// The steps that an agent takes between seeing a new deploy and reporting its progress.
 const STEPS: [&str; 5] =

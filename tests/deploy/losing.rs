@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use support::StatusExt;
 use support::etcd::etcd;
 
-use crate::cluster::Cluster;
+use crate::deploy::cluster::Cluster;
 
 #[test]
 fn restarted_host_applies_its_deploy_without_a_quorum() {

@@ -6,8 +6,8 @@ use quorate::facts::FactsRecord;
 use support::age::Age;
 use support::{assert_within, timed, tree};
 
-use crate::cluster::{Cluster, put, records};
-use crate::sites::{SECRET, leaks, planned, site, store_facts};
+use crate::deploy::cluster::{Cluster, put, records};
+use crate::deploy::sites::{SECRET, leaks, planned, site, store_facts};
 
 fn pair() -> Cluster {
     let mut cluster = Cluster::of(&["h1", "h2"]);

@@ -9,10 +9,9 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
 
-use crate::cluster::Cluster;
+use crate::deploy::cluster::Cluster;
 
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
-const ACTIONS: usize = 60;
 
 /// How a graph declares one file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -222,7 +221,7 @@ fn plan_announces_what_happens_on_disk() {
         let deploy = active.iter().rfind(|(.., on)| on[host]);
         deploy.map(|(_, site, _)| site.managed(host)).unwrap_or_default()
     };
-    for serial in 0..ACTIONS {
+    for serial in 0..support::scaled(30, 60) {
         let action = action().new_tree(&mut runner).unwrap().current();
         let before = [0, 1, 2].map(|host| (disk(&cluster, HOSTS[host]), managed(&active, host)));
         let text = match action.clone() {

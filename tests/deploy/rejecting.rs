@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::cluster::{Cluster, put, records};
+use crate::deploy::cluster::{Cluster, put, records};
 
 #[test]
 fn mistakes_for_one_host_are_all_listed_and_store_nothing() {

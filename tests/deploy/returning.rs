@@ -8,7 +8,7 @@ use std::fs;
 
 use support::{Status, StatusExt};
 
-use crate::cluster::Cluster;
+use crate::deploy::cluster::Cluster;
 
 /// Sends a deploy to h2, and kills the only voter while h2 is still running the last resource of
 /// that deploy.

@@ -17,7 +17,7 @@ use support::age::Age;
 use support::host::Host;
 use support::{StatusExt as _, wait_for};
 
-use crate::cluster::{Cluster, put};
+use crate::deploy::cluster::{Cluster, put};
 
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 
@@ -86,7 +86,7 @@ fn graph_of_each_host_equals_the_plan() {
     let sites = || proptest::sample::subsequence(vec!["a", "b", "c"], 0..=3);
     let strategy = (hosts(), hosts(), sites(), sites(), 0..3, 0..3, any::<bool>());
     let mut runner = TestRunner::deterministic();
-    for _ in 0..12 {
+    for _ in 0..support::scaled(4, 12) {
         let (web, lb, sites, more, n, staged, reads) =
             strategy.new_tree(&mut runner).expect("values").current();
         write(&cluster, "roles/vhost/t", if reads { "{{ params.n }}" } else { "fixed" });

@@ -6,7 +6,7 @@ use quorate::deploy::{self, BYTES_MAX, DeployRecord};
 use quorate::store::Store;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, noise, put, records};
+use crate::deploy::cluster::{Cluster, noise, put, records};
 use support::writer::Writer;
 
 /// The maximum total size of the deploys in the store, in bytes.
@@ -20,11 +20,11 @@ fn listed(cluster: &Cluster) -> Vec<u64> {
 }
 
 #[test]
-fn fifty_of_300_deploys_stay_and_can_be_restored() {
+fn newest_50_deploys_stay_and_can_be_restored() {
     let cluster = Cluster::new();
     let graph = cluster.managing(&["motd"]);
     // Use numbers of four and five digits, to check that deploys are sorted numerically.
-    let ids: Vec<u64> = (9_720..10_020).collect();
+    let ids: Vec<u64> = (support::scaled(9_960, 9_720)..10_020).collect();
     for some in ids.chunks(30) {
         let of = |id: &u64| records(*id, &[("site.yaml", &graph), ("files/motd", &id.to_string())]);
         let all = some.iter().flat_map(of).collect();

@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use support::Said;
 
-use crate::cluster::Cluster;
+use crate::deploy::cluster::Cluster;
 
 #[test]
 fn steps_reach_all_hosts_in_order_with_one_deploy() {

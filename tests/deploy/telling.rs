@@ -8,7 +8,7 @@ use quorate::exchange::records::keys;
 use quorate::ident::HostName;
 use support::{PROGRAM, Said};
 
-use crate::cluster::{Cluster, put, records};
+use crate::deploy::cluster::{Cluster, put, records};
 
 /// Runs `quorate host label WORDS` on h1.
 fn label(cluster: &Cluster, words: &[&str]) {

@@ -10,11 +10,10 @@ use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use support::{StatusExt, tree};
 
-use crate::cluster::Cluster;
-use crate::undoing::{on_h1, pair};
+use crate::deploy::cluster::Cluster;
+use crate::deploy::undoing::{on_h1, pair};
 
 const HISTORIES: usize = 12;
-const ROUNDS: usize = 14;
 /// Resources edit only parts of the first two files. They can replace the others as a whole.
 const FILES: [&str; 5] = ["lines", "a.ini", "mixed.ini", "a.json", "sub/file"];
 
@@ -164,7 +163,7 @@ fn any_history_ends_in_its_start_state() {
     let mut world =
         World { random: TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]), cluster, roots };
     (0..HISTORIES).for_each(|history| world.start_state(history));
-    (0..ROUNDS).for_each(|round| world.round(round));
+    (0..support::scaled(7, 14)).for_each(|round| world.round(round));
     // Another name of the graph makes the host hold all undos.
     world.cluster.write("site.yaml", "graph: other\n");
     let deploy = world.deploy();

@@ -5,8 +5,8 @@ use std::fs;
 use quorate::facts::FactsRecord;
 use support::{Said, StatusExt, quorate, tree, wait_for};
 
-use crate::cluster::Cluster;
-use crate::sites::{site, store_facts};
+use crate::deploy::cluster::Cluster;
+use crate::deploy::sites::{site, store_facts};
 
 pub(crate) fn pair() -> Cluster {
     let mut cluster = Cluster::of(&["h1", "h2"]);

@@ -270,8 +270,9 @@ fn released_rule_can_be_built_with_a_struct_literal() {
 #[test]
 fn released_library_example_builds_and_prints_the_same() {
     let own = std::env::current_exe().expect("this program");
-    let output =
-        Command::new(own).args(["compat::library::program", "--exact", "--nocapture"]).output();
+    let output = Command::new(own)
+        .args(["life::compat::library::program", "--exact", "--nocapture"])
+        .output();
     let output = String::from_utf8(output.expect("it starts").stdout).expect("text");
     let expected = include_str!("../compat/library.expected");
     assert!(output.contains(expected), "expected:\n{expected}\nfound:\n{output}");

@@ -124,7 +124,7 @@ impl Site {
 #[test]
 fn agent_rejoins_after_kills_at_random_moments() {
     let mut site = Site::new();
-    let wanted = numbers("QUORATE_KILLS", || (0..9).collect());
+    let wanted = numbers("QUORATE_KILLS", || support::scaled(vec![0, 1, 8], (0..30).collect()));
     let (began, count) = (Instant::now(), wanted.len());
     for n in wanted {
         let moment = moment(n);

@@ -91,7 +91,7 @@ fn cluster_keeps_data_after_first_host_leaves() {
     let times = std::env::var("QUORATE_LEAVES").ok().map(|text| {
         text.parse::<usize>().unwrap_or_else(|_| panic!("QUORATE_LEAVES is a number, not {text}"))
     });
-    for size in 1..=5 {
+    for size in 1..=support::scaled(3, 5) {
         match times {
             None => leaves(size, WAYS[size % WAYS.len()]),
             Some(times) => WAYS.iter().for_each(|way| (0..times).for_each(|_| leaves(size, *way))),

@@ -209,7 +209,7 @@ fn wrong_options_never_delete_files() {
     let runs = numbers("QUORATE_OPTIONS", || {
         // Take every 31st case. This sample covers members, clients and standalone agents, each
         // with different options.
-        (0..USUAL).map(|n| n * 31).collect()
+        (0..support::scaled(USUAL / 2, USUAL)).map(|n| n * 31).collect()
     });
     let next = AtomicUsize::new(0);
     std::thread::scope(|scope| {

@@ -1,7 +1,7 @@
 //! Tests how a cluster handles address changes, different etcd versions, and a crash of all
 //! members.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,12 @@ use nix::sys::signal::Signal;
 use support::etcd::{etcd, ports};
 use support::host::{Host, healthy, three};
 use support::writer::Writer;
-use support::{Agent, PROGRAM, Role, StatusExt, wait_with};
+use support::{Agent, PROGRAM, Role, Said, StatusExt, scaled, wait_with};
 
 #[test]
 fn killed_cluster_accepts_writes_with_two_of_three_hosts() {
-    restart_killed_cluster(&[[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]]);
+    let orders = [[0, 1, 2], [2, 1, 0], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1]];
+    restart_killed_cluster(&orders[..scaled(2, 6)]);
 }
 
 /// Kills three voters and starts them again, once in each order. Returns the longest time from the
@@ -78,12 +79,25 @@ fn member_removed_while_away_rejoins_in_same_process() {
     healthy(&agents.iter().collect::<Vec<_>>(), 3);
 }
 
+/// The release of an etcd program, such as `3.5`.
+fn release(program: &Path) -> String {
+    let said = Said::run(Command::new(program).arg("--version")).exits(0);
+    let version = said.out.lines().find_map(|line| line.strip_prefix("etcd Version: "));
+    let (release, _patch) = version.and_then(|it| it.rsplit_once('.')).expect("a version");
+    release.to_owned()
+}
+
 /// Upgrades from the etcd program in the variable `QUORATE_ETCD` to the one in `QUORATE_ETCD_NEXT`.
-/// Without the second variable, every member restarts with the same version.
+/// `cargo xtask test` sets both.
 #[test]
 fn rolling_etcd_upgrade_loses_no_write() {
-    let next = std::env::var_os("QUORATE_ETCD_NEXT").map_or_else(etcd, PathBuf::from);
-    let next = next.canonicalize().expect("QUORATE_ETCD_NEXT is a program");
+    let Some(next) = std::env::var_os("QUORATE_ETCD_NEXT") else {
+        return support::skip(
+            "QUORATE_ETCD_NEXT names no newer etcd; run `cargo xtask test rolling`",
+        );
+    };
+    let next = Path::new(&next).canonicalize().expect("QUORATE_ETCD_NEXT is a program");
+    assert_ne!(release(&etcd()), release(&next), "this would be no upgrade");
     let (hosts, agents) = three();
     let mut agents = Vec::from(agents);
     let writer = Writer::start(&hosts.each_ref());
@@ -112,10 +126,8 @@ fn rolling_etcd_upgrade_loses_no_write() {
     let fourth = fourth.spawn(command);
     assert_eq!(agents[2].stop(Signal::SIGINT), 0);
     healthy(&[&agents[0], &agents[1], &fourth], 3);
-    if next != etcd().canonicalize().expect("etcd is a program") {
-        let second = agents.remove(1);
-        older_ones_are_left_out(&hosts, &agents[0], second);
-    }
+    let second = agents.remove(1);
+    older_ones_are_left_out(&hosts, &agents[0], second);
 }
 
 /// Starts a host with the old etcd version after the cluster has been upgraded. Checks that this
@@ -129,7 +141,8 @@ fn older_ones_are_left_out(hosts: &[Host; 3], decides: &Agent, mut leaves: Agent
         command.args(["cluster", "explain", "--prefix"]).arg(hosts[0].state());
         String::from_utf8_lossy(&command.output().expect("an answer").stdout).into_owned()
     };
-    let barred = |text: String| text.contains("h5: its etcd 3").then_some(());
+    let reason = format!("h5: has etcd {}.", release(&etcd()));
+    let barred = |text: String| text.contains(&reason).then_some(());
     wait_with(explained, || barred(explained()));
     fifth_agent.role(Role::Volunteer);
     decides.until(|status| status.voters() == 2);

@@ -40,9 +40,10 @@ const DECIDER: [&str; 7] = [
 /// Returns the IDs of the test cases to run. Each ID selects one step of [`JOINER`] and one step of
 /// [`DECIDER`].
 fn wanted() -> Vec<usize> {
-    // By default, run one case for each entry of `DECIDER`. Pair each with a different entry of
-    // `JOINER`.
-    let usual = || (0..DECIDER.len()).map(|n| (n + 2) * DECIDER.len() + n).collect();
+    // By default, pair each entry of `DECIDER` with a different entry of `JOINER`. Only a long run
+    // takes all these pairs.
+    let pairs = (0..DECIDER.len()).map(|n| (n + 2) * DECIDER.len() + n);
+    let usual = || pairs.skip(support::scaled(2, 0)).step_by(support::scaled(3, 1)).collect();
     numbers("QUORATE_PAIRS", usual)
 }
 

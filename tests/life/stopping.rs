@@ -10,9 +10,9 @@ use quorate::cluster::records::keys::{EndpointsRecord, PerHost};
 use quorate::store::Store;
 use quorate::store::etcd::{Endpoints, EtcdStore};
 use support::etcd::etcd;
-use support::host::{Host, healthy, three};
+use support::host::{Host, healthy, kill, three};
 use support::writer::Writer;
-use support::{Agent, PROGRAM, Role, StatusExt, timed, wait_for, wait_with};
+use support::{Agent, PROGRAM, Role, StatusExt, scaled, timed, wait_for, wait_with};
 
 fn leader(agent: &Agent) -> String {
     let status = agent.until(|s| s.leader().is_some());
@@ -48,25 +48,41 @@ fn host_that_leaves_at_once_releases_its_name() {
     assert!(read(&hosts[1], PerHost::Host.of("h2")).is_some());
 }
 
-/// Starts and kills the host's agent `count` times. Returns the longest time that its etcd outlived
-/// the agent.
+/// Starts the host's agent, and kills it at a moment that depends on `round`. Returns the time that
+/// its etcd outlived the agent.
+fn kill_during_start(host: &Host, round: u64) -> Duration {
+    let mut agent = host.start(&[]);
+    wait_with(|| agent.log(), || (!host.etcds().is_empty()).then_some(()));
+    std::thread::sleep(Duration::from_millis(round % 10 * 20));
+    agent.kill();
+    timed(|| wait_for("its etcd ends", || host.etcds().is_empty().then_some(()))).1
+}
+
+/// Calls [`kill_during_start`] `count` times, and returns the longest time.
 fn kill_repeatedly(host: &Host, count: u64) -> Duration {
-    let kill = |n: u64| {
-        let mut agent = host.start(&[]);
-        wait_with(|| agent.log(), || (!host.etcds().is_empty()).then_some(()));
-        std::thread::sleep(Duration::from_millis(n % 10 * 20));
-        agent.kill();
-        timed(|| wait_for("its etcd ends", || host.etcds().is_empty().then_some(()))).1
-    };
-    (0..count).map(kill).max().unwrap_or_default()
+    (0..count).map(|round| kill_during_start(host, round * 3)).max().unwrap_or_default()
 }
 
 #[test]
-fn hundred_killed_agents_leave_no_etcd_and_lose_no_write() {
+fn killed_agents_leave_no_etcd_and_lose_no_write() {
     let host = Host::new("h1");
-    kill_repeatedly(&host, 100);
-    let agent = host.start(&[]);
+    // These kills hit the creation of the cluster.
+    kill_repeatedly(&host, scaled(5, 50));
+
+    // These hit a write, or the start that follows such a kill.
+    let mut agent = host.start(&[]);
     healthy(&[&agent], 1);
+    let writer = Writer::start(&[&host]);
+    for round in 0..scaled(3, 25) {
+        writer.goes_on(10);
+        kill(&host, &mut agent);
+        kill_during_start(&host, round * 3);
+        agent = host.start(&[]);
+        healthy(&[&agent], 1);
+    }
+    // This reads each acknowledged key back.
+    writer.end();
+
     // A kill can leave etcd with an empty Raft log, and etcd can then never elect a leader. The
     // agent archives such data with the label `unfounded`. Check that the agent has archived
     // nothing else.
@@ -80,7 +96,7 @@ fn hundred_killed_agents_leave_no_etcd_and_lose_no_write() {
 fn agent_restarted_right_after_a_kill_is_accepted() {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);
-    for _ in 0..20 {
+    for _ in 0..scaled(4, 20) {
         wait_with(|| agent.log(), || (!host.etcds().is_empty()).then_some(()));
         healthy(&[&agent], 1);
         agent.kill();

@@ -3,7 +3,7 @@
 
 use support::assert_within;
 
-use crate::{clients, damage, joining, losing, pairs};
+use crate::life::{clients, damage, joining, losing, pairs};
 
 #[test]
 fn clusters_heal_within_their_limits() {

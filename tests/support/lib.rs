@@ -1,4 +1,4 @@
-//! Shared code for the test programs. It starts agents, and reads their visible results: files,
+//! Shared code for the tests. It starts agents, and reads their visible results: files,
 //! output, exit codes and the status.
 //!
 //! A [`Site`] is the folder of one standalone agent. A [`host::Host`] adds a name and ports, so
@@ -39,6 +39,12 @@ pub fn fits(text: &str, pattern: &str) -> bool {
         last = part;
     }
     rest.is_empty() || (pattern.contains('*') && text.ends_with(last))
+}
+
+/// A number of rounds or the size of an input: `usual`, or `long` if `QUORATE_LONG` is set.
+/// `xtask/src/test/long.rs` lists the tests that `--long` runs with that variable.
+pub fn scaled<T>(usual: T, long: T) -> T {
+    if std::env::var_os("QUORATE_LONG").is_some() { long } else { usual }
 }
 
 /// Ends a test that this machine cannot run. `cargo xtask test` reports the test as skipped.

@@ -1,11 +1,11 @@
 //! What `gone: remove` takes back, and what it keeps.
 
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 
-use support::{quorate, wait_for};
+use support::{Site, quorate, wait_for};
 
-use crate::{apply, disk, edit, has, names, once, put, removing, start, with};
+use crate::undo::{apply, disk, edit, has, names, once, put, removing, start, with};
 
 #[test]
 fn files_links_modes_and_trees_come_back() {
@@ -231,4 +231,32 @@ fn file_with_a_kept_setting_stays_private() {
     fs::write(site.path("o/a.ini"), "password = y\n").unwrap();
     apply(&site, "");
     assert_eq!(disk(&site)["a.ini"].0 & 0o777, 0o600);
+}
+
+fn set_mode(site: &Site, name: &str, mode: u32) {
+    fs::set_permissions(site.path("o").join(name), fs::Permissions::from_mode(mode))
+        .expect("a mode");
+}
+
+#[test]
+fn mode_that_others_have_changed_is_kept() {
+    let site = with(&[("conf", "vendor")]);
+    set_mode(&site, "conf", 0o644);
+    apply(&site, "file: [{name: DIR/o/conf, mode: '0640'}]");
+    set_mode(&site, "conf", 0o600);
+
+    let log = apply(&site, "");
+    assert_eq!(disk(&site)["conf"], (0o100_600, "vendor".to_owned()));
+    has(&log, "file[conf] kept: others have changed its owner or mode");
+}
+
+#[test]
+fn private_original_does_not_come_back_readable() {
+    let site = with(&[("conf", "password")]);
+    set_mode(&site, "conf", 0o600);
+    apply(&site, "file: [{name: DIR/o/conf, content: harmless}]");
+    set_mode(&site, "conf", 0o644);
+
+    apply(&site, "");
+    assert_eq!(disk(&site)["conf"], (0o100_600, "password".to_owned()));
 }

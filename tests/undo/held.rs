@@ -4,7 +4,7 @@ use std::fs;
 
 use support::{Agent, Site, State, StatusExt};
 
-use crate::{apply, edit, has, names, once, put, removing, start, with};
+use crate::undo::{apply, edit, has, names, once, put, removing, start, with};
 
 const FILE: &str = "file: [{name: DIR/o/f, content: x}]";
 

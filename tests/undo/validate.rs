@@ -2,7 +2,7 @@
 
 use support::{Site, State, StatusExt, quorate, wait_for};
 
-use crate::{apply, disk, edit, has, names, once, put, removing, start, with};
+use crate::undo::{apply, disk, edit, has, names, once, put, removing, start, with};
 
 /// Counts its runs, waits while `hang` exists, and rejects the word `typo`.
 const JUDGE: &str = "echo >>DIR/judged

@@ -1,22 +1,24 @@
 //! `cargo xtask test` builds the tests, runs each in a process of its own, and counts the results.
 //!
-//! `programs` finds the tests, `plan` chooses those of the tier, `schedule` runs them within one
-//! budget of clusters, and `outcome` prints the table of results.
+//! `programs` finds the tests, `plan` and `long` choose those of the tier, `schedule` runs them
+//! within one budget of clusters, and `outcome` prints the table of results.
 
 mod failures;
+mod long;
 mod outcome;
 mod plan;
 mod programs;
 mod schedule;
 mod watchdog;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
 
 use self::failures::Failures;
+use self::long::Part;
 use self::outcome::Outcome;
 use self::plan::{Job, Plan, Selection, Tier};
 use self::programs::Built;
@@ -30,6 +32,7 @@ use lab::{image, interrupt};
 #[command(after_help = "Examples:
   cargo xtask test                      the quick tier, with the debug agent
   cargo xtask test --full               all tests, with the optimised agent
+  cargo xtask test --part chaos         one part of --long
   cargo xtask test --filter life        all tests in tests/life, with the debug agent
   cargo xtask test joining              all tests with `joining` in their name
   cargo xtask test --failed             the tests that have failed and not passed since
@@ -42,7 +45,7 @@ pub(crate) struct Args {
     /// Run all tests whose names contain this text. Uses the debug agent without --full
     name: Option<String>,
     /// Repeat the tests that have failed and not passed since. Uses the debug agent without --full
-    #[arg(long, conflicts_with_all = ["rest", "long"])]
+    #[arg(long, conflicts_with_all = ["rest", "long", "part"])]
     failed: bool,
     /// Run all tests and the whole book, with the optimised agent
     #[arg(long)]
@@ -54,6 +57,9 @@ pub(crate) struct Args {
     /// other versions of etcd. A test that needs a second try fails
     #[arg(long)]
     long: bool,
+    /// Run one part of --long. Each takes less than an hour
+    #[arg(long, conflicts_with = "rest")]
+    part: Option<Part>,
     /// Run all tests of the groups whose names contain TEXT. The groups include unit, toolkit, cli,
     /// etcd, containers, view, timing, examples and book. Uses the debug agent without --full
     #[arg(long, value_name = "TEXT")]
@@ -72,7 +78,9 @@ impl Args {
     }
 
     fn wants_optimised_agent(&self) -> bool {
-        self.full || self.rest || (self.long && !self.is_narrowed())
+        // The test of the portable packages compiles its own agent.
+        let is_long = self.long && self.part != Some(Part::Portable);
+        self.full || self.rest || (is_long && !self.is_narrowed())
     }
 
     fn is_narrowed(&self) -> bool {
@@ -81,10 +89,12 @@ impl Args {
 }
 
 /// Runs the tests and prints a table of the results. The exit code is 1 if any test failed.
-pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
+    args.long |= args.part.is_some();
     let selection = Selection {
         tier: args.tier(),
         long: args.long || args.failed,
+        part: args.part,
         filter: args.filter.clone(),
         name: args.name.clone(),
     };
@@ -94,12 +104,12 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let programs = programs::list()?;
-    let needs_programs = plan::needs_programs(&programs, &selection)
+    let needs_programs = plan::needs_programs(&selection)
         .map_err(|unknown| Exit::error(Exit::FAILED, unknown.to_string()))?
         || args.failed;
     println!("{}", introduction(&args));
     interrupt::block_on(|stop| async move {
-        // Most of the optimised build uses only one thread, so build the tests meanwhile.
+        // Parts of each build use only one thread, so both run at once.
         let given = std::env::var_os("QUORATE_AGENT").filter(|path| !path.is_empty());
         let optimised = (given.is_none() && args.wants_optimised_agent())
             .then(|| tokio::spawn(image::optimised_agent()));
@@ -144,6 +154,10 @@ fn introduction(args: &Args) -> String {
     match (args.name.as_ref().or(args.filter.as_ref()), args.tier()) {
         _ if args.failed => "Building and running the tests that have failed.".into(),
         (Some(text), _) => format!("Building and running the tests that match `{text}`."),
+        _ if args.part.is_some() => {
+            "Building and running one part of the long tests. This takes up to an hour.".into()
+        }
+        _ if args.long => "Building and running all tests. This takes several hours.".into(),
         (None, Tier::Quick) => "Building and running the quick tier of tests. On 2 processors, \
             this takes about 9 minutes the first time, and 3 minutes later."
             .into(),
@@ -158,11 +172,13 @@ fn introduction(args: &Args) -> String {
 async fn prepare(jobs: &[Job], built: &[Built]) -> anyhow::Result<TestEnvironment> {
     let engine = image::engine_address().filter(|_| image::engine_listens());
     let mut etcds = BTreeMap::new();
+    let mut suites: BTreeSet<Option<&str>> = BTreeSet::new();
     for job in jobs.iter().filter(|job| job.starts_cluster()) {
-        if etcds.contains_key(&job.suite) {
-            continue;
-        }
-        let etcd = match job.suite {
+        suites.insert(job.suite);
+        suites.extend(job.next_suite().map(Some));
+    }
+    for suite in suites {
+        let etcd = match suite {
             Some(suite) => image::etcd_of_release(suite).await,
             None => image::etcd(&Ui::new(false, true)).await,
         };
@@ -170,7 +186,7 @@ async fn prepare(jobs: &[Job], built: &[Built]) -> anyhow::Result<TestEnvironmen
         if let Err(why) = &etcd {
             println!("no etcd: {why}");
         }
-        etcds.insert(job.suite, etcd);
+        etcds.insert(suite, etcd);
     }
     // A compiler that runs during the tests would take the processors away from the clusters.
     if engine.is_some() && jobs.iter().any(Job::builds_tools) {
@@ -179,6 +195,10 @@ async fn prepare(jobs: &[Job], built: &[Built]) -> anyhow::Result<TestEnvironmen
     }
     // Use a short name, because the length of a socket path is limited.
     let temporary = tempfile::Builder::new().prefix("q").rand_bytes(4).tempdir();
+    let temporary = temporary.context("cannot make a temporary directory")?;
+    let required: Vec<String> = plan::required(built).into_iter().map(|job| job.name).collect();
+    std::fs::write(temporary.path().join(schedule::REQUIRED_TESTS), required.join("\n"))
+        .context("cannot write the list of tests")?;
     Ok(TestEnvironment {
         // Cargo has built the debug agent together with the tests.
         agent: (!built.is_empty()).then(|| paths::target().join("debug/quorate")),
@@ -187,6 +207,6 @@ async fn prepare(jobs: &[Job], built: &[Built]) -> anyhow::Result<TestEnvironmen
         requires_engine: std::env::var_os("CI").is_some()
             || std::env::var_os("QUORATE_REQUIRE_ENGINE").is_some_and(|value| value == "1"),
         is_ci: std::env::var_os("CI").is_some(),
-        temporary: temporary.context("cannot make a temporary directory")?,
+        temporary,
     })
 }

@@ -20,7 +20,7 @@ use crate::store::{Op, Store, Txn};
 
 /// The default number of test cases, each of which deploys a random directory. `QUORATE_CASES`
 /// overrides the number.
-const CASES: u64 = 200;
+const CASES: u64 = 40;
 const HOSTS: [&str; 4] = ["h1", "h2", "h3", "h4"];
 const CHANNELS: [&str; 2] = ["default", "other"];
 const LABELS: [&str; 2] = ["a", "b"];

@@ -441,7 +441,7 @@ fn schedules() -> std::ops::Range<u64> {
     };
     match asked("QUORATE_SCHEDULE") {
         Some(seed) => seed..seed + 1,
-        None => 0..asked("QUORATE_SCHEDULES").unwrap_or(400),
+        None => 0..asked("QUORATE_SCHEDULES").unwrap_or(100),
     }
 }
 

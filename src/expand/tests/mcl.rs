@@ -215,7 +215,7 @@ fn growing_programs_end_with_an_error() {
 }
 
 proptest! {
-    #![proptest_config(Config { cases: 10_000, rng_seed: RngSeed::Fixed(1), ..Config::default() })]
+    #![proptest_config(Config { cases: 2_000, rng_seed: RngSeed::Fixed(1), ..Config::default() })]
 
     #[test]
     fn damaged_program_gets_errors_with_places(

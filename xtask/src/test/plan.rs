@@ -5,102 +5,68 @@ use std::path::PathBuf;
 
 use anyhow::bail;
 
-use super::programs::{Built, Program};
+use super::long::{self, Part};
+use super::programs::Built;
 use lab::image::SUITES;
 
-/// The test programs whose tests start clusters, each with its tests in the quick tier. The quick
-/// tier has all tests of the other programs, except for [`SLOW`], timing tests and containers.
-const CLUSTER_SUBJECTS: [(&str, &[&str]); 6] = [
-    (
-        "cluster_commands",
-        &[
-            "changed::leave_works_for_own_host_and_for_another_one",
-            "kept::running_survivor_recovers_and_lost_hosts_rejoin",
-            "seen::status_is_equal_on_all_hosts_and_explains_the_spare",
-        ],
-    ),
-    (
-        "deploy",
-        &[
-            "changing::second_deploy_runs_only_resources_of_changed_files",
-            "killing::killed_agent_runs_old_or_new_deploy_as_a_whole",
-        ],
-    ),
-    (
-        "etcd",
-        &[
-            "restarted_cluster_keeps_members_and_data",
-            "spare_waits_at_desired_size_and_replaces_leaving_voter",
-            "three_agents_form_a_cluster",
-        ],
-    ),
-    ("etcd_tls", &["tokens::three_agents_join_by_tokens"]),
-    (
-        "exchange",
-        &[
-            "coming::withdrawn_file_is_removed_if_the_rule_says_so",
-            "presence::exports_of_killed_host_go_with_its_lease",
-            "three_agents_collect_the_files_of_all",
-        ],
-    ),
-    (
-        "life",
-        &[
-            "compat::deploys_of_released_version_open",
-            "compat::released_commands_flags_and_variables_exist",
-            "compat::site_events_and_copies_of_released_version_open",
-            "compat::state_of_released_version_opens",
-            "damage::member_rejoins_after_its_data_was_deleted",
-            "joining::hosts_with_the_same_seed_form_a_cluster",
-            "refusals::impossible_flags_are_rejected",
-        ],
-    ),
+/// The root of the agent's tests. Each of its modules is a group.
+const AGENT_TESTS: &str = include_str!("../../../tests/main.rs");
+/// The groups whose tests start clusters of processes.
+const CLUSTER_GROUPS: [&str; 6] =
+    ["cluster_commands", "deploy", "etcd", "etcd_tls", "exchange", "life"];
+/// The tests of [`CLUSTER_GROUPS`] in the quick tier. The quick tier has all tests of the other
+/// groups, except for [`SLOW`], timing tests and containers.
+const QUICK: &[&str] = &[
+    "cluster_commands::changed::leave_works_for_own_host_and_for_another_one",
+    "cluster_commands::kept::running_survivor_recovers_and_lost_hosts_rejoin",
+    "cluster_commands::seen::status_is_equal_on_all_hosts_and_explains_the_spare",
+    "deploy::changing::second_deploy_runs_only_resources_of_changed_files",
+    "deploy::killing::killed_agent_runs_old_or_new_deploy_as_a_whole",
+    "etcd::restarted_cluster_keeps_members_and_data",
+    "etcd::spare_waits_at_desired_size_and_replaces_leaving_voter",
+    "etcd::three_agents_form_a_cluster",
+    "etcd_tls::tokens::three_agents_join_by_tokens",
+    "exchange::coming::withdrawn_file_is_removed_if_the_rule_says_so",
+    "exchange::presence::exports_of_killed_host_go_with_its_lease",
+    "exchange::three_agents_collect_the_files_of_all",
+    "life::compat::deploys_of_released_version_open",
+    "life::compat::released_commands_flags_and_variables_exist",
+    "life::compat::site_events_and_copies_of_released_version_open",
+    "life::compat::state_of_released_version_opens",
+    "life::damage::member_rejoins_after_its_data_was_deleted",
+    "life::joining::hosts_with_the_same_seed_form_a_cluster",
+    "life::refusals::impossible_flags_are_rejected",
 ];
 /// Tests without a cluster that the quick tier leaves out. Each computes for about 10 s or more in
 /// a debug build, and has a quicker test of the same code beside it.
-const SLOW: [&str; 9] = [
+const SLOW: &[&str] = &[
     "agent::exchange::tests::too_large_export_does_not_block_the_others",
     "checks::shown::tests::additional_line_on_a_page_is_reported",
-    "runner::redact::tests::redaction_is_idempotent",
     "cluster::leader::decide::rules::model::policies_and_zones_never_break_an_invariant",
-    "cluster::shell::etcd::process::tests::etcd_log_uses_two_files_of_limited_size",
-    "exchange::publish::plan::tests::exports_of_one_host_are_limited_in_size",
-    "hosts_form_one_cluster_with_further_seeds",
-    "run_rejects_hostile_files_before_start",
-    "running_agent_keeps_its_graph_after_hostile_edits",
-];
-/// Timing tests that only add a limit to the steps of other tests. They run only with `--long`.
-const ONLY_SPEED: [&str; 9] = [
-    "moving::timing::killed_cluster_accepts_writes_within_10_seconds",
-    "stopping::timing::etcd_of_killed_agent_ends_within_a_second",
-    "timing::check_rejects_each_hostile_file_within_30_seconds",
-    "timing::client_collects_within_4_seconds_after_an_outage",
-    "timing::clusters_heal_within_their_limits",
-    "timing::damaged_member_rejoins_within_20_seconds",
-    "timing::full_store_accepts_writes_again_within_5_seconds",
-    "timing::join_completes_within_18_seconds_after_two_kills",
-    "timing::without_an_engine_every_verb_says_so_at_once",
 ];
 /// Tests that replace or measure the images of the engine, which all tests share, and one that must
 /// send a signal at the right moment.
-const ALONE: [&str; 3] = [
-    "composed::timing::engine_compose_takes_the_files_and_three_nodes_get_healthy",
-    "figures::engine_image_is_small_and_reproducible",
-    "stopping::timing::second_signal_skips_waits_and_third_ends_everything",
+const ALONE: &[&str] = &[
+    "engine_cluster::composed::timing::engine_compose_takes_the_files_and_three_nodes_get_healthy",
+    "engine_cluster::figures::engine_image_is_small_and_reproducible",
+    "life::stopping::timing::second_signal_skips_waits_and_third_ends_everything",
 ];
 /// The variable of a timing test that shares the machine.
 const NO_SPEED_LIMITS: Option<(&str, &str)> = Some(("QUORATE_SPEED_LIMITS", "off"));
 /// Tests that need the etcd of one Debian release.
-const WITH_OWN_ETCD: [(&str, &str); 2] = [
-    ("elsewhere::reader_plans_but_changes_nothing_with_auth", "sid"),
-    ("elsewhere::reader_token_is_refused_if_etcd_lets_readers_write", "bookworm"),
+const WITH_OWN_ETCD: [(&str, &str); 3] = [
+    ("deploy::elsewhere::reader_plans_but_changes_nothing_with_auth", "sid"),
+    ("deploy::elsewhere::reader_token_is_refused_if_etcd_lets_readers_write", "bookworm"),
+    (ETCD_UPGRADE.0, "bookworm"),
 ];
+/// The test that upgrades etcd, and the Debian release of its newer etcd.
+const ETCD_UPGRADE: (&str, &str) = ("life::moving::rolling_etcd_upgrade_loses_no_write", "trixie");
 /// The example of the quick tier.
 const QUICK_EXAMPLE: &str = "etcd1";
 /// The chapter of the quick tier.
 const QUICK_CHAPTER: &str = "deploy";
 /// How many chapters of the book run at once.
-const CHAPTERS_AT_ONCE: u32 = 2;
+pub(super) const CHAPTERS_AT_ONCE: u32 = 2;
 
 /// A part of all tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +84,8 @@ pub(super) struct Selection {
     pub(super) tier: Tier,
     /// Whether to add the slow tests.
     pub(super) long: bool,
+    /// Selects one part of all that `long` runs.
+    pub(super) part: Option<Part>,
     /// Selects the groups whose names contain this text.
     pub(super) filter: Option<String>,
     /// Selects the jobs whose names contain this text.
@@ -177,17 +145,18 @@ impl Job {
         let mut modules: Vec<&str> = name.split("::").collect();
         let function = modules.pop().unwrap_or(name);
         let needs_engine = !program.is_of_agent() && function.starts_with("engine_");
-        let subject = match (program.name.as_str(), modules.first()) {
-            ("engine_cluster", Some(&"view")) => "view",
-            ("ansible", Some(&"live")) => "machines",
-            _ if program.kind == "test" && modules.contains(&"long") => "machines",
+        let subject = match (program.kind.as_str(), &modules[..]) {
+            ("test", ["engine_cluster", "view", ..]) => "view",
+            ("test", ["ansible", "live"] | [.., "long"]) => "machines",
             _ if needs_engine => "containers",
-            _ => group_of(program),
+            _ if !program.is_of_agent() => "toolkit",
+            ("test", [group, ..]) => group,
+            _ => "unit",
         };
-        // These modules start clusters or a browser, although the rest of their programs does not.
+        // These modules start clusters or a browser, although the rest of their groups does not.
         let has_cluster = matches!(
             (subject, &modules[..]),
-            ("toolkit", ["local"]) | ("surface", ["cluster"]) | ("view", _)
+            ("toolkit", [_, "local"]) | ("surface", [_, "cluster"]) | ("view", _)
         );
         let (group, variable) = if modules.contains(&"figures") {
             ("figures".to_owned(), NO_SPEED_LIMITS)
@@ -198,7 +167,7 @@ impl Job {
         };
         let load = if ALONE.contains(&name) {
             Load::Alone
-        } else if needs_engine || quick_tests(subject).is_some() || has_cluster {
+        } else if needs_engine || CLUSTER_GROUPS.contains(&subject) || has_cluster {
             Load::Clusters(1)
         } else {
             Load::Light
@@ -222,8 +191,14 @@ impl Job {
     }
 
     fn is_quick(&self) -> bool {
-        let listed = || quick_tests(&self.group).is_some_and(|tests| tests.contains(&&*self.name));
-        (self.load == Load::Light && !self.is_timing() && !self.computes_long()) || listed()
+        let is_cheap = self.load == Load::Light && !self.is_timing() && !self.computes_long();
+        is_cheap || QUICK.contains(&&*self.name)
+    }
+
+    /// The Debian release with the etcd to which the test upgrades.
+    pub(super) fn next_suite(&self) -> Option<&'static str> {
+        let (name, suite) = ETCD_UPGRADE;
+        (self.name == name).then_some(suite)
     }
 
     pub(super) fn computes_long(&self) -> bool {
@@ -235,11 +210,6 @@ impl Job {
         self.variable == NO_SPEED_LIMITS
     }
 
-    /// Whether only `--long` runs this test.
-    fn is_long(&self) -> bool {
-        self.group == "machines" || ONLY_SPEED.contains(&&*self.name)
-    }
-
     /// Whether the job may start etcd.
     pub(super) fn starts_cluster(&self) -> bool {
         self.load != Load::Light
@@ -248,18 +218,6 @@ impl Job {
     /// Whether the job may build `netshim` or `quorate-book`, if they are missing.
     pub(super) fn builds_tools(&self) -> bool {
         self.needs_engine && self.runner != Runner::Toolkit
-    }
-}
-
-fn quick_tests(program: &str) -> Option<&'static [&'static str]> {
-    CLUSTER_SUBJECTS.iter().find(|(name, _)| *name == program).map(|(_, tests)| *tests)
-}
-
-fn group_of(program: &Program) -> &str {
-    match (program.is_of_agent(), program.kind.as_str()) {
-        (true, "test") => &program.name,
-        (true, _) => "unit",
-        (false, _) => "toolkit",
     }
 }
 
@@ -274,21 +232,14 @@ pub(super) struct Plan {
 /// Chooses the jobs of a run.
 ///
 /// # Errors
-/// Fails if a list above names a test that does not exist, or if no job is selected.
+/// Fails if a list here or in [`long`] names a test that does not exist, or if no job is selected.
 pub(super) fn plan(built: &[Built], selection: &Selection) -> anyhow::Result<Plan> {
-    let jobs_of = |built| Built::tests(built).map(move |name| Job::test(built, name));
-    let tests: Vec<Job> = built.iter().flat_map(jobs_of).collect();
-    let quick = CLUSTER_SUBJECTS.iter().flat_map(|(_, names)| *names);
-    let mut named = quick
-        .chain(&SLOW)
-        .chain(&ONLY_SPEED)
-        .chain(&ALONE)
-        .chain(WITH_OWN_ETCD.iter().map(|(name, _)| name));
-    let missing = named.find(|name| tests.iter().all(|job| job.name != **name));
+    let tests = tests(built);
+    let missing = listed_tests().into_iter().find(|name| tests.iter().all(|job| job.name != *name));
     if let Some(name) = missing.filter(|_| !built.is_empty()) {
-        bail!("there is no test {name}; correct the list in {}", file!());
+        bail!("there is no test {name}; correct its list in xtask/src/test/");
     }
-    let usual = tests.iter().filter(|job| !job.is_long()).cloned();
+    let usual = required(built).into_iter();
     let (quick, rest): (Vec<Job>, Vec<Job>) = usual.clone().partition(Job::is_quick);
     let left_out = if selection.tier == Tier::Quick { describe(&rest) } else { Vec::new() };
     // The book is the longest job, so it starts first.
@@ -298,8 +249,13 @@ pub(super) fn plan(built: &[Built], selection: &Selection) -> anyhow::Result<Pla
         Tier::Rest => rest,
         Tier::Full => usual.collect(),
     });
+    let has_part = |part| selection.part.is_none_or(|wanted| wanted == part);
+    if !has_part(Part::Release) {
+        jobs.clear();
+    }
     if selection.long {
-        jobs.extend(slow_jobs(&tests));
+        let further = long::jobs(&tests).into_iter();
+        jobs.extend(further.filter(|(part, _)| has_part(*part)).map(|(_, job)| job));
     }
     jobs.retain(|job| selection.has(job));
     if jobs.is_empty() {
@@ -308,11 +264,36 @@ pub(super) fn plan(built: &[Built], selection: &Selection) -> anyhow::Result<Pla
     Ok(Plan { jobs, left_out })
 }
 
+fn tests(built: &[Built]) -> Vec<Job> {
+    let jobs_of = |built| Built::tests(built).map(move |name| Job::test(built, name));
+    built.iter().flat_map(jobs_of).collect()
+}
+
+/// Returns the tests that must pass before a change lands.
+pub(super) fn required(built: &[Built]) -> Vec<Job> {
+    let mut tests = tests(built);
+    tests.retain(|test| !long::is_long(test));
+    tests
+}
+
+/// The names of all tests that the lists of the plan mention.
+fn listed_tests() -> Vec<&'static str> {
+    let mut names = [QUICK, SLOW, ALONE, long::SCALED, &[long::PORTABLE]].concat();
+    names.extend(WITH_OWN_ETCD.map(|(name, _)| name));
+    names.extend(long::MORE_CASES.iter().map(|(name, ..)| name));
+    for (required, further) in long::FURTHER {
+        names.push(required);
+        names.extend(*further);
+    }
+    names
+}
+
 /// Returns each job that any selection can have, once.
 pub(super) fn all_jobs(built: &[Built]) -> anyhow::Result<Vec<Job>> {
     let selection = |tier, filter: Option<&str>| Selection {
         tier,
         long: true,
+        part: None,
         filter: filter.map(Into::into),
         name: None,
     };
@@ -356,53 +337,6 @@ fn book_jobs(selection: &Selection) -> Vec<Job> {
     ]
 }
 
-/// Returns the jobs that `--long` adds.
-fn slow_jobs(tests: &[Job]) -> Vec<Job> {
-    let mut jobs = vec![
-        Job::toolkit("heal", "bench heal", Load::Alone),
-        Job::toolkit("chaos", "chaos --seeds 1..20", Load::Alone),
-        Job::toolkit("browser", "book build --browser --plain", Load::Alone),
-    ];
-    jobs.extend(SUITES.map(|suite| {
-        let arguments = format!("book verify --again --no-cache --jobs {CHAPTERS_AT_ONCE}");
-        Job {
-            suite: Some(suite),
-            ..Job::toolkit(&format!("book {suite}"), &arguments, Load::Alone)
-        }
-    }));
-    for job in tests.iter().filter(|job| job.suite.is_none()) {
-        let alone = Job { load: Load::Alone, variable: None, ..job.clone() };
-        if job.is_timing() {
-            jobs.push(Job { group: "speed".into(), ..alone.clone() });
-        } else if job.is_long() {
-            jobs.push(alone.clone());
-        }
-        if job.group == "exchange" && job.name.contains("killed_host") {
-            let variable = Some(("QUORATE_LEASES", "whole"));
-            jobs.push(Job { group: "leases".into(), variable, ..alone.clone() });
-        }
-        if job.name.starts_with("dialects::") {
-            let variable = Some(("QUORATE_VALUES", "500"));
-            jobs.push(Job { group: "dialects".into(), variable, ..job.clone() });
-        }
-        let recovers = job.name.contains("recover") || job.name.contains("auth");
-        let subject = match job.group.as_str() {
-            "etcd" | "etcd_tls" => "store",
-            "etcd timing" | "etcd_tls timing" => "store timing",
-            "cluster_commands" | "life" | "deploy" if recovers => "recovery",
-            "view timing" if job.name.contains("election") => "store timing",
-            _ => continue,
-        };
-        let job = if job.is_timing() { &alone } else { job };
-        jobs.extend(SUITES.map(|suite| Job {
-            group: format!("{subject} {suite}"),
-            suite: Some(suite),
-            ..job.clone()
-        }));
-    }
-    jobs
-}
-
 fn describe(rest: &[Job]) -> Vec<String> {
     let (timing, rest): (Vec<&Job>, Vec<&Job>) = rest.iter().partition(|job| job.is_timing());
     let count = |is_meant: fn(&Job) -> bool| rest.iter().filter(|job| is_meant(job)).count();
@@ -431,24 +365,21 @@ impl fmt::Display for UnknownGroup {
 ///
 /// # Errors
 /// Fails if the filter cannot match a group. The user thus learns of a typo before the build.
-pub(super) fn needs_programs(
-    programs: &[Program],
-    selection: &Selection,
-) -> Result<bool, UnknownGroup> {
-    let mut groups: Vec<String> = programs.iter().map(|it| group_of(it).to_owned()).collect();
-    groups.sort();
-    groups.dedup();
-    groups.extend(["containers", "figures", "timing", "view"].map(Into::into));
+pub(super) fn needs_programs(selection: &Selection) -> Result<bool, UnknownGroup> {
+    let modules =
+        AGENT_TESTS.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';'));
+    let mut groups: Vec<String> = modules.map(Into::into).collect();
+    groups.extend(["unit", "toolkit", "containers", "figures", "timing", "view"].map(Into::into));
     let mut commands = vec!["examples".to_owned(), "book".to_owned()];
     if selection.long {
         let subjects = ["store", "store timing", "recovery"];
         groups.extend(SUITES.iter().flat_map(|suite| subjects.map(|it| format!("{it} {suite}"))));
-        groups.extend(["dialects", "leases", "machines", "speed"].map(Into::into));
+        groups.extend(["dialects", "leases", "machines", "speed", "variants"].map(Into::into));
         commands.extend(["heal", "chaos", "browser"].map(Into::into));
         commands.extend(SUITES.map(|suite| format!("book {suite}")));
     }
     if groups.iter().any(|group| selection.has_group(&format!("{group} timing"))) {
-        return Ok(true);
+        return Ok(selection.part.is_none_or(Part::needs_programs));
     }
     if commands.iter().any(|group| selection.has_group(group)) {
         return Ok(false);
@@ -459,40 +390,58 @@ pub(super) fn needs_programs(
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use clap::ValueEnum as _;
+
     use super::*;
+    use crate::test::programs::Program;
     use chapters::library::Library;
     use lab::paths;
 
+    /// Programs with all tests that the lists mention, and a few more.
     fn built() -> Vec<Built> {
-        let built = |folder: &str, kind: &str, name: &str, tests: &[&str]| Built {
+        let mut unit = BTreeSet::from(["engine::tests::engine_stops", "a::timing::is_fast"]);
+        let mut agent = BTreeSet::from(["cli::help", "etcd::slow", "etcd::timing::forms"]);
+        let mut toolkit = BTreeSet::from([
+            "books::pages::long::engine_clients",
+            "engine_cluster::figures::engine_up",
+            "engine_cluster::local::up",
+            "engine_cluster::timing::engine_delay",
+        ]);
+        for name in listed_tests() {
+            let program = match name.split("::").next().unwrap() {
+                "books" | "debian" | "engine_cluster" | "machines" => &mut toolkit,
+                _ if name.contains("::tests::")
+                    || name.contains("::model::")
+                    || name.contains("::random::") =>
+                {
+                    &mut unit
+                }
+                _ => &mut agent,
+            };
+            program.insert(name);
+        }
+
+        let built = |folder: &str, kind: &str, tests: BTreeSet<&str>| Built {
             program: Program {
                 folder: paths::root().join(folder),
                 kind: kind.into(),
-                name: name.into(),
+                name: kind.into(),
             },
-            executable: name.into(),
+            executable: kind.into(),
             list: tests.iter().map(|test| format!("{test}: test\n")).collect(),
         };
-        let mut all = vec![
-            built("", "lib", "quorate", &["engine::tests::engine_stops", "a::timing::is_fast"]),
-            built("", "test", "cli", &["help"]),
-            built("", "test", "hostile", &SLOW),
-            built("", "test", "life", &ONLY_SPEED),
-            built("xtask", "test", "engine_cluster", &ALONE),
-            built("xtask", "test", "machines", &["long::engine_new_system"]),
-            built("xtask", "test", "books", &["pages::long::engine_clients"]),
-            built("", "test", "deploy", &WITH_OWN_ETCD.map(|(name, _)| name)),
-            built("xtask", "bin", "xtask", &["bench::timing::tests::sums", "lab::engine_lab"]),
-            built("xtask", "test", "engine_cluster", &["figures::engine_up", "local::up"]),
-            built("xtask", "test", "engine_cluster", &["timing::engine_delay"]),
-            built("", "test", "etcd", &["slow", "timing::forms"]),
-        ];
-        all.extend(CLUSTER_SUBJECTS.map(|(name, tests)| built("", "test", name, tests)));
-        all
+        vec![
+            built("", "lib", unit),
+            built("", "test", agent),
+            built("xtask", "bin", ["bench::timing::tests::sums", "lab::engine_lab"].into()),
+            built("xtask", "test", toolkit),
+        ]
     }
 
     fn selection(tier: Tier, long: bool, filter: Option<&str>) -> Selection {
-        Selection { tier, long, filter: filter.map(Into::into), name: None }
+        Selection { tier, long, part: None, filter: filter.map(Into::into), name: None }
     }
 
     fn jobs(tier: Tier, long: bool, filter: Option<&str>) -> Vec<Job> {
@@ -505,15 +454,15 @@ mod tests {
         for (name, group, load, needs_engine) in [
             ("engine::tests::engine_stops", "unit", Load::Light, false),
             ("a::timing::is_fast", "unit timing", Load::Light, false),
-            ("help", "cli", Load::Light, false),
+            ("cli::help", "cli", Load::Light, false),
             ("bench::timing::tests::sums", "toolkit", Load::Light, false),
             ("lab::engine_lab", "containers", Load::Clusters(1), true),
-            ("figures::engine_up", "figures", Load::Clusters(1), true),
+            ("engine_cluster::figures::engine_up", "figures", Load::Clusters(1), true),
             (ALONE[1], "figures", Load::Alone, true),
-            ("local::up", "toolkit", Load::Clusters(1), false),
-            ("timing::engine_delay", "containers timing", Load::Clusters(1), true),
-            ("slow", "etcd", Load::Clusters(1), false),
-            ("timing::forms", "etcd timing", Load::Clusters(1), false),
+            ("engine_cluster::local::up", "toolkit", Load::Clusters(1), false),
+            ("engine_cluster::timing::engine_delay", "containers timing", Load::Clusters(1), true),
+            ("etcd::slow", "etcd", Load::Clusters(1), false),
+            ("etcd::timing::forms", "etcd timing", Load::Clusters(1), false),
         ] {
             let job = jobs.iter().find(|job| job.name == name).unwrap();
             assert_eq!((&*job.group, job.load, job.needs_engine), (group, load, needs_engine));
@@ -530,11 +479,6 @@ mod tests {
             names
         };
         assert_eq!(tests(&[Tier::Quick, Tier::Rest]), tests(&[Tier::Full]));
-        let only_long = ONLY_SPEED.len() + 2;
-        assert_eq!(
-            tests(&[Tier::Full]).len() + only_long,
-            built().iter().flat_map(Built::tests).count()
-        );
         assert_eq!(
             jobs(Tier::Rest, false, None)[0].name,
             "book verify --again --skip deploy --skip etcd1 --no-cache --jobs 2"
@@ -545,22 +489,59 @@ mod tests {
     fn quick_tier_says_what_it_leaves_out() {
         let plan = plan(&built(), &selection(Tier::Quick, false, None)).unwrap();
         assert!(plan.jobs.iter().all(|job| job.load != Load::Alone));
-        let expected = [
-            "4 tests of clusters",
-            "1 tests in containers",
-            "7 timing tests",
-            "9 slow tests without a cluster",
-            "all examples and chapters except etcd1 and deploy",
-        ];
-        assert_eq!(plan.left_out, expected);
+        let last = "all examples and chapters except etcd1 and deploy";
+        assert_eq!(plan.left_out.last().unwrap(), last);
+        let count = |line: &String| line.split(' ').next()?.parse::<usize>().ok();
+        let counts = plan.left_out.iter().filter_map(count);
+        let run = plan.jobs.iter().filter(|job| job.runner != Runner::Toolkit).count();
+        assert_eq!(counts.sum::<usize>() + run, required(&built()).len());
     }
 
     #[test]
-    fn quick_tier_must_not_name_a_missing_test() {
+    fn list_must_not_name_a_missing_test() {
         let mut built = built();
-        built.retain(|built| built.program.name != "etcd_tls");
+        built[1].list = built[1].list.replace("three_agents_join_by_tokens:", "renamed:");
         let failure = plan(&built, &selection(Tier::Quick, false, None)).err().unwrap();
-        assert!(failure.to_string().starts_with("there is no test tokens::"));
+        assert!(failure.to_string().starts_with("there is no test etcd_tls::tokens::"));
+    }
+
+    #[test]
+    fn each_test_is_required_or_runs_with_long() {
+        let names = |long| {
+            BTreeSet::from_iter(jobs(Tier::Full, long, None).into_iter().map(|job| job.name))
+        };
+        let (required, all) = (names(false), names(true));
+        for test in tests(&built()) {
+            assert!(all.contains(&test.name), "{test:?}");
+        }
+        for (test, further) in long::FURTHER {
+            assert!(required.contains(*test), "{test}");
+            assert!(further.iter().all(|name| !required.contains(*name)), "{further:?}");
+        }
+    }
+
+    #[test]
+    fn each_job_of_long_is_in_one_part() {
+        let mut in_parts = Vec::new();
+        for part in Part::value_variants() {
+            let selection = Selection { part: Some(*part), ..selection(Tier::Full, true, None) };
+            let jobs = plan(&built(), &selection).unwrap().jobs;
+            let has_tests = jobs.iter().any(|job| job.runner != Runner::Toolkit);
+            assert_eq!(needs_programs(&selection).unwrap(), has_tests, "{part:?}");
+            in_parts.extend(jobs);
+        }
+        let all = jobs(Tier::Full, true, None);
+        assert_eq!(in_parts.len(), all.len());
+        assert!(all.iter().all(|job| in_parts.contains(job)));
+    }
+
+    #[test]
+    fn weekly_workflow_runs_each_part() {
+        let names = Part::value_variants().iter().filter_map(Part::to_possible_value);
+        let names: Vec<String> = names.map(|value| value.get_name().to_owned()).collect();
+        let workflow = paths::root().join(".github/workflows/weekly.yml");
+        let workflow = std::fs::read_to_string(workflow).unwrap();
+        assert!(workflow.contains(&format!("part: [{}]", names.join(", "))), "{names:?}");
     }
 
     #[test]
@@ -573,16 +554,14 @@ mod tests {
 
     #[test]
     fn filter_can_select_every_group() {
-        let programs: Vec<Program> = built().into_iter().map(|built| built.program).collect();
         let examples = jobs(Tier::Full, false, Some("examples"));
         for job in jobs(Tier::Full, true, None).into_iter().chain(examples) {
             let selection = selection(Tier::Full, true, Some(&job.group));
             let is_test = job.runner != Runner::Toolkit;
-            assert!(needs_programs(&programs, &selection).unwrap() || !is_test, "{job:?}");
+            assert!(needs_programs(&selection).unwrap() || !is_test, "{job:?}");
             assert!(jobs(Tier::Full, true, Some(&job.group)).contains(&job), "{job:?}");
         }
-        let needs =
-            |text| needs_programs(&programs, &selection(Tier::Full, false, Some(text))).ok();
+        let needs = |text| needs_programs(&selection(Tier::Full, false, Some(text))).ok();
         assert_eq!([needs("book"), needs("lfie")], [Some(false), None]);
     }
 
@@ -598,7 +577,7 @@ mod tests {
     #[test]
     fn long_option_runs_each_timing_test_alone_with_its_limits() {
         let speed = jobs(Tier::Full, true, Some("speed"));
-        assert_eq!(speed.len(), 7 + ONLY_SPEED.len());
+        assert_eq!(speed.len(), tests(&built()).iter().filter(|job| job.is_timing()).count());
         assert!(speed.iter().all(|job| job.load == Load::Alone && job.variable.is_none()));
     }
 

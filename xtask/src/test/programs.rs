@@ -21,7 +21,7 @@ pub(super) struct Program {
     /// The kind of cargo target: `lib` or `bin` for unit tests, `test` for a program under
     /// `tests/`.
     pub(super) kind: String,
-    /// The name of the cargo target, such as `etcd` for `tests/etcd.rs`.
+    /// The name of the cargo target, such as `integration` for `tests/main.rs`.
     pub(super) name: String,
 }
 
@@ -171,9 +171,9 @@ mod tests {
     }
 
     #[test]
-    fn all_files_and_directories_of_tests_are_listed() {
+    fn test_programs_of_agent_and_toolkit_are_listed() {
         let programs = list().unwrap();
-        for name in ["life", "etcd", "engine_cluster"] {
+        for name in ["integration", "toolkit"] {
             assert!(programs.iter().any(|it| it.kind == "test" && it.name == name), "{name}");
         }
     }

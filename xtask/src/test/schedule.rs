@@ -30,6 +30,9 @@ const COMMAND_LIMIT: Duration = Duration::from_mins(60);
 const NOTABLE: Duration = Duration::from_secs(1);
 /// If more tests fail, the cause is not chance, and none gets a second try.
 const SECOND_TRIES_MAX: usize = 12;
+/// The file in the temporary directory that lists the required tests. A test finds it through
+/// `XTASK_REQUIRED_TESTS`.
+pub(super) const REQUIRED_TESTS: &str = "required-tests";
 
 /// The programs and directories that tests use.
 pub(super) struct TestEnvironment {
@@ -188,6 +191,12 @@ fn command(job: &Job, environment: &TestEnvironment) -> anyhow::Result<Command> 
     if let Some(Ok(etcd)) = etcd {
         command.env("QUORATE_ETCD", etcd);
     }
+    if let Some(suite) = job.next_suite()
+        && let Some(Ok(etcd)) = environment.etcds.get(&Some(suite))
+    {
+        command.env("QUORATE_ETCD_NEXT", etcd);
+    }
+    command.env("XTASK_REQUIRED_TESTS", environment.temporary.path().join(REQUIRED_TESTS));
     command.envs(job.variable);
     Ok(command)
 }

@@ -1,6 +1,6 @@
 //! Tests the shell of a block, and what a page shows of its output.
 
-use crate::support::{Book, assert_has};
+use crate::books::support::{Book, assert_has};
 
 #[test]
 fn engine_directory_and_variables_last_until_a_restart() {

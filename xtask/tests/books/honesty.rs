@@ -1,6 +1,6 @@
 //! Tests that a chapter does not pass by mistake, and that its source shows the truth.
 
-use crate::support::{Book, assert_has};
+use crate::books::support::{Book, assert_has};
 
 #[test]
 fn engine_accept_keeps_a_block_that_it_cannot_prove() {
@@ -48,7 +48,8 @@ fn engine_source_shows_listings_and_hides_steps() {
     assert!(!book.page().contains("<!-- plain"));
 
     // Without this variable, the cache counts.
-    let check = |code| crate::support::run(book.shell("quorate-book check").env_remove("CI"), code);
+    let check =
+        |code| crate::books::support::run(book.shell("quorate-book check").env_remove("CI"), code);
     check(0);
     book.write("tool", "echo two\n");
     book.write(&book.file(), text.replace("port=1", "port=2"));

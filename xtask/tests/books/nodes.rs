@@ -1,6 +1,6 @@
 //! Tests what is on a node: packages, images, files, rights and systemd.
 
-use crate::support::{Book, assert_has, run};
+use crate::books::support::{Book, assert_has, run};
 
 #[test]
 fn engine_root_has_usual_rights_and_files_arrive_unchanged() {

@@ -1,6 +1,6 @@
 //! Tests Markdown files that run in place, outside any book.
 
-use crate::support::{Book, assert_has, run};
+use crate::books::support::{Book, assert_has, run};
 
 /// A directory with this text as `p.md`.
 fn project(text: &str) -> Book {

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::support::{Book, PROGRAM, XTASK, assert_has, run};
+use crate::books::support::{Book, PROGRAM, XTASK, assert_has, run};
 
 #[test]
 fn engine_new_book_passes_the_lines_of_its_workflow() {
@@ -44,7 +44,11 @@ fn engine_stored_records_of_both_formats_build() {
 #[test]
 fn engine_package_has_the_program_and_its_manual() {
     let book = Book::empty("package");
-    let agent = PROGRAM.with_file_name("quorate");
+    // `packaging/try` tests the agent's package. A script in its place saves the compression.
+    let agent = book.path("agent");
+    let script =
+        format!("#!/bin/sh\nexec '{}' \"$@\"\n", PROGRAM.with_file_name("quorate").display());
+    std::fs::write(&agent, script).unwrap();
     let mut package = Command::new(XTASK);
     package.args(["package", "--out"]).arg(book.path("")).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     run(package.arg("--agent").arg(agent).arg("--book-program").arg(&*PROGRAM), 0);

@@ -6,7 +6,7 @@ use std::process::Child;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-use crate::support::{Book, assert_has, wait_for};
+use crate::books::support::{Book, assert_has, wait_for};
 
 /// A running `quorate-book`. Dropping it types Ctrl-C.
 struct Running(Child);

@@ -1,6 +1,6 @@
 //! Tests `user` and `group` with the system's own tools.
 
-use crate::support::Nodes;
+use crate::debian::support::Nodes;
 
 const HASH: &str = "$6$salt$IxDD3jeSOb5eB1CX5LBsqZFVkJdido3OUILO5Ifz5iwMuTS4XMS130MTSuDDl3aCI6WouI";
 

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::Nodes;
+use crate::debian::support::Nodes;
 
 const PACKAGES: [&str; 7] = [
     "openssh-server",

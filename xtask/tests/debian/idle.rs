@@ -3,7 +3,7 @@
 //! The graph has no `hostname`. Linux wakes the watchers of the host name in all namespaces, so
 //! each container that another test starts would wake the agent.
 
-use crate::support::Nodes;
+use crate::debian::support::Nodes;
 
 const GRAPH: &str = r#"graph: idle
 resources:

@@ -4,8 +4,8 @@
 use std::fs;
 use std::process::Command;
 
-use crate::puppet;
-use crate::servers::Servers;
+use crate::debian::puppet;
+use crate::debian::servers::Servers;
 
 const VOTERS: &str = "quorate host add --init ssh://h2 ssh://h3 ssh://h4";
 const HEALTHY: &str = "quorate cluster status | grep '3 of 3 up'";

@@ -3,8 +3,6 @@
 //! The name of each test starts with `engine_`, because it needs a container engine. So only the
 //! full tier runs these tests. A node takes seconds to start, so related cases share one test.
 
-#![expect(clippy::unwrap_used, reason = "all of this is test, the helpers included")]
-
 mod account;
 mod dialects;
 mod idle;
@@ -20,7 +18,3 @@ mod svc;
 mod system;
 mod undo;
 mod web_farm;
-
-// Reading this variable makes cargo rebuild the program when the checkout's path changes; see
-// `.cargo/config.toml`.
-const _: Option<&str> = option_env!("QUORATE_CHECKOUT");

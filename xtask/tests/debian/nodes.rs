@@ -1,18 +1,14 @@
 //! Tests the nodes themselves: systemd, the repository, and the `cluster` commands.
 
-use crate::support::Nodes;
-
-fn motd(content: &str) -> String {
-    format!("graph: site\nresources:\n  file:\n  - {{name: /etc/motd, content: {content}}}\n")
-}
+use crate::debian::support::Nodes;
 
 #[test]
 fn engine_node_installs_packages_from_its_repository() {
-    let node = Nodes::with_packages(&["hello"]);
+    let node = Nodes::server();
     assert_eq!(node.sh("systemctl is-system-running --wait || systemctl --failed"), "running");
 
-    node.sh("apt-get --yes install hello nginx curl");
-    assert_eq!(node.sh("hello; systemctl is-active nginx"), "Hello, world!\nactive");
+    node.sh("apt-get --yes install sudo nginx curl");
+    assert_eq!(node.sh("sudo id -un; systemctl is-active nginx"), "root\nactive");
     node.sh("curl --fail --silent h1");
 
     node.write(
@@ -23,17 +19,6 @@ fn engine_node_installs_packages_from_its_repository() {
     assert_eq!(node.try_sh("apt-get --yes install own").status, 100);
     assert_eq!(node.sh("apt-get -qq update"), "");
     node.sh("apt-get --yes install own");
-}
-
-#[test]
-fn engine_node_applies_a_graph_once_and_as_a_service() {
-    let node = Nodes::one();
-    let run = node.run_once("", &motd("once"));
-    assert_eq!((run.status, node.sh("cat /etc/motd").as_str()), (0, "once"), "{}", run.output);
-    for content in ["first", "second"] {
-        node.serve(&motd(content));
-        node.until(&format!("grep {content} /etc/motd"));
-    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests the kind `pkg` with apt and dnf. Each test builds the small packages that it needs.
 
-use crate::support::{Nodes, Output};
+use crate::debian::support::{Nodes, Output};
 
 /// `deb NAME VERSION [FIELD...]` publishes a package with the files in `/tmp/deb/NAME`.
 const DEB: &str = r#"#!/bin/sh -e

@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use crate::support::{Nodes, Output};
+use crate::debian::support::{Nodes, Output, SERVER};
 
 /// Removes quorate and etcd, and lets `admin` log in with the key in `$1`.
 const BARE: &str = r#"
@@ -34,8 +34,7 @@ impl Servers {
     /// Starts the servers h2, h3 and so on.
     pub(crate) fn bare(count: usize) -> Servers {
         let all = (count + 1).to_string();
-        let nodes =
-            Nodes::up(&["--nodes", &all, "--no-agents", "--packages", "openssh-server,sudo,age"]);
+        let nodes = Nodes::up(&["--nodes", &all, "--no-agents", "--packages", &SERVER.join(",")]);
         let key = nodes.sh(LAPTOP);
         let prepare = |number| {
             nodes.cluster(&[

@@ -1,6 +1,6 @@
 //! Tests `quorate apply` and `quorate host add` with a real sshd.
 
-use crate::servers::Servers;
+use crate::debian::servers::Servers;
 
 const SITE: &str = r#"language: 2
 graph: site

@@ -2,10 +2,14 @@
 
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long a test waits for a command or a condition. It only ends a test that would hang.
 const DEADLINE: Duration = Duration::from_secs(240);
+
+/// The further packages of [`Nodes::server`]. Each list of packages costs an image, so tests share
+/// this one with the chapter `install`.
+pub(crate) const SERVER: [&str; 3] = ["age", "openssh-server", "sudo"];
 
 /// The result of a command.
 #[derive(Debug)]
@@ -25,6 +29,11 @@ impl Nodes {
     /// Starts one node. Its `quorate.service` is off until [`Nodes::serve`] starts it.
     pub(crate) fn one() -> Nodes {
         Nodes::with_packages(&[])
+    }
+
+    /// Like [`Nodes::one`], with the packages of [`SERVER`] in the node's repository.
+    pub(crate) fn server() -> Nodes {
+        Nodes::with_packages(&SERVER)
     }
 
     /// Like [`Nodes::one`], with more packages in the node's repository.
@@ -74,34 +83,43 @@ impl Nodes {
         self.try_cluster(&["exec", "h1", "--timeout", &deadline(), "--", "sh", "-ec", script])
     }
 
-    /// Runs named scripts, each after `prelude`, and fails with the names of those that fail.
+    /// Runs the scripts of a directory beside this file, in the order of their names and each after
+    /// `prelude`. Fails with the names of those that fail.
     #[track_caller]
-    pub(crate) fn run_all(&self, prelude: &str, scripts: &[(&str, &str)]) {
+    pub(crate) fn run_scripts(&self, prelude: &str, directory: &str) {
+        let directory = lab::paths::root().join("xtask/tests/debian").join(directory);
+        let mut paths: Vec<_> =
+            directory.read_dir().unwrap().map(|it| it.unwrap().path()).collect();
+        paths.sort();
+        assert!(!paths.is_empty(), "{} has no script", directory.display());
+
         let mut failed = Vec::new();
-        for (name, script) in scripts {
+        for path in paths {
+            let script = std::fs::read_to_string(&path).unwrap();
             let ended = self.try_sh(&format!("{prelude}{script}"));
             if ended.status != 0 {
-                eprintln!("--- {name}\n{}", ended.output);
-                failed.push(name);
+                eprintln!("--- {}\n{}", path.display(), ended.output);
+                failed.push(path);
             }
         }
         assert!(failed.is_empty(), "{failed:#?}");
     }
 
-    /// Repeats a script until it succeeds, and returns its output.
+    /// Repeats a script until it succeeds, and returns its output. The loop runs in the node,
+    /// because each command from outside costs more than most scripts.
     #[track_caller]
     pub(crate) fn until(&self, script: &str) -> String {
-        let start = Instant::now();
-        loop {
-            let attempt = Instant::now();
-            let Output { status, output } = self.try_sh(script);
-            if status == 0 {
-                return output;
-            }
-            assert!(start.elapsed() < DEADLINE, "not within {DEADLINE:?}: {script}\n{output}");
-            // Pause, so that the node gets processor time for the change that the test waits for.
-            std::thread::sleep(attempt.elapsed());
-        }
+        // The loop ends before the command is killed, so that a failure shows the last output.
+        let seconds = DEADLINE.as_secs() - 30;
+        let repeat = format!(
+            "end=$(($(date +%s) + {seconds}))
+            until output=$(sh -ec \"$SCRIPT\" 2>&1); do
+                [ $(date +%s) -lt $end ] || {{ printf '%s' \"$output\"; exit 1; }}
+                sleep 0.3
+            done
+            printf '%s' \"$output\""
+        );
+        self.sh(&format!("SCRIPT={}\n{repeat}", lab::quoted(script)))
     }
 
     /// Replaces a file at once, with mode 0644. Creates missing directories.

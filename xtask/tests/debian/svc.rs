@@ -1,6 +1,6 @@
 //! Tests the kinds `svc` and `cron` against a real systemd.
 
-use crate::support::Nodes;
+use crate::debian::support::Nodes;
 
 const UNITS: &str = "/etc/systemd/system";
 

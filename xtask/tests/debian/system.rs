@@ -1,6 +1,6 @@
 //! Tests of the kinds `sysctl`, `mount`, `hostname` and `ssh:authorized_key`.
 
-use crate::support::Nodes;
+use crate::debian::support::Nodes;
 
 const KEY: &str =
     "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEB";

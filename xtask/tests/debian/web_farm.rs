@@ -1,6 +1,6 @@
 //! Tests the example `web-farm` under a client that asks all the time.
 
-use crate::support::{Nodes, Output};
+use crate::debian::support::{Nodes, Output};
 
 /// Creates the secret, and deploys the site for the first time.
 const SET_UP: &str = "cd /root
@@ -14,6 +14,7 @@ quorate deploy --wait 200 --age-identity key.txt site
 /// Asks the load balancer until `/root/stop` exists, and records each answer.
 const CLIENT: &str = "while [ ! -e /root/stop ]; do
     curl --fail --silent --show-error --max-time 60 h1 || echo FAILED
+    sleep 0.02
 done >/root/answers 2>&1
 ";
 
@@ -46,24 +47,26 @@ fn engine_steps_lose_no_request_and_stop_at_a_failure() {
     farm.write("/root/client", CLIENT);
     farm.sh("systemd-run --unit client --nice 10 sh /root/client");
 
-    for release in 2..=21 {
+    let last = crate::scaled(3, 21);
+    for release in 2..=last {
         let edit = format!("sed -i 's/release: [0-9]*/release: {release}/' /root/site/site.yaml");
         let log = farm.sh(&format!("{edit}; {DEPLOY}"));
         assert_eq!(steps(&log), ["1/3  h2", "2/3  h2, h3", "3/3  all hosts"], "{log}");
     }
     farm.write("/root/site/roles/typo/role.yaml", TYPO);
     farm.write("/root/site/roles/sick/role.yaml", SICK);
+    let restored = format!("converged on deploy {last}");
     for (role, sign) in [("typo", "1 file put back"), ("sick", "pkg[openssh-server], svc[ssh]")] {
         farm.sh(&format!(
             "echo '- {{role: {role}, hosts: {{groups: web}}}}' >>/root/site/site.yaml"
         ));
         let Output { status, output } = farm.try_sh(&format!("{DEPLOY} --wait 200"));
         assert_eq!((status, steps(&output)), (6, vec!["1/3  h2"]), "{output}");
-        assert!(output.contains(sign) && output.ends_with("converged on deploy 21"), "{output}");
+        assert!(output.contains(sign) && output.ends_with(&restored), "{output}");
         farm.sh("sed -i '$d' /root/site/site.yaml");
     }
 
-    farm.until("[ $(tail -n 3 /root/answers | sort -u | grep -c 'release 21') = 3 ]");
+    farm.until(&format!("[ $(tail -n 3 /root/answers | sort -u | grep -c 'release {last}') = 3 ]"));
     farm.until("touch /root/stop; ! systemctl is-active client");
     assert_eq!(farm.sh("grep -v '^h[234], release' /root/answers || true"), "");
     for host in ["h2", "h3", "h4"] {

@@ -47,7 +47,7 @@ fn engine_repeated_cuts_leave_nothing_behind() {
 
 mod timing {
     use super::*;
-    use crate::{assert_within, wait_for};
+    use crate::engine_cluster::{assert_within, wait_for};
 
     #[test]
     fn engine_timed_cut_ends_after_its_command_was_killed() {

@@ -82,7 +82,7 @@ mod timing {
         });
         let down = run(&form, "quorate-test", "3-node.yaml", &["down", "-v"]);
         assert!(healthy, "{up:?}\n{states}\n{logs}");
-        crate::assert_within("three healthy nodes", 15.0, took);
+        crate::engine_cluster::assert_within("three healthy nodes", 15.0, took);
         let listed = String::from_utf8_lossy(&listed.unwrap().stdout).into_owned();
         assert!(listed.contains("foreign (compose)"), "{listed}");
         assert!(down.status.success(), "{down:?}");

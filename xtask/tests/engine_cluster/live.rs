@@ -123,7 +123,7 @@ mod timing {
             let edited = Instant::now();
             std::fs::write(&chapter, text).unwrap();
             server.until("shown after");
-            crate::assert_within(edit, most.into(), edited.elapsed());
+            crate::engine_cluster::assert_within(edit, most.into(), edited.elapsed());
             let page = server.page("served.html");
             assert!(page.contains(&shown), "{edit} is not in\n{page}");
             server.until("ready for the next edit");

@@ -173,3 +173,17 @@ fn power(demo: &Local) {
     demo.expect(0, &["restart", "h2"]);
     demo.until(&["status"]);
 }
+
+#[test]
+fn first_program_runs_commands_and_hands_examples_over() {
+    let mut cargo = lab::paths::cargo();
+    cargo.args(["build", "--quiet", "--workspace", "--bin", "xtask-cluster"]);
+    assert!(cargo.current_dir(lab::paths::root()).status().unwrap().success());
+
+    let toolkit = std::path::Path::new(env!("CARGO_BIN_EXE_xtask"));
+    for words in ["cluster --help", "cluster schema status", "cluster up --example nowhere"] {
+        let [part, whole] = [&toolkit.with_file_name("xtask-cluster"), toolkit]
+            .map(|program| Command::new(program).args(words.split(' ')).output().unwrap());
+        assert_eq!(part, whole, "{words}");
+    }
+}

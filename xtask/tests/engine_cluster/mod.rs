@@ -4,8 +4,6 @@
 //! toolkit. The name of a test that needs an engine starts with `engine_`. Without an engine,
 //! `cargo xtask test` reports these tests as skipped, and `cargo test` fails them.
 
-#![expect(clippy::unwrap_used, reason = "all of this is test, the helpers included")]
-
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -37,10 +35,6 @@ mod stuck;
 mod view;
 mod wire;
 mod worn;
-
-// Reading this variable makes cargo rebuild the program when the checkout's path changes; see
-// `.cargo/config.toml`.
-const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 /// Sends one request to the container engine. Returns the status and the JSON body.
 fn ask(method: &str, path: &str, body: &Value) -> std::io::Result<(u16, Value)> {
@@ -343,7 +337,7 @@ fn engine_an_interrupt_at_any_moment_of_up_leaves_nothing() {
     // created.
     demo.expect(0, &["up", "--no-wait"]);
     demo.expect(0, &["down"]);
-    for delay in delays(rounds(10), 2500) {
+    for delay in delays(rounds(crate::scaled(3, 10)), 2500) {
         let mut up = demo.spawn(&["up"]);
         std::thread::sleep(delay);
         kill(Pid::from_raw(up.id() as i32), Signal::SIGINT).unwrap();
@@ -376,7 +370,7 @@ fn engine_gc_removes_only_leftovers_of_a_killed_up() {
     let other = format!("quorate-{}x-h1", demo.0);
     let path = format!("/containers/create?name={other}");
     assert_eq!(ask("POST", &path, &body).unwrap().0, 201);
-    for delay in delays(rounds(10), 2500) {
+    for delay in delays(rounds(crate::scaled(3, 10)), 2500) {
         let mut up = demo.spawn(&["up"]);
         std::thread::sleep(delay);
         up.kill().unwrap();

@@ -46,7 +46,7 @@ fn engine_added_node_replaces_a_leaving_voter() {
     demo.expect(0, &["node", "rm", "h4", "--wait", "60s"]);
     until(&demo, 0, &["status"]);
     assert_eq!(hosts(&demo, "voter"), ["h1", "h2", "h3"]);
-    for _ in 1..rounds(2) {
+    for _ in 1..rounds(crate::scaled(1, 2)) {
         demo.expect(0, &["node", "add", "--wait", "60s"]);
         demo.expect(0, &["node", "rm", "h4", "--wait", "60s"]);
         until(&demo, 0, &["status"]);
@@ -79,14 +79,16 @@ fn engine_status_reports_nodes_out_of_memory() {
 fn engine_a_cluster_shrinks_to_one_node_that_can_not_be_removed() {
     need_engine();
     let demo = Named::new("shrink");
-    demo.expect(0, &["up", "--wait", "60s"]);
-    demo.expect(0, &["node", "rm", "h1", "--wait", "60s"]);
-    until(&demo, 0, &["status"]);
-    assert_eq!(hosts(&demo, "voter"), ["h2", "h3"]);
-    demo.expect(0, &["node", "rm", "h2", "--wait", "60s"]);
-    until(&demo, 0, &["status"]);
-    assert_eq!(hosts(&demo, "voter"), ["h3"]);
-    let text = demo.expect(5, &["node", "rm", "h3", "--force"]);
-    assert!(text.contains("h3 is the only node. Remove the whole cluster instead:"), "{text}");
+    let hosts_before = &["h1", "h2", "h3"][..crate::scaled(2, 3)];
+    demo.expect(0, &["up", "--nodes", &hosts_before.len().to_string(), "--wait", "60s"]);
+    let (last, others) = hosts_before.split_last().unwrap();
+    for (index, host) in others.iter().enumerate() {
+        demo.expect(0, &["node", "rm", host, "--wait", "60s"]);
+        until(&demo, 0, &["status"]);
+        assert_eq!(hosts(&demo, "voter"), hosts_before[index + 1..]);
+    }
+    let text = demo.expect(5, &["node", "rm", last, "--force"]);
+    let advice = format!("{last} is the only node. Remove the whole cluster instead:");
+    assert!(text.contains(&advice), "{text}");
     assert!(text.contains("cargo xtask cluster --name "), "{text}");
 }

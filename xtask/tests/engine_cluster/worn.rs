@@ -65,7 +65,7 @@ fn engine_a_bad_network_ends_by_itself() {
 
 mod timing {
     use super::*;
-    use crate::{limits_speed, wait_for, within};
+    use crate::engine_cluster::{limits_speed, wait_for, within};
 
     /// Whether a round trip fits a delay of 50 ms. A busy machine only adds to it.
     fn is_late(ms: f64) -> bool {

@@ -1,6 +1,6 @@
 //! Tests that take minutes, or need the whole machine.
 
-use crate::support::{Machine, Registry};
+use crate::machines::support::{Machine, Registry};
 
 /// Keeps a plain `cargo test` from running these tests beside each other.
 fn is_unwanted() -> bool {
@@ -83,7 +83,9 @@ fn engine_portable_package_runs_on_debian_12() {
         return;
     }
     let machine = Machine::new("portable");
-    let output = machine.sh("unset QUORATE_AGENT; xtask package --portable --out .");
+    let tag = concat!("v", env!("CARGO_PKG_VERSION"));
+    let output = machine.sh(&format!(r#""$CLONE/packaging/release" build {tag} files"#));
     assert_eq!(output.matches(" or later: Debian 12, ").count(), 2, "{output}");
-    machine.sh(r#""$CLONE/packaging/try" quorate_*.deb bookworm"#);
+    assert!(output.ends_with("the package works on: bookworm\n"), "{output}");
+    assert_eq!(machine.sh("ls files | grep -cE '\\.(deb|tar\\.gz)$'"), "4\n");
 }

@@ -2,16 +2,10 @@
 //!
 //! Only `cargo xtask test --long` runs the module `long`.
 
-#![expect(clippy::unwrap_used, reason = "all of this is test, the helpers included")]
-
 mod long;
 mod support;
 
 use support::{Machine, Registry};
-
-// Reading this variable makes cargo rebuild the program when the checkout's path changes; see
-// `.cargo/config.toml`.
-const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 #[tokio::test]
 async fn engine_node_runs_with_busybox_and_etcd_of_debian_13() {

@@ -488,16 +488,21 @@ mod tests {
     fn etcd_log_uses_two_files_of_limited_size() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("etcd.log");
-        let line = "x".repeat(64 << 10);
+        let line = "x".repeat(99);
         let mut log = Log::open(path.clone()).unwrap();
-        for _ in 0..300 {
-            log.take(&line);
+        for _ in 0..3 {
+            // A hole fills the file almost to its limit.
+            log.file.set_len(LOG_BYTES - 250).unwrap();
+            log = Log::open(path.clone()).unwrap();
+            for _ in 0..10 {
+                log.take(&line);
+            }
         }
         let sizes: Vec<u64> = [path.clone(), path.with_extension("log.1")]
             .iter()
             .map(|file| file.metadata().unwrap().len())
             .collect();
-        assert!(sizes.iter().all(|size| *size <= LOG_BYTES + 70_000), "{sizes:?}");
+        assert!(sizes.iter().all(|size| *size <= LOG_BYTES + 100), "{sizes:?}");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 2);
         drop(log);
         let again = Log::open(path.clone()).unwrap();

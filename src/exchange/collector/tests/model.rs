@@ -13,7 +13,7 @@ use crate::spec::{CollectRule, Fields, HostSelector, Value};
 
 /// The number of random cases. `QUORATE_CASES` changes it.
 fn cases() -> u32 {
-    std::env::var("QUORATE_CASES").ok().and_then(|text| text.parse().ok()).unwrap_or(2_000)
+    std::env::var("QUORATE_CASES").ok().and_then(|text| text.parse().ok()).unwrap_or(500)
 }
 
 /// Normalises a path: drops empty parts and `.`, and resolves each `..` where possible.

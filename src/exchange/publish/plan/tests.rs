@@ -248,6 +248,18 @@ fn invalid_export_is_reported_and_others_are_published() {
 }
 
 #[test]
+fn export_that_exceeds_the_room_of_its_host_is_refused() {
+    let export = published("f", "1234");
+    let address =
+        Address { channel: "default".into(), kind: "file".into(), from: me(), name: "f".into() };
+    let mut total = HOST_BYTES_MAX - 4;
+    assert_eq!(make_room(&mut total, &address, &export), Ok(()));
+    let want = "XE02 file[f] is not published: the exports of this host would exceed 128 MiB";
+    assert_eq!(make_room(&mut total, &address, &export), Err(want.to_owned()));
+    assert_eq!(total, HOST_BYTES_MAX);
+}
+
+#[test]
 fn exports_of_one_host_are_limited_in_size() {
     let large = "x".repeat(15 << 20);
     let wanted: Vec<WantedExport> = (0..9).map(|n| published(&format!("f{n}"), &large)).collect();
@@ -501,7 +513,7 @@ fn of_two_kinds(names: &[(usize, usize)]) -> Vec<WantedExport> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
     fn watches_that_tell_in_any_order_never_show_a_mix(

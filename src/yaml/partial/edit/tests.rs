@@ -298,7 +298,7 @@ fn random_texts_are_mostly_valid_and_their_edits_read_alone() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(3_000))]
+    #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
     fn an_edit_that_is_read_alone_gives_what_the_whole_text_gives(

@@ -176,7 +176,7 @@ fn most_random_texts_that_are_right_are_read_in_pieces() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(3_000))]
+    #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
     fn joined_pieces_equal_the_whole_text(

@@ -1,6 +1,6 @@
 //! Tests Puppet's code with the real Puppet, which also judges the results.
 
-use crate::support::Nodes;
+use crate::debian::support::Nodes;
 
 const PRELUDE: &str = include_str!("prelude.sh");
 

@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::json;
 
 use super::Page;
-use crate::{eventually, need_engine};
+use crate::engine_cluster::{eventually, need_engine};
 
 /// The pages of quorate's book that have a recording, each with some of its sentences in order.
 const CLIPS: [(&str, &[&str]); 7] = [

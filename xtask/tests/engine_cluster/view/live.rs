@@ -9,8 +9,8 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use super::Page;
-use crate::local::Local;
-use crate::{Named, eventually, need_engine, wait_for};
+use crate::engine_cluster::local::Local;
+use crate::engine_cluster::{Named, eventually, need_engine, wait_for};
 
 /// The last sentence of a new cluster.
 const COLLECTED: &str = "collect";
@@ -159,7 +159,8 @@ fn engine_deploy_rolls_out_and_back() {
         page.host_becomes(host["host"].as_str().unwrap(), &format!("{deploy},"));
     }
 
-    for id in 3..23 {
+    let failures = crate::scaled(2, 20);
+    for id in 3..3 + failures {
         let before = page.sentences().len();
         page.act("break", &format!("Deploy {id} is rolled back"));
         eventually(|| {
@@ -185,7 +186,11 @@ fn engine_deploy_rolls_out_and_back() {
     let others = labels.iter().filter(|it| !["", "deploy 1", "deploy 2"].contains(&it.as_str()));
     assert_eq!(Vec::from_iter(others), Vec::<&String>::new());
     let events = demo.expect(0, &["exec", "h2", "--", "quorate events --failed"]);
-    assert_eq!(events.matches(&format!("exec[health] failed: {ERROR}")).count(), 20, "{events}");
+    assert_eq!(
+        events.matches(&format!("exec[health] failed: {ERROR}")).count(),
+        failures,
+        "{events}"
+    );
     page.assert_console_is_empty();
 }
 
@@ -270,7 +275,7 @@ fn plain_processes_cannot_be_cut_off() {
 /// The order of the steps of several hosts is certain only if their events arrive in time.
 mod timing {
     use super::*;
-    use crate::{limits_speed, within};
+    use crate::engine_cluster::{limits_speed, within};
 
     #[test]
     fn engine_election_guards_and_keyboard() {

@@ -4,7 +4,7 @@ use chapters::devtools::View;
 use serde_json::json;
 
 use super::{DESK, Page};
-use crate::wait_for;
+use crate::engine_cluster::wait_for;
 
 const THREE: &str = include_str!("streams/3.jsonl");
 const STREAMS: [(usize, &str); 3] =
