@@ -177,7 +177,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
         })?;
         let agent = match &args.agent {
             Some(agent) => agent.clone(),
-            None => image::wait_for_optimised_agent()?,
+            None => image::dist_agent()?,
         };
         return (row.run)(&agent, &args);
     }

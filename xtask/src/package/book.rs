@@ -29,7 +29,7 @@ Description: tests the commands of a tutorial on several machines
 };
 
 /// The program mostly waits for containers, so the best optimisation would only cost build time.
-pub(super) const PROFILE: &str = "quick";
+pub(super) const PROFILE: &str = "release";
 
 /// Builds the program, and returns its path.
 pub(super) fn optimised(ui: Ui) -> anyhow::Result<PathBuf> {

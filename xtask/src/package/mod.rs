@@ -57,7 +57,7 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     args.debian_image.select();
     lab::interrupt::block_on(async move |_| {
         let compiler = Compiler::start(&ui).await?;
-        args.agent = Some(compiler.build("quorate", "release").await?);
+        args.agent = Some(compiler.build("quorate", "dist").await?);
         if args.book_program.is_none() {
             args.book_program = Some(compiler.build("quorate-book", book::PROFILE).await?);
         }
@@ -72,7 +72,7 @@ fn pack(args: Args, ui: Ui) -> anyhow::Result<ExitCode> {
         Some(agent) => agent,
         None => {
             ui.line("agent", "building with all optimisations; this takes about 14 minutes");
-            image::wait_for_optimised_agent()?
+            image::dist_agent()?
         }
     };
     let version = version();

@@ -2,8 +2,8 @@
 //!
 //! By default, nodes run the debug version of the agent. This saves minutes of build time, because
 //! cargo has already compiled the dependencies in debug mode for `xtask`. If an up-to-date
-//! optimised agent exists, nodes run that one instead. The commands `test`, `package` and `bench`
-//! build the optimised agent.
+//! optimised agent exists, nodes run that one instead. `test --full` builds the optimised agent.
+//! `package` and `bench` build the agent with the profile `dist`.
 //!
 //! Cargo is started only if a source file has changed since the last build in this checkout. Cargo
 //! then decides what to rebuild.
@@ -23,12 +23,19 @@ use crate::paths::{self, Exit};
 pub(crate) const COMMAND: &str = "cargo build --workspace --bin quorate";
 const AGENT: Program =
     Program { name: "the agent", command: COMMAND, place: "debug/quorate", memory: "agent.json" };
-/// The release build of the agent, which is the build that users install.
+/// The release build of the agent, which is the build of `cargo install`.
 const OPTIMISED: Program = Program {
     name: "the optimised agent",
     command: "cargo build --release --locked --package quorate --bin quorate",
     place: "release/quorate",
     memory: "optimised.json",
+};
+/// The agent of the packages, with all optimisations.
+const DIST: Program = Program {
+    name: "the agent for packages",
+    command: "cargo build --profile dist --locked --package quorate --bin quorate",
+    place: "dist/quorate",
+    memory: "dist.json",
 };
 const SHIM: Program = Program {
     name: "netshim, which delays packets,",
@@ -84,15 +91,20 @@ pub(crate) fn fresh(given: &Given) -> Option<PathBuf> {
     OPTIMISED.fresh().or_else(|| AGENT.fresh())
 }
 
-/// Builds the optimised agent, unless it is up to date. The build takes about 14 minutes.
+/// Builds the optimised agent, unless it is up to date.
 ///
 /// # Errors
 /// The same as for [`build`].
 pub async fn optimised() -> anyhow::Result<PathBuf> {
-    match OPTIMISED.fresh() {
-        Some(path) => Ok(path),
-        None => OPTIMISED.build().await,
-    }
+    OPTIMISED.current().await
+}
+
+/// Builds the agent with the profile `dist`, unless it is up to date.
+///
+/// # Errors
+/// The same as for [`build`].
+pub(crate) async fn dist() -> anyhow::Result<PathBuf> {
+    DIST.current().await
 }
 
 /// Builds the agent. The output of cargo goes to the terminal.
@@ -108,13 +120,17 @@ pub(crate) async fn build() -> anyhow::Result<PathBuf> {
 /// # Errors
 /// The same as for [`build`].
 pub async fn shim() -> anyhow::Result<PathBuf> {
-    match SHIM.fresh() {
-        Some(path) => Ok(path),
-        None => SHIM.build().await,
-    }
+    SHIM.current().await
 }
 
 impl Program {
+    async fn current(&self) -> anyhow::Result<PathBuf> {
+        match self.fresh() {
+            Some(path) => Ok(path),
+            None => self.build().await,
+        }
+    }
+
     fn fresh(&self) -> Option<PathBuf> {
         let memory: Memory = stamp::read(self.memory)?;
         memory.holds(paths::root()).then(|| self.binary())
@@ -194,8 +210,7 @@ mod tests {
             "xtask/netshim/src/main.rs",
             "xtask/lab/src/lib.rs",
             "xtask/start/src/main.rs",
-            "xtask/tests/debian/main.rs",
-            "xtask/tests/engine_cluster/main.rs",
+            "xtask/tests/main.rs",
         ] {
             assert_eq!(self::mark(source), mark, "{source}");
         }

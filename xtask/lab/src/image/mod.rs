@@ -232,13 +232,13 @@ pub async fn agent_program(given: &Given) -> anyhow::Result<PathBuf> {
     }
 }
 
-/// Like [`optimised_agent`], for callers without an async runtime.
+/// Builds the agent for packages and benchmarks, unless it is up to date. Blocks meanwhile.
 ///
 /// # Errors
 /// Fails if the agent cannot be built.
-pub fn wait_for_optimised_agent() -> anyhow::Result<PathBuf> {
+pub fn dist_agent() -> anyhow::Result<PathBuf> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(optimised_agent())
+    runtime.block_on(agent::dist())
 }
 
 /// Returns the path of an etcd binary to run directly on this machine, outside the nodes. Fetches
