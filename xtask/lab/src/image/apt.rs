@@ -153,6 +153,17 @@ pub(super) struct Apt {
     /// The folder of local commands. The results of a container are copied here.
     folder: tempfile::TempDir,
     container: Option<Workshop>,
+    /// The place to which local commands return their lists of packages.
+    kept_lists: OnceLock<PathBuf>,
+}
+
+impl Drop for Apt {
+    fn drop(&mut self) {
+        // This fails if another process has returned its lists meanwhile. Those are as good.
+        if let Some(kept) = self.kept_lists.get() {
+            drop(fs::rename(self.folder.path().join("lists"), kept));
+        }
+    }
 }
 
 /// Runs `work` with this machine's tools. If they are missing or fail, runs it in a container. An
@@ -167,7 +178,8 @@ pub(super) async fn with<T>(
     fs::create_dir_all(cache).with_context(|| format!("cannot create {}", cache.display()))?;
     let attempt = async |container| {
         let _phase = ui.phase("download", 0);
-        work(&Apt { folder: tempfile::tempdir_in(std::path::absolute(cache)?)?, container }).await
+        let folder = tempfile::tempdir_in(std::path::absolute(cache)?)?;
+        work(&Apt { folder, container, kept_lists: OnceLock::new() }).await
     };
     let local = match purpose.lacking() {
         Some(thing) => format!("there is no {thing}"),
@@ -247,8 +259,17 @@ impl Apt {
             places.into_iter().map(line).collect::<String>() + "APT::Sandbox::User \"\";\n";
         self.write("apt.conf", settings.into()).await?;
         self.write("status", installed.to_vec()).await?;
+        let kept = here.with_file_name(format!("lists-{}", suite.unwrap_or("own")));
+        if !self.is_in_container() {
+            // With the lists of an earlier run, apt downloads only what has changed.
+            drop(fs::rename(&kept, here.join("lists")));
+        }
         self.script("mkdir -p lists/partial debs/partial cache empty").await?;
-        self.get(&words).await
+        self.get(&words).await?;
+        if !self.is_in_container() {
+            self.kept_lists.get_or_init(|| kept);
+        }
+        Ok(())
     }
 
     /// Runs `apt-get` after [`Apt::update`]. An installation puts its downloads into `debs`.
