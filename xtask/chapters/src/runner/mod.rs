@@ -50,7 +50,9 @@ const SETTLED: Duration = Duration::from_secs(2);
 /// the topology picture.
 const UNSETTLED: Duration = Duration::from_secs(10);
 /// Time between two status queries while the runner waits for a stable cluster state.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(200);
+const BETWEEN_LOOKS: Duration = Duration::from_millis(400);
+/// The longest pause between two attempts of a block, unless `every` is longer.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Redaction replaces parts of the output with placeholders such as `[ID1]`. The placeholders may
 /// make up at most this percentage of a block's redacted output. A block that prints mostly
 /// placeholders proves nothing.
@@ -257,7 +259,8 @@ impl Player<'_> {
     fn console(&mut self, block: &Block, console: &Console, seen: &mut Seen) -> anyhow::Result<()> {
         for step in &console.steps {
             let limit = console.eventually.unwrap_or_default();
-            let until = (Instant::now() + limit).min(self.deadline);
+            let began = Instant::now();
+            let until = (began + limit).min(self.deadline);
             let memory = self.left.memory.clone();
             loop {
                 self.left.memory = memory.clone();
@@ -283,7 +286,10 @@ impl Player<'_> {
                     }
                     break;
                 }
-                thread::sleep(console.every);
+                // A long wait gets longer pauses, which leave the processors to the nodes.
+                let pause = (began.elapsed() / 8).min(PAUSE_MAX);
+                let left = until.saturating_duration_since(Instant::now());
+                thread::sleep(console.every.max(pause.min(left)));
             }
         }
         Ok(())

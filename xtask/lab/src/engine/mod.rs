@@ -29,6 +29,7 @@ pub mod local;
 mod logs;
 mod objects;
 mod podman;
+mod shells;
 mod workshop;
 
 pub use self::exec::Attachment;
@@ -39,6 +40,7 @@ pub use files::FileEntry;
 pub use helper::HelperSpec;
 pub use logs::LogLine;
 pub use objects::Power;
+pub use shells::quoted;
 pub(crate) use workshop::{Access, Workshop};
 
 /// The oldest engine API that this tool is tested with.
@@ -53,6 +55,7 @@ pub struct Engine {
     backend: Backend,
     about: About,
     context: Option<String>,
+    shells: shells::Shells,
 }
 
 /// The implementation behind an [`Engine`]: a container engine, or plain local processes.
@@ -305,7 +308,12 @@ impl Engine {
                 ),
             ));
         }
-        Ok(Engine { backend: Backend::Docker(docker), about, context: endpoint.context })
+        Ok(Engine {
+            backend: Backend::Docker(docker),
+            about,
+            context: endpoint.context,
+            shells: Default::default(),
+        })
     }
 
     /// The engine that runs nodes as plain processes of this machine.
@@ -315,7 +323,12 @@ impl Engine {
     pub fn local() -> anyhow::Result<Engine> {
         let local = Local::new()?;
         let about = local.about();
-        Ok(Engine { backend: Backend::Local(local), about, context: None })
+        Ok(Engine {
+            backend: Backend::Local(local),
+            about,
+            context: None,
+            shells: Default::default(),
+        })
     }
 
     /// Whether nodes are plain processes of this machine.

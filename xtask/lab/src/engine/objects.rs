@@ -161,6 +161,13 @@ impl Engine {
         Ok(())
     }
 
+    /// Whether a container runs, and is not paused.
+    pub(super) async fn is_awake(&self, id: &str) -> Answer<bool> {
+        let Backend::Docker(docker) = &self.backend else { return Ok(false) };
+        let state = inspect(docker, id).await?.state.unwrap_or_default();
+        Ok(state.running == Some(true) && state.paused != Some(true))
+    }
+
     /// How a container has ended. `None` if it is still running.
     pub async fn ended(&self, id: &str) -> Answer<Option<Ended>> {
         let docker = match &self.backend {

@@ -27,7 +27,6 @@ pub use self::recorder::Recorder;
 pub use crate::cluster::event::{Event, EventKind};
 pub use crate::cluster::inside::command::MARK as COMMAND_MARK;
 pub use crate::cluster::inside::command::Output;
-pub use crate::cluster::inside::copy::quoted;
 use crate::cluster::inside::{command, copy, logs};
 use crate::cluster::nodes::up::UpOptions;
 use crate::cluster::nodes::wait::Wait;
@@ -40,7 +39,7 @@ use crate::cluster::plan::objects::Wanted;
 use crate::cluster::plan::{Conflict, limits, names};
 use crate::cluster::status::Goal;
 use crate::cluster::{find, lock, plan};
-pub use crate::engine::{Attachment, Power};
+pub use crate::engine::{Attachment, Power, quoted};
 use crate::engine::{Container, Engine, ExecRequest};
 pub use crate::image::debian::installed::Packages;
 use crate::image::{self, Given};
@@ -184,7 +183,7 @@ impl Lab {
             // Use the container's name instead of asking the engine for its id. This saves one
             // request for each of the many commands in an example.
             let id = self.container(node)?;
-            Ok(command::shell(&self.engine, &id, command, timeout).await?)
+            Ok(command::in_open_shell(&self.engine, &id, command, timeout).await?)
         })
     }
 

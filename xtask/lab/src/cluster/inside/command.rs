@@ -35,8 +35,27 @@ pub(crate) async fn shell(
     command: &str,
     timeout: Duration,
 ) -> Answer<Output> {
-    let script = format!("exec 2>&1; {command}");
-    run(engine, id, vec!["sh".to_owned(), "-c".to_owned(), script], timeout).await
+    run(engine, id, shell_words(command), timeout, Start::Alone).await
+}
+
+/// Like [`shell`], for one of many commands in the same node.
+pub(crate) async fn in_open_shell(
+    engine: &Engine,
+    id: &str,
+    command: &str,
+    timeout: Duration,
+) -> Answer<Output> {
+    run(engine, id, shell_words(command), timeout, Start::InOpenShell).await
+}
+
+fn shell_words(command: &str) -> Vec<String> {
+    vec!["sh".to_owned(), "-c".to_owned(), format!("exec 2>&1; {command}")]
+}
+
+/// How a command gets into its node.
+enum Start {
+    Alone,
+    InOpenShell,
 }
 
 /// Runs a program with these arguments, without a shell.
@@ -49,24 +68,35 @@ pub(crate) async fn program(
     let mut all: Vec<String> =
         ["sh", "-c", "exec 2>&1; exec \"$@\"", "sh"].map(str::to_owned).to_vec();
     all.extend(argv.iter().cloned());
-    run(engine, id, all, timeout).await
+    run(engine, id, all, timeout, Start::Alone).await
 }
 
-async fn run(engine: &Engine, id: &str, command: Vec<String>, timeout: Duration) -> Answer<Output> {
+async fn run(
+    engine: &Engine,
+    id: &str,
+    command: Vec<String>,
+    timeout: Duration,
+    how: Start,
+) -> Answer<Output> {
     let start = Instant::now();
     let mark = mark();
     let request = ExecRequest {
         argv: envelope(command, timeout),
         env: vec!["COLUMNS=80".to_owned(), mark.clone()],
     };
-    let (exit, bytes, late) =
-        match tokio::time::timeout(timeout + GRACE, engine.exec(id, request)).await {
-            Ok(done) => {
-                let (exit, bytes) = done?;
-                (exit, bytes, false)
-            }
-            Err(_) => (137, Vec::new(), true),
-        };
+    let running = async {
+        match how {
+            Start::Alone => engine.exec(id, request).await,
+            Start::InOpenShell => engine.exec_in_open_shell(id, request).await,
+        }
+    };
+    let (exit, bytes, late) = match tokio::time::timeout(timeout + GRACE, running).await {
+        Ok(done) => {
+            let (exit, bytes) = done?;
+            (exit, bytes, false)
+        }
+        Err(_) => (137, Vec::new(), true),
+    };
     let elapsed = start.elapsed();
     let timed_out = late || (exit == 137 && elapsed >= timeout);
     if timed_out {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::command;
 use crate::cluster::find;
-use crate::engine::{Container, Engine, FileEntry, State, Trouble};
+use crate::engine::{Container, Engine, FileEntry, State, Trouble, quoted};
 use crate::paths::Exit;
 
 /// Time limit for creating a folder or moving a file in a node.
@@ -204,7 +204,7 @@ pub(crate) async fn put(
 }
 
 async fn in_node(engine: &Engine, id: &str, command: &str) -> anyhow::Result<()> {
-    let output = command::shell(engine, id, command, MOVE).await?;
+    let output = command::in_open_shell(engine, id, command, MOVE).await?;
     match output.exit {
         0 => Ok(()),
         _ => Err(Exit::error(Exit::FAILED, output.lines.join("; "))),
@@ -288,11 +288,6 @@ fn place(target: &Path, entry: &Path) -> Option<PathBuf> {
         }
     }
     Some(place)
-}
-
-/// Quotes a text, so that a shell reads it as one word.
-pub fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "'\\''"))
 }
 
 #[cfg(test)]

@@ -86,7 +86,7 @@ async fn ask(engine: &Engine, id: &str) -> (Value, bool) {
         false => KILLED,
     };
     let command = format!("{STATUS} --prefix {STATE} 2>/dev/null; {killed}");
-    let Ok(output) = command::shell(engine, id, &command, ANSWER).await else {
+    let Ok(output) = command::in_open_shell(engine, id, &command, ANSWER).await else {
         return (Value::Null, false);
     };
     let (counts, answer): (Vec<String>, Vec<String>) =
