@@ -17,6 +17,12 @@ const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 /// builds the agent.
 const START_AGENTS: [&str; 5] = ["cluster", "examples", "book", "chaos", "test"];
 
+/// The whole toolkit.
+const TOOLKIT: &str = "xtask";
+/// The part of the toolkit for `cargo xtask cluster`.
+const CLUSTER: &str = "xtask-cluster";
+const AGENT: &str = "quorate";
+
 /// The toolkit's exit code for a machine that lacks something.
 const MISSING: u8 = 3;
 
@@ -38,8 +44,9 @@ fn main() -> ExitCode {
 fn run(arguments: &[OsString]) -> Result<ExitCode, String> {
     let own = std::env::current_exe().map_err(|e| format!("cannot find this program: {e}"))?;
     let folder = own.parent().unwrap_or(Path::new("."));
-    let [toolkit, agent] = ["xtask", "quorate"].map(|name| folder.join(name));
-    let plan = plan(arguments, toolkit.exists(), agent.exists(), given_agent());
+    let built = [TOOLKIT, CLUSTER, AGENT].into_iter().filter(|name| folder.join(name).exists());
+    let plan = plan(arguments, &Vec::from_iter(built), given_agent());
+    let toolkit = folder.join(plan.programs[0]);
     if let Some(message) = plan.message {
         eprintln!("{message}");
     }
@@ -79,7 +86,7 @@ fn become_program(_: &mut Command) -> std::io::Error {
     std::io::ErrorKind::Unsupported.into()
 }
 
-/// The programs to build before the toolkit starts, and the message to print before that build.
+/// The programs to build, of which the first one runs, and the message to print before that build.
 #[derive(Debug, PartialEq, Eq)]
 struct Plan {
     programs: Vec<&'static str>,
@@ -88,29 +95,26 @@ struct Plan {
 
 /// Decides which programs to build. Usually that is only the toolkit, which builds the agent on
 /// demand. But if neither program exists yet and the subcommand needs the agent, both are built
-/// together. This keeps all processors busy.
-fn plan(arguments: &[OsString], toolkit: bool, agent: bool, given: bool) -> Plan {
-    let help = |one: &OsString| one == "--help" || one == "-h";
-    let starts_agents =
-        START_AGENTS.iter().any(|name| arguments.first().is_some_and(|a| a == name));
-    let with_agent = starts_agents && !agent && !given && !arguments.iter().any(help);
-    match (toolkit, with_agent) {
-        (true, _) => Plan { programs: vec!["xtask"], message: None },
-        (false, true) => Plan {
-            programs: vec!["xtask", "quorate"],
-            message: Some(
-                "First start: cargo compiles the toolkit and the agent. This takes 4 to 7 minutes \
-                 on 2 processors. Later starts take a second.",
-            ),
-        },
-        (false, false) => Plan {
-            programs: vec!["xtask"],
-            message: Some(
-                "First start: cargo compiles the toolkit. This takes about 2 minutes on 2 \
-                 processors. Later starts take a second.",
-            ),
-        },
+/// together. This keeps all processors busy. Until another subcommand needs the whole toolkit,
+/// `cluster` builds only its own part.
+fn plan(arguments: &[OsString], built: &[&str], is_agent_given: bool) -> Plan {
+    let subcommand = arguments.first().and_then(|word| word.to_str()).unwrap_or_default();
+    let toolkit =
+        if subcommand == "cluster" && !built.contains(&TOOLKIT) { CLUSTER } else { TOOLKIT };
+    if built.contains(&toolkit) {
+        return Plan { programs: vec![toolkit], message: None };
     }
+
+    let wants_help = arguments.iter().any(|word| word == "--help" || word == "-h");
+    let has_agent = is_agent_given || built.contains(&AGENT);
+    if START_AGENTS.contains(&subcommand) && !has_agent && !wants_help {
+        let message = "First start: cargo compiles the toolkit and the agent. This takes 3 to 7 \
+            minutes on 2 processors. Later starts take a second.";
+        return Plan { programs: vec![toolkit, AGENT], message: Some(message) };
+    }
+    let message = "First start: cargo compiles the toolkit. This takes up to 3 minutes on 2 \
+        processors. Later starts take a second.";
+    Plan { programs: vec![toolkit], message: Some(message) }
 }
 
 /// Whether the user set `QUORATE_AGENT`. If so, the agent does not need to be built.
@@ -144,26 +148,24 @@ fn root() -> PathBuf {
 mod tests {
     use super::*;
 
-    fn programs(command: &str, toolkit: bool, agent: bool, given: bool) -> Vec<&'static str> {
-        let words: Vec<OsString> = command.split(' ').map(Into::into).collect();
-        let plan = plan(&words, toolkit, agent, given);
-        assert_eq!(plan.message.is_some(), !toolkit, "{command}");
-        plan.programs
-    }
-
     #[test]
-    fn first_build_includes_the_agent_if_the_command_needs_it() {
-        let both = ["xtask", "quorate"];
-        assert_eq!(programs("cluster up", false, false, false), both);
-        assert_eq!(programs("test", false, false, false), both);
-        for (command, toolkit, agent, given) in [
-            ("tidy", false, false, false),
-            ("cluster up --help", false, false, false),
-            ("cluster up", false, true, false),
-            ("cluster up", false, false, true),
-            ("cluster up", true, false, false),
-        ] {
-            assert_eq!(programs(command, toolkit, agent, given), ["xtask"], "{command}");
+    fn first_build_has_only_what_the_command_needs() {
+        let cases: [(&str, &[&str], bool, &[&str]); 9] = [
+            ("cluster up", &[], false, &[CLUSTER, AGENT]),
+            ("test", &[], false, &[TOOLKIT, AGENT]),
+            ("tidy", &[], false, &[TOOLKIT]),
+            ("cluster up --help", &[], false, &[CLUSTER]),
+            ("cluster up", &[AGENT], false, &[CLUSTER]),
+            ("cluster up", &[], true, &[CLUSTER]),
+            ("cluster down", &[CLUSTER, AGENT], false, &[CLUSTER]),
+            ("test", &[CLUSTER, AGENT], false, &[TOOLKIT]),
+            ("cluster up", &[CLUSTER, TOOLKIT], false, &[TOOLKIT]),
+        ];
+        for (command, built, is_agent_given, programs) in cases {
+            let words: Vec<OsString> = command.split(' ').map(Into::into).collect();
+            let plan = plan(&words, built, is_agent_given);
+            assert_eq!(plan.programs, programs, "{command}, with {built:?}");
+            assert_eq!(plan.message.is_some(), !built.contains(&programs[0]), "{command}");
         }
     }
 

@@ -1,0 +1,48 @@
+//! `cargo xtask cluster` in a new clone. This program lets the first cluster start before the rest
+//! of the toolkit is compiled. `xtask/start/` runs it only as long as the whole toolkit is missing.
+
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::{Command, ExitCode};
+
+use anyhow::{Context as _, ensure};
+use clap::{Parser, Subcommand};
+use lab::{cluster, engine, eprintln, paths};
+
+#[derive(Parser)]
+#[command(name = "cargo xtask", bin_name = "cargo xtask")]
+struct Cli {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Start and manage test clusters in containers
+    Cluster(Box<cluster::Args>),
+    /// Supervise a node's main process when the node runs without a container
+    #[command(hide = true)]
+    RunNode { folder: PathBuf },
+}
+
+fn main() -> ExitCode {
+    let result = match Cli::parse().verb {
+        Verb::Cluster(args) => cluster::run(*args, |_| hand_over(), async |_| hand_over()),
+        Verb::RunNode { folder } => engine::local::supervise(folder),
+    };
+    paths::exit_code(result)
+}
+
+/// Builds the whole toolkit, and lets it run the command. Only it can read examples and serve the
+/// view. Returns only after a failure.
+fn hand_over<T>() -> anyhow::Result<T> {
+    let toolkit = paths::program()?.with_file_name("xtask");
+    if !toolkit.exists() {
+        eprintln!("Cargo compiles the rest of the toolkit. This takes about a minute, once.");
+        let mut cargo = paths::cargo();
+        cargo.args(["build", "--workspace", "--bin", "xtask"]).current_dir(paths::root());
+        ensure!(cargo.status().context("cannot start cargo")?.success(), "xtask does not build");
+    }
+    let failure = Command::new(&toolkit).args(std::env::args_os().skip(1)).exec();
+    Err(failure).with_context(|| format!("cannot start {}", toolkit.display()))
+}
