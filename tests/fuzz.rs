@@ -1,6 +1,7 @@
 //! Compiles the targets of `fuzz/` without libFuzzer, and runs their seeds.
 
 #![expect(unused_attributes, reason = "under cargo-fuzz, each target is the root of a program")]
+#![expect(clippy::let_underscore_must_use, reason = "some calls must only end without a panic")]
 
 use std::path::Path;
 
