@@ -178,10 +178,12 @@ impl Contract<'_> {
         let first = self.commit(Vec::new(), vec![put(&key, "0", None)]).await?;
         let mut watched = self.watch("s/", first.revision + 1).await?;
         for number in 0..count {
-            self.commit(Vec::new(), vec![put(&key, &number.to_string(), None)]).await?;
+            // The store repeats a slow call. The condition keeps it from writing twice.
+            let key = self.key(&format!("s/{number}"));
+            self.commit(vec![Compare::Missing(key.clone())], vec![put(&key, "1", None)]).await?;
         }
         let seen = display_changes(&self.changes(&mut watched, count).await?, self.prefix);
-        let all: Vec<String> = (0..count).map(|number| format!("s/a={number}")).collect();
+        let all: Vec<String> = (0..count).map(|number| format!("s/{number}=1")).collect();
         check(seen == all, "a reader that starts late misses nothing")
     }
 
