@@ -46,12 +46,13 @@ pub fn submission(
     }
 }
 
-/// Refuses files whose last deploy was rolled back, unless all hosts run these files anyway.
+/// Refuses files whose last deploy was rolled back, unless all hosts have returned to these files.
 fn rolled_back(new: &DeployRecord, deploys: &Deploys) -> Option<Refused> {
-    if deploys.newest().is_some_and(|(_, it)| it.on.is_none() && it.has_files_of(new)) {
+    let (id, last) = deploys.iter().rfind(|(_, record)| record.has_files_of(new))?;
+    let target = deploys.active().rfind(|(earlier, _)| *earlier < id);
+    if target.is_some_and(|(_, it)| it.on.is_none() && it.has_files_of(new)) {
         return None;
     }
-    let (id, last) = deploys.iter().rfind(|(_, record)| record.has_files_of(new))?;
     Some(Refused::RolledBack { id, by: last.rolled_back.as_ref()?.by.clone() })
 }
 
@@ -137,6 +138,7 @@ mod tests {
             ("a1 b1- b1 c1", "b1", false, Ok(Submission::Store)),
             ("b1 c1 b1-", "b1", false, refused(3)),
             ("a1 a2-", "a2", false, Ok(Submission::Store)),
+            ("a1 b1- a1- c1- d1", "a1", false, Ok(Submission::Store)),
             ("a1 b1@ b2-", "b2", false, refused(3)),
             ("a1 b1-", "a1", false, Ok(Submission::Nothing(1))),
         ] {
