@@ -20,6 +20,9 @@ const FILES: [(&str, &str); 5] = [
     (".quorateignore", include_str!("site/.quorateignore")),
 ];
 
+/// In the site, this line gets a name of its own.
+const GRAPH: &str = "graph: site-00000000";
+
 const SCHEMAS: [(&str, Subject); 2] =
     [("schema/site.json", Subject::Site), ("schema/role.json", Subject::Role)];
 
@@ -76,7 +79,9 @@ fn write_site(directory: &Path) -> Result<Vec<&'static str>, CommandError> {
         let sentence = format!("{} is not empty; name a new or empty directory", word(directory));
         return Err(CommandError::failed(sentence));
     }
-    let files = FILES.into_iter().map(|(name, text)| (name, text.to_owned()));
+    // A host holds the undos of another graph, so two sites must not share a name.
+    let graph = format!("graph: site-{:.8}", uuid::Uuid::new_v4().to_string());
+    let files = FILES.into_iter().map(|(name, text)| (name, text.replace(GRAPH, &graph)));
     let schemas = SCHEMAS.into_iter().map(|(name, subject)| (name, subject.text()));
     let write = |(name, text): (&'static str, String)| {
         let path = directory.join(name);
