@@ -79,7 +79,7 @@ impl Facts {
 
     /// The facts as a JSON object.
     pub fn to_json(&self) -> Json {
-        map_to_json(&self.0)
+        self.0.iter().map(|(name, value)| (name.clone(), value.to_json())).collect()
     }
 
     /// Reads facts that another host wrote. Skips all that is unknown, malformed or too large.
@@ -129,20 +129,6 @@ fn fact(name: &str, facts: &Json) -> Option<Value> {
 
 fn is_plain(text: &str) -> bool {
     (1..=TEXT_MAX).contains(&text.len()) && !text.chars().any(char::is_control)
-}
-
-fn map_to_json(map: &BTreeMap<String, Value>) -> Json {
-    Json::Object(map.iter().map(|(name, value)| (name.clone(), to_json(value))).collect())
-}
-
-pub(crate) fn to_json(value: &Value) -> Json {
-    match value {
-        Value::Bool(flag) => json!(flag),
-        Value::Int(number) => json!(number),
-        Value::Str(text) => json!(text),
-        Value::List(items) => items.iter().map(to_json).collect(),
-        Value::Map(map) => map_to_json(map),
-    }
 }
 
 /// What an agent stores under `f/HOST`.

@@ -17,7 +17,8 @@ use crate::graph::{self, Built, EdgeSpec, Program, ResourceSpec};
 use crate::ident::{ResourceId, listed};
 use crate::kind::puppet::catalog::{Catalog, Declared, Exported, Inputs, Setup, Vertex, Work};
 use crate::kind::puppet::{
-    Applied, Compiler, DATA, Idle, OBJECT, PUPPET, SENSITIVE, Worker, id, native, texts,
+    Applied, Compiler, DATA, Idle, OBJECT, PUPPET, SENSITIVE, TWIN, Worker, id, native, texts,
+    twin_field,
 };
 use crate::kind::{self, Resource, str_field, undo};
 use crate::spec::rule::{Reference, Terms};
@@ -213,7 +214,8 @@ impl Splice {
             let object = object_of(declared).or(declared.watches.first().cloned());
             let fields = [("digest", &*declared.digest), ("watches", &watches)];
             let fields = fields.into_iter().chain(declared.is_sensitive.then_some((SENSITIVE, "")));
-            let fields = texts(fields.chain(object.as_deref().map(|it| (OBJECT, it))));
+            let mut fields = texts(fields.chain(object.as_deref().map(|it| (OBJECT, it))));
+            fields.extend(twin_field(declared).map(|twin| (TWIN, twin)));
             spec(id(reference), fields, Arc::new(in_ruby(declared)))
         };
         let made = match work {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::event_loop::Agent;
 use super::exchange::StoreState;
 use super::executor::disk_sync::DiskSync;
+use super::own_service::fallback;
 use super::{EXIT_DONE, EXIT_PARTIAL};
 use crate::engine::{Event, State, VertexView};
 use crate::exchange::convergence::{ConvergenceRecord, DeployStatus, FAILED_MAX, Problem, WHY_MAX};
@@ -179,7 +180,8 @@ impl Agent {
     /// Whether the agent is idle and has no pending work. The status shows this as `converged`,
     /// regardless of `--converged-timeout`.
     pub(super) fn has_settled(&self) -> bool {
-        let quiet = self.executor.engine.is_quiescent();
+        let restarts = self.own_service.is_restarting() && !self.shutdown.is_running();
+        let quiet = self.executor.engine.is_quiescent() && !restarts;
         self.convergence.is_complete && quiet && !self.exchange.has_new_exports()
     }
 
@@ -235,7 +237,9 @@ impl Agent {
             () if self.exchange.distrusts_store() => Some(Problem::Store),
             () if self.graph_file.error.is_some() => Some(Problem::Graph),
             () if self.graph_file.source.stale().next().is_some() => Some(Problem::Stale),
-            () if self.executor.engine.bad() > 0 => Some(Problem::Resources),
+            () if self.executor.engine.bad() > 0 || fallback::error().is_some() => {
+                Some(Problem::Resources)
+            }
             () if self.undos.message().is_some() => Some(Problem::Undo),
             () => (self.export_problems() > 0).then_some(Problem::Exports),
         }
@@ -247,13 +251,15 @@ impl Agent {
         let (engine, follows) = (&self.executor.engine, self.deploys.is_some());
         let unrendered = &self.desired.problems.template_failures;
         let is_final = follows && self.has_settled();
-        let failures = if is_final { self.bad() + unrendered.len() } else { 0 };
+        let settings = fallback::error().map(|_| fallback::RESOURCE.to_owned());
+        let others: Vec<String> = settings.into_iter().chain(unrendered.iter().cloned()).collect();
+        let failures = if is_final { self.bad() + others.len() } else { 0 };
         let failed = match failures {
             0 => Vec::new(),
             _ => {
                 let failed = &self.convergence.failed;
                 let failed = failed.lock().unwrap_or_else(PoisonError::into_inner).names(self);
-                failed.into_iter().chain(unrendered.iter().cloned()).take(FAILED_MAX).collect()
+                failed.into_iter().chain(others).take(FAILED_MAX).collect()
             }
         };
         let running = self.graph_file.source.deploy.as_ref();

@@ -14,6 +14,7 @@ use super::exchange::{Exchange, ExchangeEvent};
 use super::executor::{Executor, ExecutorEvent, ExecutorNews};
 use super::graph_file::{GraphFile, Loaded};
 use super::live::Live;
+use super::own_service::OwnService;
 use super::pause::Pausing;
 use super::requests::Requests;
 use super::requests::operator::Control;
@@ -59,6 +60,7 @@ pub(super) struct Agent {
     pub(super) deploys: Option<DeployFollower>,
     pub(super) desired: DesiredState,
     pub(super) undos: Undos,
+    pub(super) own_service: Arc<OwnService>,
     pub(super) executor: Executor,
     pub(super) convergence: Convergence,
     pub(super) shutdown: Shutdown,
@@ -130,6 +132,9 @@ impl Agent {
             if rounds == 0 {
                 tokio::task::yield_now().await;
             }
+        }
+        if self.executor.has_stopped() {
+            self.end_undos();
         }
     }
 

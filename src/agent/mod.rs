@@ -18,6 +18,7 @@ pub mod graph_file;
 pub(crate) mod jobs;
 mod live;
 mod log_buffer;
+pub(crate) mod own_service;
 mod pause;
 mod private_files;
 pub(crate) mod puppet;
@@ -96,12 +97,16 @@ pub fn run(settings: Settings) -> u8 {
         startup::End::Exit(code) => {
             // Do not wait for blocking calls: a dead network file system can block them for ever.
             runtime.shutdown_background();
+            if code == EXIT_DONE {
+                own_service::fallback::note_stop();
+            }
             code
         }
         startup::End::Restart { order, folder, host } => {
             // The restarted agent has to lock the state directory. Some tasks may still have the
             // directory open, so wait for them to end.
             runtime.shutdown_timeout(BLOCKED_TASKS_LIMIT);
+            own_service::fallback::note_stop();
             restart::start(&order, &folder, &host)
         }
     }

@@ -19,6 +19,7 @@ use super::executor::{EventSources, Executor, RunSurroundings};
 use super::graph_file::read::{Extras, ParsedFile};
 use super::graph_file::{GraphFile, read};
 use super::live::{self, Live};
+use super::own_service::{self, OwnService, check, fallback};
 use super::pause::Pausing;
 use super::requests::site::SiteRequests;
 use super::requests::socket::Socket;
@@ -30,7 +31,7 @@ use super::shutdown::{Shutdown, third_signal};
 use super::temporary_state::TemporaryState;
 use super::watch::vertices::Watches;
 use super::watch::{CommandEvents, Commands, FileWatcher, WatchEvent};
-use super::{EXIT_FAILED, EXIT_REFUSED, FULL_DISK_RETRY, systemd, tell};
+use super::{EXIT_DONE, EXIT_FAILED, EXIT_REFUSED, FULL_DISK_RETRY, systemd, tell};
 use crate::cluster::leader::writes::NameClaim;
 use crate::cluster::shell::{StopMode, state_folder};
 use crate::cluster::{ClusterStatus, shell as cluster};
@@ -66,6 +67,7 @@ pub(super) async fn run(settings: Settings) -> End {
     // Catch SIGHUP early, so that `systemctl reload` cannot kill an agent that is still starting.
     let _hangup = signal(SignalKind::hangup());
     systemd::forbid_core_dumps();
+    let trial = own_service::limit_trial();
     // Watch the file before reading it, so that no change during the start is missed.
     let watching = watch_sources(&settings).await;
     let (rules, identity) = (settings.rules.clone(), settings.age_identity.clone());
@@ -78,24 +80,47 @@ pub(super) async fn run(settings: Settings) -> End {
             source
         }
         Err(report) => {
+            fallback::note_failure(&report);
             tell(report);
             return End::Exit(EXIT_FAILED);
         }
     };
     let variables = settings.variables.clone();
     let started = match watching {
+        Ok(_) if check::is_asked() => match check_settings(&settings).await {
+            Ok(()) => return End::Exit(EXIT_DONE),
+            Err(refusal) => Err(refusal),
+        },
         Ok(watching) => {
-            systemd::report_start(RunningAgent::start(settings, (source, extras), watching)).await
+            let start = RunningAgent::start(settings, (source, extras), watching, trial);
+            systemd::report_start(start).await
         }
         Err(refusal) => Err(refusal),
     };
     match started {
         Ok(agent) => agent.run().await,
         Err(refusal) => {
-            tell(format_args!("error: {}\n", as_given(&variables, &refusal.sentence)));
+            let sentence = as_given(&variables, &refusal.sentence);
+            fallback::note_failure(&sentence);
+            tell(format_args!("error: {sentence}\n"));
             End::Exit(refusal.code)
         }
     }
+}
+
+/// Makes those checks of a start that need neither the state directory nor the ports, because the
+/// agent that asks has both.
+async fn check_settings(settings: &Settings) -> Result<(), Refusal> {
+    check::has_same_user().map_err(Refusal::failed)?;
+    if settings.converged.is_some_and(|converged| converged.exit) {
+        let why = "--converged-timeout would end the service, and nothing would start it again";
+        return Err(Refusal::failed(why));
+    }
+    reject_public_metrics(settings.metrics)?;
+    if let Some(flags) = settings.cluster.clone() {
+        cluster::check(&config(settings, flags, PathBuf::new())).await?;
+    }
+    Ok(())
 }
 
 /// Reads the graph that the agent starts with. The error lists all mistakes in the graph.
@@ -246,6 +271,7 @@ impl RunningAgent {
         settings: Settings,
         (source, extras): (ParsedFile, Extras),
         watching: Watching,
+        trial: Option<tokio::task::JoinHandle<()>>,
     ) -> Result<RunningAgent, Refusal> {
         let (host, (folder, temporary)) = (settings.host.clone(), state_dir(&settings)?);
         let metrics = metrics_port(settings.metrics).await?;
@@ -298,7 +324,11 @@ impl RunningAgent {
             site: granted.clone(),
         });
         let executor = Executor::new(&settings, watches, sources, surroundings, ledger);
+        let own = (host.clone(), store.clone());
+        let own_service = OwnService::start(own, membership.operator(), membership.status(), trial);
+        executor.notes.set_own_restart(own_service.clone());
         let agent = Agent {
+            own_service,
             state_dir,
             instance: folder.identity().instance,
             cluster: membership.status(),
@@ -551,8 +581,8 @@ fn config(settings: &Settings, flags: ClusterSettings, state_dir: PathBuf) -> cl
     cluster::Config { host, named, state_dir, graph, flags, etcd_path: None, child_program: None }
 }
 
-/// Requires a loopback address for the metrics, unless `--insecure-network` is given. Metrics
-/// reveal the kinds of resources and the roles of hosts.
+/// Requires a loopback address for the metrics, unless a flag allows another one. Metrics reveal
+/// the kinds of resources and the roles of hosts.
 fn reject_public_metrics(wanted: Option<MetricsSettings>) -> Result<(), Refusal> {
     match wanted {
         Some(one) if !one.insecure_network && !one.address.ip().is_loopback() => {
@@ -622,6 +652,9 @@ fn log_start(settings: &Settings, state_dir: &Path) {
         Input::Empty => "an empty graph".to_owned(),
     };
     tracing::info!("{} runs {graph}; state directory: {}", settings.host, state_dir.display());
+    if let Some(error) = fallback::error() {
+        tracing::error!("{error}");
+    }
     let stays = settings.converged.is_none_or(|one| !one.exit);
     if settings.cluster.is_none() && settings.named && stays {
         tracing::info!(

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+use crate::agent::own_service::fallback;
 use crate::agent::tell;
 use crate::fleet::UNEXPECTED_ANSWER;
 use crate::questions::Query;
@@ -193,6 +194,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     if args.get(1).is_some_and(|first| first == "job") {
         return hidden::run(&hidden::Verb::parse_from(&args[1..]));
     }
+    if args.get(1).is_some_and(|first| first == "run") {
+        fallback::begin();
+    }
     if let Some(answer) = legacy::suggest_current_syntax(&args) {
         tell(format_args!("{answer}\n"));
         return ExitCode::from(EXIT_USAGE);
@@ -202,7 +206,10 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     let cli = match arguments::parse::<Cli>(&args) {
         Ok(cli) => cli,
-        Err(refusal) => refusal.exit(),
+        Err(refusal) => {
+            fallback::note_failure(&refusal.to_string());
+            refusal.exit()
+        }
     };
     match cli.command {
         Command::New(args) => new::run(&args),

@@ -351,6 +351,10 @@ pub(super) struct Args {
         help_heading = "Behaviour"
     )]
     prometheus_listen: Option<SocketAddr>,
+    /// Allow metrics on an address that other machines can reach; unlike --insecure-network, this
+    /// does not concern etcd
+    #[arg(long, global = true, env = "QUORATE_PUBLIC_METRICS", help_heading = "Behaviour")]
+    public_metrics: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -404,6 +408,7 @@ pub(super) fn run(args: Args, variables: Vec<(String, String)>) -> ExitCode {
     match settings(args, variables) {
         Ok(settings) => ExitCode::from(agent::run(settings)),
         Err(refusal) => {
+            agent::own_service::fallback::note_failure(&refusal);
             super::print_error(refusal);
             ExitCode::from(super::EXIT_USAGE)
         }
@@ -417,7 +422,8 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
     let insecure_network = args.insecure_network;
     let usual = args.mgmt.metrics().then_some(super::listen::DEFAULT_ADDRESS);
     let metrics = args.prometheus_listen.or(usual);
-    let metrics = metrics.map(|address| MetricsSettings { address, insecure_network });
+    let is_public = args.public_metrics || insecure_network;
+    let metrics = metrics.map(|address| MetricsSettings { address, insecure_network: is_public });
     let timers = Timers::new(args.etcd_heartbeat, args.etcd_election).map_err(|e| e.to_string())?;
     // Standard input and pipes can be read only once, so do not reload them.
     let follow = !args.no_watch

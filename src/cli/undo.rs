@@ -18,8 +18,8 @@ Examples:
 
 With `gone: remove`, a host undoes the resources that leave its site. It holds these undos if \
 there are more than 10, if anything but a changed site is the cause, or if they would lock out the \
-administrators. The list also has the undos that have failed. --apply does not wait for the \
-results; `quorate events` shows them.
+administrators. The list also has the undos that have failed, or wait for a failure. --apply does \
+not wait for the results; `quorate events` shows them.
 
 Exit codes:
   0  all hosts have answered

@@ -188,7 +188,7 @@ pub enum StartError {
     },
     /// Anybody on the network could read the metrics.
     #[error(
-        "{url} would let anyone on the network read the metrics; pass `--insecure-network` to \
+        "{url} would let anyone on the network read the metrics; pass `--public-metrics` to \
          allow this"
     )]
     InsecureNetwork {

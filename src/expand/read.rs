@@ -59,8 +59,17 @@ pub(super) struct Role {
     /// Set if the role is a class of Puppet.
     pub(super) class: Option<String>,
     pub(super) gone: Option<UndoWhen>,
+    /// Whether its file has at most comments.
+    pub(super) is_empty: bool,
     /// The length of the longest chain of roles that starts here.
     depth: usize,
+}
+
+/// Whether a file has at most comments.
+fn is_blank(text: &str) -> bool {
+    let lines = text.trim_start_matches('\u{feff}').lines();
+    let mut lines = lines.map(|line| line.trim_start_matches("---").trim());
+    lines.all(|line| line.is_empty() || line.starts_with('#'))
 }
 
 /// Compiles the files of one site.
@@ -218,9 +227,7 @@ impl Reader<'_> {
 
     /// Parses a file that may be empty.
     pub(super) fn parse_optional(&mut self, file: Span) -> Option<Rc<Node>> {
-        let text = self.sources.locate(file).1.trim_start_matches('\u{feff}');
-        let mut lines = text.lines().map(|line| line.trim_start_matches("---").trim());
-        match lines.all(|line| line.is_empty() || line.starts_with('#')) {
+        match is_blank(self.sources.locate(file).1) {
             true => Some(Rc::new(node(file, Data::Map(Vec::new())))),
             false => self.parse(file),
         }
@@ -496,9 +503,12 @@ impl Reader<'_> {
             return None;
         }
         let folder = format!("roles/{name}/");
-        let has_script = self.files.read(&script).is_ok();
-        if has_script && self.files.read(&path).is_err() {
-            let role = Role { name: name.to_owned(), folder, depth: 1, ..Role::default() };
+        let code = self.files.read(&script).ok();
+        let has_script = code.is_some();
+        if let Some(code) = code.filter(|_| self.files.read(&path).is_err()) {
+            let is_empty = is_blank(&String::from_utf8_lossy(&code));
+            let role =
+                Role { name: name.to_owned(), folder, is_empty, depth: 1, ..Role::default() };
             return self
                 .mcl_role(role, &script)
                 .map_err(|why| self.sink.add(Diagnostic::error(named, why)))
@@ -528,7 +538,9 @@ impl Reader<'_> {
             self.sink.add(found.with_help("remove this parameter"));
         }
         values::cycles("params", &params, &[]).into_iter().for_each(|found| self.sink.add(found));
-        let role = Role { name: name.to_owned(), folder, params, gone, ..Role::default() };
+        let is_empty = is_blank(self.sources.locate(file).1);
+        let role =
+            Role { name: name.to_owned(), folder, params, gone, is_empty, ..Role::default() };
         let role = self.body(role, entries);
         self.open_roles.pop();
         self.frame = outer;

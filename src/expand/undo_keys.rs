@@ -112,6 +112,9 @@ impl Reader<'_> {
 pub(super) fn policy(walk: &Walk<'_>) -> UndoPolicy {
     let site = &walk.source.undo;
     let mut policy = UndoPolicy { forget: site.forget.clone(), ..UndoPolicy::default() };
+    let roles = walk.frames.iter().map(|frame| &walk.source.roles[frame.role]);
+    policy.empty_roles =
+        roles.filter(|it| it.is_empty).map(|it| format!("role:{}", it.name)).collect();
     if !site.is_used {
         return policy;
     }

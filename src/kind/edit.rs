@@ -12,6 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use super::account::access::Loss;
 use super::atomic_write::{NewFile, explain, open_in, reason, replace_in, unlinked};
 use super::confine::ConfinedPath;
 use super::directory::{OpenDirectory, missing};
@@ -76,6 +77,11 @@ pub(super) fn file(
     change(at, at.new_file(), apply, plan, |_, _| Ok(()), None)
 }
 
+/// The content of a file, or nothing if it cannot be read. This does not wait for other edits.
+pub(super) fn content(at: &impl Location) -> Vec<u8> {
+    read(at).ok().flatten().map(|found| found.bytes).unwrap_or_default()
+}
+
 /// Like [`file`], with the `validate` and the ledger of a run. `note` records the resource's part.
 /// It gets the old content, and the new one if there is a change.
 pub(super) fn part(
@@ -124,7 +130,12 @@ pub(super) fn undo(
     }
     let effect = RefCell::new(Effect::Nothing);
     let plan = |old: &[u8]| {
-        let planned = plan(old);
+        let mut planned = plan(old);
+        if let Ok((new, _)) = &planned
+            && job.locks_out(Loss::Content(path, new))?
+        {
+            planned = Err(Effect::Held);
+        }
         effect.replace(
             planned.as_ref().map_or_else(Effect::clone, |(_, verb)| Effect::Undone(*verb)),
         );

@@ -84,6 +84,7 @@ pub(crate) use self::mount::awaited::AwaitedMounts;
 pub(crate) use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
 pub(crate) use self::noop::idle;
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
+pub(crate) use self::relations::OwnRestart;
 pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configuration_of};
 pub use self::replaced::Replaced;
 pub(crate) use self::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX};

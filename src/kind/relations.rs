@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use async_trait::async_trait;
 use tokio_util::sync::CancellationToken;
 
 use super::authorized_key::KeyEntry;
@@ -85,6 +86,13 @@ pub trait GraphView: Send + Sync {
     fn autogroup(&self, id: &ResourceId) -> bool;
 }
 
+/// What the agent does before a resource restarts the agent's own service.
+#[async_trait]
+pub(crate) trait OwnRestart: Send + Sync + std::fmt::Debug {
+    /// Waits until the restart is safe, or says why it is not. `unit` is `None` for that of a user.
+    async fn prepare(&self, unit: Option<&str>, resource: &InGraph) -> Result<(), String>;
+}
+
 /// What the agent and its running resources tell each other.
 #[derive(Clone, Debug, Default)]
 pub struct Notes(Arc<SharedNotes>);
@@ -98,12 +106,17 @@ struct SharedNotes {
     /// The files that an edit creates for their owner alone, because they get a secret.
     private_files: Mutex<BTreeSet<PathBuf>>,
     stopping: CancellationToken,
+    own_restart: OnceLock<Arc<dyn OwnRestart>>,
 }
 
 /// How many warnings of a resource are remembered.
 const WARNINGS_KEPT: usize = 8;
 
 impl Notes {
+    pub(crate) fn set_own_restart(&self, own: Arc<dyn OwnRestart>) {
+        self.0.own_restart.get_or_init(|| own);
+    }
+
     pub(crate) fn set_private_files(&self, paths: BTreeSet<PathBuf>) {
         *self.0.private_files.lock().unwrap_or_else(PoisonError::into_inner) = paths;
     }
@@ -183,6 +196,14 @@ impl InGraph {
     pub(crate) fn warning(&self) -> String {
         let all = self.notes.0.warnings.lock().unwrap();
         all.get(&self.id).map(|logged| logged[0].clone()).unwrap_or_default()
+    }
+
+    /// See [`OwnRestart::prepare`].
+    pub(super) async fn prepare_restart(&self, unit: Option<&str>) -> Result<(), String> {
+        match self.notes.0.own_restart.get() {
+            Some(own) => own.prepare(unit, self).await,
+            None => Ok(()),
+        }
     }
 
     /// Ends when the agent begins to stop.

@@ -36,6 +36,18 @@ pub enum Value {
     Map(BTreeMap<String, Value>),
 }
 
+impl Value {
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        match self {
+            Value::Bool(flag) => (*flag).into(),
+            Value::Int(number) => (*number).into(),
+            Value::Str(text) => text.as_str().into(),
+            Value::List(items) => items.iter().map(Value::to_json).collect(),
+            Value::Map(map) => map.iter().map(|(key, it)| (key.clone(), it.to_json())).collect(),
+        }
+    }
+}
+
 /// How a resource is published to other hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Export {

@@ -30,11 +30,18 @@ pub(crate) struct UndoPolicy {
     pub(crate) resources: HashMap<ResourceId, UndoTerms>,
     /// The entries of `forget`.
     pub(crate) forget: BTreeSet<String>,
+    /// The roles of the host whose file is empty, as `role:ROLE`.
+    pub(crate) empty_roles: BTreeSet<String>,
 }
 
 impl UndoPolicy {
     pub(crate) fn when(&self, id: &ResourceId) -> UndoWhen {
         self.resources.get(id).map_or(UndoWhen::Never, |terms| terms.when)
+    }
+
+    /// Whether the file of one of these roles is empty. An editor or a full disk can cause that.
+    pub(crate) fn is_emptied(&self, roles: &[String]) -> bool {
+        roles.iter().any(|role| self.empty_roles.contains(role))
     }
 
     /// Whether `forget` names this resource, or one of its roles.

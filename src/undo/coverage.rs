@@ -14,6 +14,8 @@ use crate::spec::Fields;
 pub(crate) struct Coverage<'a> {
     /// The objects of Puppet's catalog. It covers all their parts.
     of_catalog: HashMap<String, &'a ResourceId>,
+    /// Its resources by the names of their twins.
+    twins: HashMap<ResourceId, &'a ResourceId>,
     /// Its recursive directories.
     trees_of_catalog: HashMap<PathBuf, &'a ResourceId>,
     claims: HashMap<Claim, BTreeSet<&'a ResourceId>>,
@@ -25,10 +27,25 @@ pub(crate) struct Coverage<'a> {
     resources: HashMap<&'a ResourceId, (&'a Fields, bool)>,
 }
 
-pub(super) struct Cover<'a> {
-    pub(super) id: &'a ResourceId,
-    /// Set if the claim depends on a source directory that has this relative path.
-    pub(super) copy_of: Option<(PathBuf, PathBuf)>,
+/// The resource that claims a part, and why.
+pub(super) enum Cover<'a> {
+    Whole(&'a ResourceId),
+    /// It has a path below the object.
+    Below(&'a ResourceId),
+    /// It copies the directory `source`, and claims the part if that has the relative path `below`.
+    Copy {
+        id: &'a ResourceId,
+        source: PathBuf,
+        below: PathBuf,
+    },
+}
+
+impl<'a> Cover<'a> {
+    pub(super) fn id(&self) -> &'a ResourceId {
+        match self {
+            Cover::Whole(id) | Cover::Below(id) | Cover::Copy { id, .. } => id,
+        }
+    }
 }
 
 fn applied(program: &Program) -> impl Iterator<Item = &ResourceSpec> {
@@ -48,6 +65,7 @@ impl<'a> Coverage<'a> {
                 coverage
                     .of_catalog
                     .insert(object.unwrap_or(id.name().trim_end_matches('/')).to_owned(), id);
+                coverage.add_twin(id, &vertex.fields);
             }
             // An archive, a mount or a key needs its path too.
             if let Some(path) =
@@ -65,6 +83,27 @@ impl<'a> Coverage<'a> {
         let mut coverage = Coverage::default();
         applied(program).for_each(|it| coverage.add(&it.id, &it.fields, !it.receives.is_empty()));
         coverage
+    }
+
+    /// Lets a resource of a catalog claim what the same resource of quorate would.
+    fn add_twin(&mut self, id: &'a ResourceId, fields: &Fields) {
+        let Some((twin, fields)) = crate::kind::puppet::twin(fields) else { return };
+        for claim in undo::of(twin.kind()).map(|it| it.claims(&twin, &fields)).unwrap_or_default() {
+            self.claims.entry(claim).or_default().insert(id);
+        }
+        self.twins.insert(twin, id);
+    }
+
+    /// Whether this resource has this very claim.
+    pub(super) fn has(&self, claim: &Claim, id: &ResourceId) -> bool {
+        self.claims.get(claim).is_some_and(|all| all.contains(id))
+    }
+
+    /// The paths below the object of a claim, each with its resource.
+    pub(super) fn below(&self, claim: &Claim) -> impl Iterator<Item = (&str, &'a ResourceId)> {
+        let inside = format!("{}/", claim.object);
+        let later = self.paths.range(inside.clone()..).map(|(path, id)| (path.as_str(), *id));
+        later.take_while(move |(path, _)| path.starts_with(&inside))
     }
 
     fn add(&mut self, id: &'a ResourceId, fields: &'a Fields, receives: bool) {
@@ -100,28 +139,35 @@ impl<'a> Coverage<'a> {
             (*is_open || is_same).then_some(*id)
         };
         let by_whole = || match &claim.aspect {
-            Part::Existence => {
-                let inside = format!("{}/", claim.object);
-                let below = self
-                    .paths
-                    .range(inside.clone()..)
-                    .next()
-                    .filter(|(path, _)| path.starts_with(&inside));
-                self.paths.get(&claim.object).or(below.map(|(_, id)| id)).copied()
-            }
+            Part::Existence => self.paths.get(&claim.object).copied(),
+            Part::Result => self.twins.get(owner).copied(),
             part if part.is_in_content() => by(&Claim::new(&claim.object, Part::Content)),
             _ => None,
         };
         let in_tree = || claim.path()?.ancestors().find_map(|it| self.trees_of_catalog.get(it));
         let by_catalog = || self.of_catalog.get(&claim.object).or_else(in_tree).copied();
         if let Some(id) = by(claim).or_else(by_name).or_else(by_whole).or_else(by_catalog) {
-            return Some(Cover { id, copy_of: None });
+            return Some(Cover::Whole(id));
         }
+        if let Some((_, id)) = self.below(claim).next().filter(|_| claim.aspect == Part::Existence)
+        {
+            return Some(Cover::Below(id));
+        }
+
         let path = claim.path()?;
         let trees = path.ancestors().skip(1).filter_map(|root| Some((root, self.trees.get(root)?)));
         let trees = trees.flat_map(|(root, all)| all.iter().map(move |tree| (root, tree)));
+        // A copy gives its files an owner or a group only if it declares one.
+        let trees = trees.filter(|(root, (_, id))| {
+            let of_root = Claim::new(root.to_string_lossy(), claim.aspect.clone());
+            !matches!(claim.aspect, Part::Owner | Part::Group) || self.has(&of_root, id)
+        });
         let (root, (source, id)) = trees.min_by_key(|(_, (_, id))| *id != owner)?;
-        Some(Cover { id, copy_of: Some((source.clone(), path.strip_prefix(root).ok()?.into())) })
+        Some(Cover::Copy {
+            id,
+            source: source.clone(),
+            below: path.strip_prefix(root).ok()?.into(),
+        })
     }
 
     /// The resources of `program` with a part that nothing here claims.
@@ -129,7 +175,9 @@ impl<'a> Coverage<'a> {
         let leaves = |ResourceSpec { id, fields, .. }: &&ResourceSpec| {
             let claims = undo::of(id.kind()).map(|it| it.claims(id, fields)).unwrap_or_default();
             let mut claims = claims.iter().filter(|claim| !matches!(claim.aspect, Part::Tree(_)));
-            claims.any(|claim| self.find(claim, id, fields).is_none_or(|it| it.copy_of.is_some()))
+            claims.any(|claim| {
+                matches!(self.find(claim, id, fields), None | Some(Cover::Copy { .. }))
+            })
         };
         applied(program).filter(leaves).collect()
     }

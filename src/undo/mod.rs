@@ -1,19 +1,25 @@
 //! Decides what a host undoes, from its ledger and its graph.
 //!
 //! `coverage` finds the resource that still claims a part, and `owners` describes it for the
-//! ledger. [`plan`] gives each entry its fate. `steps` turns the due entries into resources.
+//! ledger. [`plan`] gives each entry its fate. `steps` turns the due entries into resources, and
+//! `order` places them in the graph, with what `progress` knows about the runs so far.
 
 mod coverage;
+mod order;
 mod owners;
+mod progress;
 mod steps;
 
-use std::collections::BTreeSet;
+use std::cell::LazyCell;
+use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
 
 use self::coverage::Cover;
 pub(crate) use self::coverage::Coverage;
+pub(crate) use self::order::{Arrangement, Replacements, Work, arrange};
 pub(crate) use self::owners::Owners;
-pub(crate) use self::steps::{is_exclusive, steps, with_steps};
+pub(crate) use self::progress::{Progress, failing};
+pub(crate) use self::steps::steps;
 use crate::graph::Origin;
 use crate::ident::ResourceId;
 use crate::kind::WAITS;
@@ -43,6 +49,12 @@ impl History {
         let is_newer =
             |it: &Deploy| self.running.as_ref().is_some_and(|running| it.id > running.id);
         deploy.is_some_and(|it| self.rolled_back.contains(it) || (self.is_fallback && is_newer(it)))
+    }
+
+    /// Whether the host runs its deploy because a later one was rolled back.
+    pub(crate) fn has_returned(&self) -> bool {
+        let id = |deploy: &Deploy| deploy.id;
+        self.rolled_back.last().map(id) > self.running.as_ref().map(id)
     }
 
     /// Whether the host has gone back from the deploy `last` without a rollback.
@@ -86,68 +98,146 @@ pub(crate) struct Situation<'a> {
     pub(crate) certainty: Certainty,
     /// Why resources may have left, if a changed site is not the only cause.
     pub(crate) doubt: Option<Hold>,
+    /// The resources that the site would still declare with the labels and facts of the last plan.
+    pub(crate) deselected: &'a BTreeSet<String>,
     /// The resources of earlier graphs that are still running.
     pub(crate) running: &'a [ResourceId],
-    /// Whether the source of a copied directory is deployed, and lacks this relative path.
-    pub(crate) lacks: &'a dyn Fn(&Path, &Path) -> bool,
+    /// What the source of a copied directory has at a relative path.
+    pub(crate) in_source: &'a dyn Fn(&Path, &Path) -> InSource,
 }
 
-/// Compares the ledger with the graph. Also says whether an undo waits for more certainty.
-pub(crate) fn plan(entries: &Entries, now: &Situation<'_>) -> (Revision, bool) {
-    let mut revision = Revision::default();
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum InSource {
+    /// The source is not deployed, so others may have changed it.
+    Unknown,
+    Nothing,
+    Found {
+        is_directory: bool,
+    },
+}
+
+/// The result of [`plan`].
+#[derive(Default)]
+pub(crate) struct Plan {
+    pub(crate) revision: Revision,
+    /// Whether an undo waits for more certainty.
+    pub(crate) is_undecided: bool,
+    /// The entries whose undo waits for that, or is held.
+    pub(crate) held: Vec<u64>,
+    /// The entries of files at whose path a resource wants a directory, or the reverse.
+    pub(crate) clashing: BTreeSet<u64>,
+}
+
+/// Compares the ledger with the graph.
+pub(crate) fn plan(entries: &Entries, now: &Situation<'_>) -> Plan {
+    let mut plan = Plan::default();
     if entries.is_empty() {
-        return (revision, false);
+        return plan;
     }
     let graph = &now.owners.graph;
     let coverage = Coverage::of_graph(graph);
+    let recorded = LazyCell::new(|| {
+        let own = entries.values().filter(|entry| entry.fate == Fate::Managed);
+        own.map(|entry| entry.claim.object.as_str()).collect::<HashSet<_>>()
+    });
     let mut leaving = BTreeSet::new();
     let mut gone = Vec::new();
-    let mut waits = false;
     for entry in entries.values().filter(|entry| !matches!(entry.fate, Fate::Done { .. })) {
-        let next = match claimant(entry, &coverage, now) {
+        let mut cover = cover(entry, &coverage, now, |path| recorded.contains(path));
+        if cover.take_if(|cover| clashes(entry, cover, &coverage, now)).is_some() {
+            plan.clashing.insert(entry.n);
+        }
+        let next = match cover.map(|cover| cover.id()) {
             Some(id) => claimed(entry, id, now).map(|next| {
                 let content = || Claim::new(&entry.claim.object, Part::Content);
                 let is_released = now.certainty > Certainty::None
                     && entry.holds_content()
                     && coverage.find(&content(), id, &Fields::new()).is_none();
-                Entry { released: entry.released || is_released, ..next }
+                Entry { released: entry.released || is_released, doubt: None, ..next }
             }),
             None => unclaimed(entry, now).map(|fate| {
-                waits |=
+                let waits =
                     matches!(fate, Fate::Managed | Fate::Due(_)) && !now.certainty.admits(fate);
-                Entry { fate, ..entry.clone() }
+                plan.is_undecided |= waits;
+                if (waits && entry.owner.gone) || matches!(fate, Fate::Held(_)) {
+                    plan.held.push(entry.n);
+                }
+                let is_leaving = entry.fate == Fate::Managed && fate == Fate::Left;
+                let by_input = now.doubt.filter(|it| matches!(it, Hold::Label | Hold::Input));
+                Entry {
+                    fate,
+                    doubt: if is_leaving { by_input } else { entry.doubt },
+                    ..entry.clone()
+                }
             }),
         };
         match next {
-            None => revision.ended.push(entry.n),
+            None => plan.revision.ended.push(entry.n),
             Some(next) if next == *entry => {}
             Some(next) if next.fate == Fate::Due(Reason::Gone) && acts(entry) => {
                 leaving.insert(&entry.owner.resource);
                 gone.push(next);
             }
-            Some(next) => revision.changed.push(next),
+            Some(next) => plan.revision.changed.push(next),
         }
     }
+
     let too_many = (leaving.len() > LIMIT.max(now.history.allowed)).then_some(Hold::TooMany);
-    revision.changed.extend(gone.into_iter().map(|entry| {
+    for mut entry in gone {
         let renamed = (entry.owner.graph != graph.name).then_some(Hold::OtherGraph);
-        Entry { fate: now.doubt.or(renamed).or(too_many).map_or(entry.fate, Fate::Held), ..entry }
-    }));
-    (revision, waits)
+        let emptied = now.owners.policy.is_emptied(&entry.owner.roles).then_some(Hold::EmptyRole);
+        if let Some(hold) = now.doubt.or(renamed).or(emptied).or(too_many) {
+            entry.fate = Fate::Held(hold);
+            plan.held.push(entry.n);
+        }
+        plan.revision.changed.push(entry);
+    }
+    plan
 }
 
 fn acts(entry: &Entry) -> bool {
     undo::of(&entry.kind).is_some_and(|undo| undo.acts(&entry.owner.fields()))
 }
 
-fn claimant<'a>(
+/// The resource that claims the part. `is_recorded` says whether a path has an entry.
+fn cover<'a>(
     entry: &Entry,
     coverage: &Coverage<'a>,
     now: &Situation<'_>,
-) -> Option<&'a ResourceId> {
-    match coverage.find(&entry.claim, &entry.owner.id(), &entry.owner.fields())? {
-        Cover { copy_of: Some((source, below)), .. } if (now.lacks)(&source, &below) => None,
-        Cover { id, .. } => Some(id),
+    is_recorded: impl Fn(&str) -> bool,
+) -> Option<Cover<'a>> {
+    // A resource that has used a link goes on needing it. A new one wants a directory there.
+    let is_new = |(path, id): (&str, &ResourceId)| {
+        let vertex = &now.owners.graph.vertices[id];
+        now.owners.records(vertex, now.history.running.is_some()) && !is_recorded(path)
+    };
+    let cover = coverage.find(&entry.claim, &entry.owner.id(), &entry.owner.fields())?;
+    let has_left = match &cover {
+        Cover::Whole(_) => false,
+        Cover::Below(_) => entry.is_no_directory() && coverage.below(&entry.claim).all(is_new),
+        Cover::Copy { source, below, .. } => (now.in_source)(source, below) == InSource::Nothing,
+    };
+    (!has_left).then_some(cover)
+}
+
+/// Whether the agent has created a directory where the resource wants none, or the reverse.
+fn clashes(entry: &Entry, cover: &Cover<'_>, coverage: &Coverage<'_>, now: &Situation<'_>) -> bool {
+    let Some(has_directory) = entry.created_directory() else { return false };
+    match cover {
+        Cover::Below(_) => false,
+        Cover::Copy { source, below, .. } => {
+            (now.in_source)(source, below) == InSource::Found { is_directory: !has_directory }
+        }
+        Cover::Whole(id) => {
+            let vertex = &now.owners.graph.vertices[*id];
+            let hints = vertex.resource.hints();
+            let is_there = hints.path.as_deref() == entry.claim.path();
+            let writes_content =
+                || coverage.has(&Claim::new(&entry.claim.object, Part::Content), id);
+            let differs =
+                if has_directory { !hints.directory && writes_content() } else { hints.directory };
+            is_there && differs && !vertex.is_of_catalog() && !undo::removes(&vertex.fields)
+        }
     }
 }
 
@@ -180,15 +270,27 @@ fn claimed(entry: &Entry, id: &ResourceId, now: &Situation<'_>) -> Option<Entry>
 /// The fate of an entry that no resource claims, or `None` if it ends.
 fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
     let deploy = entry.deploy.as_ref();
+    let due = |reason| {
+        let hold = undo::of(&entry.kind).and_then(|undo| undo.hold(entry));
+        Some(hold.map_or(Fate::Due(reason), Fate::Held))
+    };
+    let is_deselected =
+        entry.fate == Fate::Managed && now.deselected.contains(&entry.owner.resource);
     match entry.fate {
         fate if now.certainty == Certainty::None => Some(fate),
         _ if now.owners.policy.forgets(&entry.owner.resource, &entry.owner.roles) => None,
         fate if now.running.contains(&entry.owner.id()) => Some(fate),
-        _ if now.history.is_rolled_back(deploy) => Some(Fate::Due(Reason::Rollback)),
+        // No deploy has caused these, so no rollback changes them.
+        fate @ (Fate::Held(Hold::Label | Hold::Input | Hold::LostDeploy | Hold::NeverSucceeded)
+        | Fate::Due(Reason::Confirmed)) => Some(fate),
+        _ if now.history.is_rolled_back(deploy) && !is_deselected => match entry.doubt {
+            Some(hold) if acts(entry) => Some(Fate::Held(hold)),
+            _ => due(Reason::Rollback),
+        },
         Fate::Managed | Fate::Left if !entry.owner.gone => {
             now.history.may_roll_back(deploy).then_some(Fate::Left)
         }
-        Fate::Managed if now.certainty == Certainty::Full => Some(Fate::Due(Reason::Gone)),
+        Fate::Managed if now.certainty == Certainty::Full => due(Reason::Gone),
         fate => Some(fate),
     }
 }

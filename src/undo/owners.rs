@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
-use crate::facts::to_json;
 use crate::graph::{Graph, Origin, Vertex};
 use crate::ident::ResourceId;
 use crate::kind::undo::{self, Owner, Part};
@@ -92,7 +91,6 @@ impl Owners {
         let terms = self.policy.resources.get(id);
         let names =
             undo::of(id.kind()).filter(|undo| undo.acts(fields)).map_or(&[][..], |it| it.fields());
-        let needed = fields.iter().filter(|(name, _)| names.contains(name));
         // The frame of an edit may have come with an earlier declaration.
         let is_shared = part.is_frame() && matches!(id.kind(), "line" | "setting" | "sysctl");
         let removes = !is_shared && undo::removes(fields);
@@ -104,7 +102,7 @@ impl Owners {
             roles: terms.map(|terms| terms.roles.to_vec()).unwrap_or_default(),
             after: self.after(id),
             notifies: self.neighbours(id).map(|it| it.notifies.clone()).unwrap_or_default(),
-            fields: needed.map(|(name, value)| (name.to_owned(), to_json(value))).collect(),
+            fields: undo::stored(fields, names),
             secret: self.has_secret(vertex),
         }
     }

@@ -146,3 +146,106 @@ fn new_keys_are_not_stored_for_an_older_agent() {
     cluster.deploy(&[]).exits(1).says(error);
     assert_eq!(cluster.stored()[0], [0; 0]);
 }
+
+#[test]
+fn deploy_names_its_undos_and_a_misspelt_forget() {
+    let cluster = pair();
+    let files =
+        "file: [{name: 'HOME/f', content: x}], exec: [{name: db, cmd: 'true', undocmd: 'true'}]";
+    deploy(&cluster, "gone: remove", files, &[]).exits(0);
+    let key = "gone: remove\nforget: ['exec[bd]']";
+    let said = deploy(&cluster, key, "file: [{name: 'HOME/f', content: x}]", &[]).exits(0);
+    said.says("undoes    exec[db] on h1 h2").says("`forget` has exec[bd], but no host");
+
+    let later = deploy(&cluster, key, "", &["--json"]).exits(0);
+    assert!(!later.err.contains("forget"), "{}", later.err);
+    assert_eq!(later.json()["undoes"][1]["host"], "h2");
+}
+
+#[test]
+fn rollback_passes_a_failure_and_repeats_a_lost_refresh() {
+    let cluster = pair();
+    cluster.write("d/page", "x");
+    let tree = |more| format!("{{name: 'HOME/d/', source: d/, recurse: true, {more}}}");
+    deploy(&cluster, "rollback: undo", &format!("file: [{}]", tree("")), &[]).exits(0);
+    let owner = if nix::unistd::geteuid().is_root() { "owner: nobody" } else { "" };
+    let bad = format!(
+        "file: [{}, {{name: 'HOME/bad', content: x, notify: 'exec[reload]'}}], \
+         exec: [{{name: reload, refreshonly: true, shell: /bin/sh, cmd: 'ls HOME >HOME/loaded'}}, \
+         {{name: 'true', undocmd: 'false', after: 'file[HOME/bad]'}}]",
+        tree(owner)
+    );
+    deploy(&cluster, "rollback: undo", &bad, &[]).exits(0);
+
+    cluster.ask(&["rollback"]).exits(6).says("undo[exec[true]]");
+    cluster.all_have("loaded", "d\nloaded\n");
+    let page = fs::metadata(cluster.path("h2", "d/page")).unwrap();
+    assert_eq!(std::os::unix::fs::MetadataExt::uid(&page), nix::unistd::geteuid().as_raw());
+}
+
+#[test]
+fn rollback_undoes_nothing_for_a_lost_label() {
+    for (key, is_off) in
+        [("gone: remove", false), ("rollback: undo", false), ("gone: remove", true)]
+    {
+        let mut cluster = pair();
+        let file = "file: [{name: 'HOME/db', content: x, hosts: {labels: {db: 'yes'}}}]";
+        deploy(&cluster, key, file, &[]).exits(0);
+        deploy(&cluster, &format!("{key} # new"), file, &[]).exits(0);
+        on_h1(&cluster, &["host", "label", "h2", "db=yes"]).exits(0);
+        cluster.gets("h2", "db", "x");
+        cluster.agent("h2").until(|status| status.converged);
+        if is_off {
+            cluster.kill("h2");
+        }
+        on_h1(&cluster, &["host", "label", "h2", "db-"]).exits(0);
+        if !is_off {
+            cluster.agent("h2").until(|status| status.converged && status.resources.is_empty());
+        }
+
+        cluster.ask(&["rollback", "--wait", "0"]).says("deploy 2  rolled back");
+        if is_off {
+            cluster.start(&["h2"]);
+        }
+        let status = cluster.agent("h2").until(|it| it.converged && it.deploy_id() == Some(1));
+        assert_eq!(
+            (status.held_undos, cluster.file("h2", "db")),
+            (Some(1), Some("x".into())),
+            "{key}"
+        );
+    }
+}
+
+#[test]
+fn file_of_a_source_becomes_a_directory_and_back() {
+    let cluster = pair();
+    let tree = "file: [{name: 'HOME/d/', source: d/, recurse: true}]";
+    cluster.write("d/a", "file");
+    deploy(&cluster, "gone: remove", tree, &[]).exits(0);
+    fs::remove_file(cluster.directory().join("d/a")).unwrap();
+    cluster.write("d/a/b", "inside");
+    deploy(&cluster, "gone: remove", tree, &[]).exits(0);
+    cluster.all_have("d/a/b", "inside");
+    cluster.ask(&["rollback"]).exits(0);
+    cluster.all_have("d/a", "file");
+}
+
+#[test]
+fn command_that_rejects_everything_stops_no_rollback() {
+    let cluster = pair();
+    let files = |text: &str, set: &str, single: &str| {
+        format!(
+            "file: [{{name: 'HOME/set', content: {text}, {set}}}, \
+             {{name: 'HOME/single', content: {text}, {single}}}]"
+        )
+    };
+    let good =
+        files("good", "validate: 'test ! -e HOME/down'", "validate: 'test ! -e HOME/down -a %s'");
+    deploy(&cluster, "", &good, &[]).exits(0);
+    deploy(&cluster, "", &files("bad", "", ""), &[]).exits(0);
+    ["h1", "h2"].into_iter().for_each(|host| fs::write(cluster.path(host, "down"), "").unwrap());
+
+    cluster.ask(&["rollback"]).exits(0);
+    cluster.all_have("set", "good");
+    cluster.all_have("single", "good");
+}

@@ -342,10 +342,12 @@ fn metrics_on_the_network_need_consent() {
     let site = Site::new();
     let mut open = site.agent(&["--prometheus-listen", "0.0.0.0:0", "empty"]);
     assert_eq!(open.end().code(), Some(3), "{}", open.log());
-    assert!(open.log().contains("pass `--insecure-network`"), "{}", open.log());
+    assert!(open.log().contains("pass `--public-metrics`"), "{}", open.log());
     assert!(!site.path("state").exists(), "nothing was made");
-    let words = ["--insecure-network", "--max-runtime", "1", "--metrics", "0.0.0.0:0", "empty"];
-    assert_eq!(site.agent(&words).end().code(), Some(4));
+    for flag in ["--public-metrics", "--insecure-network"] {
+        let words = [flag, "--max-runtime", "1", "--metrics", "0.0.0.0:0", "empty"];
+        assert_eq!(site.agent(&words).end().code(), Some(4));
+    }
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let at = taken.local_addr().expect("an address").to_string();
     let mut agent = site.agent(&["--prometheus-listen", &at, "empty"]);

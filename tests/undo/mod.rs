@@ -2,6 +2,7 @@
 
 mod gone;
 mod held;
+mod last;
 mod validate;
 
 use std::fs;

@@ -232,3 +232,18 @@ fn edit_during_a_rejected_change_gets_a_copy() {
     has(&agent.until(|status| status.converged).errors(), "others had just edited one");
     site.ask(&["copy", "2"]).exits(0).says("by hand");
 }
+
+#[test]
+fn judged_file_has_the_end_of_its_name() {
+    let site = with(&[]);
+    let command = "validate: \"sh -c 'case $0 in */.*app@.service) ;; *) false; esac' %s\"";
+    let long = "x".repeat(240);
+    apply(
+        &site,
+        &format!(
+            "file: [{{name: DIR/o/app@.service, content: x, {command}}}], \
+             line: [{{name: DIR/o/{long}app@.service, content: x, {command}}}]"
+        ),
+    );
+    assert_eq!(names(&site).len(), 2);
+}

@@ -17,7 +17,7 @@ use crate::agent::executor::received::ReceivedValues;
 use crate::agent::executor::runs::Runs;
 use crate::agent::graph_file::read::ParsedFile;
 use crate::agent::puppet::exports_for;
-use crate::agent::undo::{Preview, lacks, owners};
+use crate::agent::undo::{Preview, in_source, owners};
 use crate::deploy::Directory;
 use crate::diag::Diagnostic;
 use crate::engine::{RunId, State, VertexId, timeout_message};
@@ -217,10 +217,11 @@ impl DryRun {
                 history: &History { allowed: usize::MAX, ..History::default() },
                 certainty: if source.is_whole() { Certainty::Full } else { Certainty::None },
                 doubt: None,
+                deselected: &BTreeSet::new(),
                 running: &[],
-                lacks: &lacks(self.around.state_dir.clone()),
+                in_source: &in_source(self.around.state_dir.clone()),
             };
-            undo::plan(all, &situation).0.changed
+            undo::plan(all, &situation).revision.changed
         });
         entries.retain(|entry| matches!(entry.fate, Fate::Due(_) | Fate::Held(_)));
         let preview =

@@ -408,7 +408,8 @@ impl Executor {
     pub(super) async fn run_graph(&mut self, graph: Arc<Graph>) {
         // Freeing a large graph takes time. Keep the old graph until this function returns, so that
         // the changed resources start first.
-        let _old = std::mem::replace(&mut self.running.graph, graph.clone());
+        let old = std::mem::replace(&mut self.running.graph, graph.clone());
+        self.pass_on_refreshes(&old, &graph);
         let (managing, copying) = (graph.clone(), graph.clone());
         self.running.paths = PathsInGraph::new(move || managing.managed_paths())
             .with_copies(move || copying.copied_directories());
@@ -634,7 +635,7 @@ impl Executor {
             }
         };
         let recorder = self.safeguards.recorder(found);
-        let validated = self.safeguards.validated(found, &resource);
+        let guarded = self.safeguards.guarded(found, &resource);
         if is_ordered && let Some(Obstacle { why, may_pass }) = self.obstacle(&vertex, &*resource) {
             if may_pass {
                 self.notes.set(&vertex.resource, Some(why));
@@ -680,7 +681,7 @@ impl Executor {
             },
             cancel: tokio_util::sync::CancellationToken::new(),
         };
-        let resource = validated.unwrap_or(resource);
+        let resource = guarded.unwrap_or(resource);
         self.failed_changes.run_starts(&vertex, &*resource);
         self.runs.start(vertex, run, resource, context, timeout);
         armed

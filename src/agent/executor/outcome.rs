@@ -184,6 +184,9 @@ impl Executor {
                 }
             }
         }
+        if matches!(ended.result, Ok(Outcome::Changed(_))) {
+            crate::agent::own_service::note_change(|| ended.resource.writes_at());
+        }
         self.notes.set(id, None);
         if ended.result.is_ok() && !secrets::is_empty() {
             self.warn_about_open_secret(&ended.vertex, &*ended.resource);

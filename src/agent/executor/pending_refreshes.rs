@@ -11,6 +11,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::Executor;
+use crate::graph::Graph;
 use crate::ident::ResourceId;
 use crate::state_file::{Survives, write_from_task};
 
@@ -97,14 +98,43 @@ impl Executor {
         }
     }
 
-    /// Saves the failed refreshes that the graph still needs, and those that have not begun.
-    pub(in crate::agent) async fn keep_refreshes(&mut self) {
-        let Some(saved) = &mut self.refreshes else { return };
+    /// The failed refreshes that the graph still needs, and those that have not begun.
+    fn pending_refreshes(&self) -> Vec<(ResourceId, ResourceId)> {
         let is_needed = |(from, to): &(ResourceId, ResourceId)| {
             self.engine.notifiers_of(to).any(|notifier| notifier == from)
         };
-        let mut pending: Vec<_> = saved.pairs().filter(is_needed).collect();
-        pending.extend(self.engine.unhandled_refreshes());
+        let failed = self.refreshes.iter().flat_map(SavedRefreshes::pairs).filter(is_needed);
+        failed.chain(self.engine.unhandled_refreshes()).collect()
+    }
+
+    /// Gives the refreshes of a resource that leaves to its successor: a new one of its kind that
+    /// the same resource notifies. The name of a command is often its text, so a correction of
+    /// the command renames it.
+    pub(super) fn pass_on_refreshes(&mut self, old: &Graph, new: &Graph) {
+        let mut orphans = self.pending_refreshes();
+        orphans.retain(|(_, to)| old.vertices.contains_key(to) && !new.vertices.contains_key(to));
+        if orphans.is_empty() {
+            return;
+        }
+        let owed: BTreeSet<_> = orphans.iter().map(|(from, to)| (from, to.kind())).collect();
+        let mut passed = Vec::new();
+        for ((from, to), edge) in &new.edges {
+            if edge.notify && owed.contains(&(from, to.kind())) && !old.vertices.contains_key(to) {
+                passed.push((from.clone(), to.clone()));
+            }
+        }
+        self.engine.inherit_refreshes(passed);
+    }
+
+    /// The resources from which a refresh is pending.
+    pub(in crate::agent) fn owed_refreshes(&self) -> BTreeSet<ResourceId> {
+        self.pending_refreshes().into_iter().map(|(from, _)| from).collect()
+    }
+
+    /// Saves the pending refreshes.
+    pub(in crate::agent) async fn keep_refreshes(&mut self) {
+        let pending = self.pending_refreshes();
+        let Some(saved) = &mut self.refreshes else { return };
         if pending.is_empty() && saved.notifiers.is_empty() {
             return;
         }

@@ -1,12 +1,13 @@
-//! Gives a run what makes its change reversible: the ledger, and the command of `validate`.
+//! Gives a run what makes its change reversible: the ledger, the command of `validate`, and the
+//! old objects in its way.
 
 use std::sync::Arc;
 
 use crate::graph::{Graph, Origin, Vertex};
-use crate::kind::undo::{Deploy, Ledger, SECRET};
+use crate::kind::undo::{Deploy, Ledger, Newcomer, Replacement, SECRET};
 use crate::kind::validate::Sets;
 use crate::kind::{Recorder, Resource, VALIDATE};
-use crate::undo::Owners;
+use crate::undo::{History, Owners, Replacements};
 
 pub(in crate::agent) struct Safeguards {
     pub(in crate::agent) ledger: Arc<Ledger>,
@@ -14,6 +15,7 @@ pub(in crate::agent) struct Safeguards {
     pub(in crate::agent) deploy: Option<Deploy>,
     /// Whether a collected resource may have a secret.
     pub(in crate::agent) collects_secrets: bool,
+    pub(in crate::agent) replacements: Replacements,
     sets: Sets,
 }
 
@@ -24,8 +26,14 @@ impl Safeguards {
             owners: Arc::default(),
             deploy: None,
             collects_secrets: false,
+            replacements: Replacements::new(),
             sets: Sets::default(),
         }
+    }
+
+    pub(in crate::agent) fn take_history(&mut self, history: &History) {
+        self.deploy.clone_from(&history.running);
+        self.sets.is_rollback = history.has_returned();
     }
 
     pub(super) fn take_graph(&mut self, graph: &Graph) {
@@ -46,8 +54,26 @@ impl Safeguards {
         })
     }
 
-    /// What runs in the place of `resource`, if `validate` concerns it.
-    pub(super) fn validated(
+    /// What runs in the place of `resource`, if it needs a safeguard.
+    pub(super) fn guarded(
+        &mut self,
+        vertex: &Vertex,
+        resource: &Arc<dyn Resource>,
+    ) -> Option<Arc<dyn Resource>> {
+        let validated = self.validated(vertex, resource);
+        let Some(takeover) = self.replacements.get(&vertex.id) else { return validated };
+        Some(Arc::new(Replacement {
+            resource: validated.unwrap_or_else(|| resource.clone()),
+            newcomer: Newcomer {
+                id: vertex.id.clone(),
+                fields: vertex.fields.clone(),
+                wants_ports: takeover.wants_ports,
+            },
+            obstacles: takeover.obstacles.clone(),
+        }))
+    }
+
+    fn validated(
         &mut self,
         vertex: &Vertex,
         resource: &Arc<dyn Resource>,

@@ -13,6 +13,7 @@ use crate::agent::event_loop::Agent;
 use crate::agent::exchange;
 use crate::agent::exchange::StoreState;
 use crate::agent::executor::disk_sync::DiskSync;
+use crate::agent::own_service::fallback;
 use crate::agent::settings::Input;
 use crate::agent::status::{self, GraphStatus, Health, Mode, ResourceStatus, Status, StoreStatus};
 use crate::cluster::{ClusterStatus, Role};
@@ -121,6 +122,13 @@ impl Agent {
         let is_stale = self.graph_file.source.stale().next().is_some();
         let degraded = held > 0 || exports.doubt.is_some() || is_stale || undos.is_some();
         let mode = if self.settings.cluster.is_some() { Mode::Cluster } else { Mode::Standalone };
+        let resources = self.executor.engine.vertices().map(|view| self.resource(&view));
+        let settings = fallback::error().map(|error| status::ResourceStatus {
+            id: fallback::RESOURCE.to_owned(),
+            state: status::State::Failed.into(),
+            error: Some(error),
+            ..Default::default()
+        });
         let status = Status {
             v: status::VERSION,
             host: self.settings.host.to_string(),
@@ -146,7 +154,7 @@ impl Agent {
             paused: self.pause.current.borrow().clone(),
             drift: self.executor.engine.count(status::State::WouldChange),
             waits_for,
-            resources: self.executor.engine.vertices().map(|view| self.resource(&view)).collect(),
+            resources: settings.into_iter().chain(resources).collect(),
             exports: published.exports,
             collected: self.desired.planner.collected().len(),
             judged: self.desired.planner.judged(),

@@ -3,12 +3,15 @@
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
 pub(super) use self::requests::Preview;
 use super::event_loop::Agent;
+use super::executor::Executor;
 use super::graph_file::read::ParsedFile;
+use crate::engine::State;
 use crate::events::{Action, Event, Kind};
 use crate::expand::{Host, Memo};
 use crate::facts::Facts;
@@ -17,22 +20,26 @@ use crate::ident::{ResourceId, counted};
 use crate::journal;
 use crate::kind;
 use crate::kind::undo::{
-    Basis, Entries, Entry, Fate, Hold, Owner, Reason, Report, Revision, Verdict,
+    Basis, Deploy, Entries, Entry, Fate, Hold, Owner, Part, Reason, Report, Revision, UNDO, Verdict,
 };
 use crate::matching::ThisHost;
-use crate::undo::{self, Certainty, Coverage, History, Owners, Situation};
+use crate::undo::{
+    self, Arrangement, Certainty, Coverage, History, InSource, Owners, Plan, Progress, Situation,
+    Work,
+};
 
 /// The state of the undos of a host.
 #[derive(Default)]
 pub(super) struct Undos {
     /// What the last plan has seen. `None` asks for a new plan.
     seen: Option<Seen>,
-    /// The resources that have come since the engine was last idle.
-    new: BTreeSet<ResourceId>,
-    /// The number of finished runs when the steps were last cleared away.
-    swept_at: u64,
+    progress: Progress,
+    /// The number of finished runs and of graphs when the results were last read.
+    settled_at: (u64, u64),
     /// Whether a new graph may have given an administrator another key.
     may_lift_lockout: bool,
+    /// The entries that get another try for that reason.
+    lifted: Vec<u64>,
     /// Whether a resource has left, and the host is not certain enough to undo it.
     is_undecided: bool,
     /// How many resources have a held undo.
@@ -69,13 +76,19 @@ impl Undos {
     }
 }
 
-/// See [`Situation::lacks`]. Others can empty a source on the host, so only deployed ones count.
-pub(super) fn lacks(state_dir: Arc<Path>) -> impl Fn(&Path, &Path) -> bool {
+/// See [`Situation::in_source`]. Others can empty a local source, so only deployed ones count.
+pub(super) fn in_source(state_dir: Arc<Path>) -> impl Fn(&Path, &Path) -> InSource {
     move |source, below| {
-        let is_missing = |error: std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
-        source.starts_with(&state_dir)
-            && source.join(below).symlink_metadata().is_err_and(is_missing)
-            && source.is_dir()
+        if !source.starts_with(&state_dir) {
+            return InSource::Unknown;
+        }
+        match source.join(below).symlink_metadata().map_err(|error| error.kind()) {
+            Ok(found) => InSource::Found { is_directory: found.is_dir() },
+            Err(ErrorKind::NotFound | ErrorKind::NotADirectory) if source.is_dir() => {
+                InSource::Nothing
+            }
+            Err(_) => InSource::Unknown,
+        }
     }
 }
 
@@ -107,24 +120,56 @@ fn held<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> BTreeMap<&'e str, H
     entries.into_iter().filter_map(hold).collect()
 }
 
-/// Ends the entries of the steps that are done.
-fn swept(entries: &Entries) -> Revision {
-    let due = entries.values().filter(|entry| matches!(entry.fate, Fate::Due(_)));
-    let unfinished: BTreeSet<&String> = due.map(|entry| &entry.owner.resource).collect();
-    let done = entries.values().filter(|it| {
-        matches!(it.fate, Fate::Done { .. }) && !unfinished.contains(&it.owner.resource)
+/// Ends the entries of the steps that have run, and whose refreshes have too.
+fn swept(entries: &Entries, executor: &Executor) -> Revision {
+    let owing = executor.owed_refreshes();
+    let owes_refresh = |owner: &Owner| {
+        let step = ResourceId::new(UNDO, owner.resource.as_str());
+        !owner.notifies.is_empty() && (owing.contains(&step) || !executor.engine.was_run(&step))
+    };
+    let mut unfinished = BTreeSet::new();
+    let mut targets = BTreeSet::new();
+    for entry in entries.values() {
+        let is_open = match entry.fate {
+            Fate::Due(_) => true,
+            Fate::Done { .. } => owes_refresh(&entry.owner),
+            _ => false,
+        };
+        if is_open {
+            unfinished.insert(&entry.owner.resource);
+            targets.extend(&entry.owner.notifies);
+        }
+    }
+    let done = entries.values().filter(|entry| {
+        let resource = &entry.owner.resource;
+        // The entry of a command says how to refresh it.
+        let is_needed = entry.claim.aspect == Part::Result && targets.contains(resource);
+        matches!(entry.fate, Fate::Done { .. }) && !unfinished.contains(resource) && !is_needed
     });
     Revision { ended: done.map(|entry| entry.n).collect(), ..Revision::default() }
 }
 
-/// Makes the held entries due whose reason is `chosen`.
+/// Takes the new ways into the host out of their deploy, if a held one has gone for them. No
+/// rollback could bring that one back, so none may bypass the guard for them.
+fn heirs(entries: &Entries, lifted: &[u64], deploy: Option<&Deploy>) -> Vec<Entry> {
+    let mut lifted = lifted.iter().filter_map(|n| entries.get(n));
+    if deploy.is_none() || !lifted.any(|entry| matches!(entry.fate, Fate::Done { .. })) {
+        return Vec::new();
+    }
+    let new =
+        entries.values().filter(|it| it.fate == Fate::Managed && it.deploy.as_ref() == deploy);
+    let ways = new.filter(|entry| entry.owner.gone && kind::undo::profile(entry).concerns_access);
+    ways.map(|entry| Entry { deploy: None, ..entry.clone() }).collect()
+}
+
+/// Makes the chosen entries due.
 fn released<'e>(
     entries: impl Iterator<Item = &'e Entry>,
     reason: Reason,
-    chosen: fn(Hold) -> bool,
+    is_chosen: impl Fn(&Entry) -> bool,
 ) -> Revision {
-    let held = entries.filter(|it| matches!(it.fate, Fate::Held(hold) if chosen(hold)));
-    let changed = held.map(|entry| Entry { fate: Fate::Due(reason), ..entry.clone() }).collect();
+    let chosen = entries.filter(|entry| is_chosen(entry));
+    let changed = chosen.map(|entry| Entry { fate: Fate::Due(reason), ..entry.clone() }).collect();
     Revision { changed, ..Revision::default() }
 }
 
@@ -147,9 +192,26 @@ impl Agent {
         !self.settings.noop && (has_terms || self.undos.message().is_some() || has_entries())
     }
 
-    fn look(&self) -> Seen {
+    /// The resources that still run, although they have left the graph that the engine gets next.
+    fn leaving_runs(&self) -> Vec<ResourceId> {
+        let running = self.executor.engine.running().map(|vertex| &vertex.resource);
+        let mut left =
+            Vec::from_iter(running.filter(|id| !self.base_graph().vertices.contains_key(id)));
+        self.executor.safeguards.ledger.with(|entries| {
+            let is_managed = |id: &ResourceId| {
+                entries.values().any(|it| it.fate == Fate::Managed && it.owner.id() == *id)
+            };
+            left.retain(|id| id.kind() != UNDO && is_managed(id));
+        });
+        left.into_iter().cloned().collect()
+    }
+
+    /// `leaving` adds to the runs of earlier graphs.
+    fn look(&self, leaving: Vec<ResourceId>) -> Seen {
         let source = &self.graph_file.source;
-        let running: Vec<_> = self.executor.engine.old_runs().cloned().collect();
+        let running: BTreeSet<_> =
+            self.executor.engine.old_runs().cloned().chain(leaving).collect();
+        let running = Vec::from_iter(running);
         let certainty = match () {
             () if !source.is_whole() || source.stale().next().is_some() => Certainty::None,
             () if self.pause.ends.is_some() => Certainty::None,
@@ -169,9 +231,27 @@ impl Agent {
         }
     }
 
+    /// The resources that the site declares with the labels and facts of `last`, but not with those
+    /// of `now`. `None` if the site cannot be expanded with both.
+    fn deselected(&self, last: &Basis, now: &Basis) -> Option<BTreeSet<String>> {
+        let differs = (&last.labels, &last.facts) != (&now.labels, &now.facts);
+        let site = self.graph_file.source.site.as_ref();
+        let Some(site) = site.filter(|_| differs && last.site != now.site) else {
+            return Some(BTreeSet::new());
+        };
+        let [old, new] = [last, now].map(|basis| {
+            let me = &ThisHost { labels: basis.labels.clone(), ..self.exchange.me.clone() };
+            let host = Host { me, facts: &Facts::from_json(&basis.facts), private: None };
+            site.source.for_host(host, &mut Memo::default()).program
+        });
+        let (old, new) = old.zip(new)?;
+        let left = Coverage::of_program(&new).left_of(&old);
+        Some(left.into_iter().map(|spec| spec.id.to_string()).collect())
+    }
+
     /// Why a resource may have left since the graph of `last`, apart from a change of the site.
-    fn doubt(&self, last: &Basis, now: &Basis, seen: &Seen) -> Option<Hold> {
-        let cause = if last.labels == now.labels { Hold::Input } else { Hold::Label };
+    /// `inputs_count` says that the site has changed too, but does not explain all.
+    fn doubt(&self, last: &Basis, now: &Basis, seen: &Seen, inputs_count: bool) -> Option<Hold> {
         if self.deploys.is_some() && seen.history.has_lost(last.deploy.as_ref()) {
             return Some(Hold::LostDeploy);
         }
@@ -181,21 +261,8 @@ impl Agent {
         if is_empty && self.deploys.is_none() && self.graph_file.source.site.is_none() {
             return Some(Hold::EmptyFile);
         }
-        if last.site == now.site {
-            return Some(cause);
-        }
-        let differs = (&last.labels, &last.facts) != (&now.labels, &now.facts);
-        let site = self.graph_file.source.site.as_ref().filter(|_| differs)?;
-        // Both have changed, as on a host that was off. Would the old inputs give more?
-        let [old, new] = [last, now].map(|basis| {
-            let me = &ThisHost { labels: basis.labels.clone(), ..self.exchange.me.clone() };
-            let host = Host { me, facts: &Facts::from_json(&basis.facts), private: None };
-            site.source.for_host(host, &mut Memo::default()).program
-        });
-        let is_covered = old
-            .zip(new)
-            .is_some_and(|(old, new)| Coverage::of_program(&new).left_of(&old).is_empty());
-        (!is_covered).then_some(cause)
+        let cause = if last.labels == now.labels { Hold::Input } else { Hold::Label };
+        (last.site == now.site || inputs_count).then_some(cause)
     }
 
     fn revise_ledger(&mut self, decide: impl FnOnce(&Entries) -> Revision) {
@@ -211,24 +278,34 @@ impl Agent {
     fn plan_undos(&mut self) -> Arc<Graph> {
         let owners = self.executor.safeguards.owners.clone();
         let ledger = self.executor.safeguards.ledger.clone();
-        let seen = self.look();
+        let seen = self.look(self.leaving_runs());
         let Seen { history, certainty, running, .. } = &seen;
+        let last = ledger.basis();
         let now = Basis {
             site: seen.site.to_string(),
             deploy: history.running.clone(),
             labels: seen.labels.clone(),
             facts: seen.facts.to_json(),
+            failing: last.as_ref().map(|last| last.failing.clone()).unwrap_or_default(),
         };
-        let last = ledger.basis();
-        let doubt = self.doubt(last.as_ref().unwrap_or(&now), &now, &seen);
-        let lacks = &lacks(self.state_dir.clone());
-        let situation =
-            Situation { owners: &owners, history, certainty: *certainty, doubt, running, lacks };
+        self.undos.progress.failing.clone_from(&now.failing);
+        let deselected = self.deselected(last.as_ref().unwrap_or(&now), &now);
+        let inputs_count = deselected.as_ref().is_none_or(|left| !left.is_empty());
+        let situation = Situation {
+            owners: &owners,
+            history,
+            certainty: *certainty,
+            doubt: self.doubt(last.as_ref().unwrap_or(&now), &now, &seen, inputs_count),
+            deselected: &deselected.unwrap_or_default(),
+            running,
+            in_source: &in_source(self.state_dir.clone()),
+        };
         let basis = (last.is_none() || *certainty == Certainty::Full).then_some(now);
-        let mut is_undecided = false;
+        let (mut is_undecided, mut waiting, mut clashing) = (false, Vec::new(), BTreeSet::new());
         self.revise_ledger(|entries| {
             let revision;
-            (revision, is_undecided) = undo::plan(entries, &situation);
+            Plan { revision, is_undecided, held: waiting, clashing } =
+                undo::plan(entries, &situation);
             for (resource, hold) in held(&revision.changed) {
                 record(Report {
                     resource: resource.to_owned(),
@@ -250,21 +327,38 @@ impl Agent {
         });
         let undos = &mut self.undos;
         let certainty = if undos.trouble.is_some() { Certainty::None } else { *certainty };
+        let history = history.clone();
         undos.seen = Some(seen);
         undos.is_undecided = is_undecided;
-        ledger.with(|entries| {
+        undos.progress.returns = ledger.asides.returns();
+        let arrangement = ledger.with(|entries| {
             undos.held = held(entries.values()).len();
             let due: Vec<&Entry> =
                 entries.values().filter(|it| certainty.admits(it.fate)).collect();
-            if due.is_empty() {
-                return owners.graph.clone();
+            let held = waiting.iter().filter_map(|n| entries.get(n));
+            let held: Vec<&Entry> = held.filter(|entry| entry.is_link()).collect();
+            if due.is_empty() && held.is_empty() {
+                return None;
             }
-            for entry in entries.values().filter(|entry| entry.fate == Fate::Managed) {
-                undos.new.remove(&Owner::parse(&entry.owner.resource));
-            }
-
-            Arc::new(undo::with_steps(&owners.graph, &due, &undos.new, &ledger))
-        })
+            undos.progress.find_new(&owners.graph, entries);
+            let progress = &undos.progress;
+            let work = Work {
+                owners: &owners,
+                history: &history,
+                progress,
+                entries,
+                due: &due,
+                held: &held,
+                clashing: &clashing,
+            };
+            Some(undo::arrange(&work, &ledger))
+        });
+        let Some(Arrangement { graph, replacements }) = arrangement else {
+            ledger.asides.clear();
+            return owners.graph.clone();
+        };
+        self.executor.safeguards.replacements = replacements;
+        Arc::new(graph)
     }
 
     /// Runs a graph, together with the undos that are due.
@@ -273,20 +367,23 @@ impl Agent {
         let new = Arc::new(owners(base.clone(), source));
         let safeguards = &mut self.executor.safeguards;
         let old = std::mem::replace(&mut safeguards.owners, new.clone());
-        safeguards.deploy.clone_from(&source.history.running);
+        safeguards.take_history(&source.history);
         safeguards.collects_secrets = !self.executor.opened_exports.is_empty()
             || source.secret_holders().is_some_and(|it| it.has_rule);
+        safeguards.replacements.clear();
         let is_deployed = safeguards.deploy.is_some();
         let is_new = !Arc::ptr_eq(&old.graph, &base) || self.executor.running.generation == 0;
         let mut graph = base;
         if self.uses_ledger() {
-            let is_unchanged = |id| old.graph.vertices.get(id) == graph.vertices.get(id);
-            let added = graph
-                .vertices
-                .keys()
-                .filter(|id| is_new && undo::is_exclusive(id) && !is_unchanged(*id));
-            self.undos.new.extend(added.cloned());
-            self.undos.may_lift_lockout |= is_new;
+            if is_new {
+                let is_changed =
+                    |id: &&ResourceId| old.graph.vertices.get(id) != graph.vertices.get(id);
+                let progress = &mut self.undos.progress;
+                progress.changed.extend(graph.vertices.keys().filter(is_changed).cloned());
+                progress.failed.clear();
+                progress.blocked.clear();
+                self.undos.may_lift_lockout = true;
+            }
             graph = self.plan_undos();
         }
         let running = &self.executor.running.graph;
@@ -326,23 +423,77 @@ impl Agent {
         if !self.shutdown.is_running() {
             return;
         }
-        let runs = self.executor.counters.runs();
-        if self.undos.seen.as_ref() != Some(&self.look()) {
+        if self.undos.seen.as_ref() != Some(&self.look(Vec::new())) {
             self.run_with_undos(self.base_graph().clone()).await;
         }
         if !self.executor.engine.is_quiescent() || self.pause.ends.is_some() {
             return;
         }
-        self.undos.new.clear();
-        if has_steps && std::mem::replace(&mut self.undos.swept_at, runs) != runs {
-            self.revise_ledger(swept);
+        let moment = (self.executor.counters.runs(), self.executor.running.generation);
+        if std::mem::replace(&mut self.undos.settled_at, moment) != moment {
+            self.take_results();
+            if !Arc::ptr_eq(self.base_graph(), &self.executor.running.graph) {
+                let ledger = self.executor.safeguards.ledger.clone();
+                let deploy = self.executor.safeguards.deploy.as_ref();
+                let sweep = ledger.with(|entries| Revision {
+                    changed: heirs(entries, &self.undos.lifted, deploy),
+                    ..swept(entries, &self.executor)
+                });
+                self.revise_ledger(|_| sweep);
+                self.run_with_undos(self.base_graph().clone()).await;
+            }
+        }
+        if self.executor.engine.is_quiescent()
+            && std::mem::take(&mut self.undos.may_lift_lockout)
+            && self.undos.held > 0
+        {
+            let is_lockout = |entry: &Entry| entry.fate == Fate::Held(Hold::Lockout);
+            let ledger = &self.executor.safeguards.ledger;
+            let lifted = ledger.with(|all| released(all.values(), Reason::Gone, is_lockout));
+            self.undos.lifted = lifted.changed.iter().map(|entry| entry.n).collect();
+            self.revise_ledger(|_| lifted);
             self.run_with_undos(self.base_graph().clone()).await;
         }
-        if std::mem::take(&mut self.undos.may_lift_lockout) && self.undos.held > 0 {
-            self.revise_ledger(|all| {
-                released(all.values(), Reason::Gone, |hold| hold == Hold::Lockout)
-            });
-            self.run_with_undos(self.base_graph().clone()).await;
+    }
+
+    /// Clears away the finished steps when the agent ends. One of them may have caused the end, by
+    /// a refresh that restarts the agent or the host, and the next agent must not repeat that.
+    pub(super) fn end_undos(&mut self) {
+        if !Arc::ptr_eq(self.base_graph(), &self.executor.running.graph) {
+            let ledger = &self.executor.safeguards.ledger;
+            let sweep = ledger.with(|entries| swept(entries, &self.executor));
+            self.revise_ledger(|_| sweep);
         }
+    }
+
+    /// Notes what has failed, now that the engine is idle.
+    fn take_results(&mut self) {
+        let (mut failed, mut blocked) = (BTreeSet::new(), BTreeSet::new());
+        let engine = &self.executor.engine;
+        if engine.bad() > 0 {
+            for view in engine.vertices() {
+                match view.state {
+                    State::Failed => failed.insert(view.id.resource.clone()),
+                    State::Blocked => blocked.insert(view.id.resource.clone()),
+                    _ => continue,
+                };
+            }
+        }
+
+        let base = self.base_graph();
+        let bad = failed.iter().chain(&blocked).filter_map(|id| base.vertices.get(id));
+        let mut failing = undo::failing(bad.map(|vertex| &**vertex));
+        // A failure that an undo waits for, or may come to wait for, does not grow old.
+        if !Arc::ptr_eq(base, &self.executor.running.graph) || self.undos.is_undecided {
+            failing.retain(|id, digest| self.undos.progress.failing.get(id) == Some(digest));
+        }
+        let ledger = &self.executor.safeguards.ledger;
+        if failing != self.undos.progress.failing {
+            let basis = ledger.basis().map(|basis| Basis { failing: failing.clone(), ..basis });
+            // The next plan reports a ledger that cannot be written.
+            drop(ledger.revise(|_| Revision { basis, ..Revision::default() }));
+            self.undos.progress.failing = failing;
+        }
+        self.undos.progress.settle(&self.executor.safeguards.owners.graph, failed, blocked);
     }
 }

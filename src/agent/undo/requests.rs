@@ -29,7 +29,7 @@ impl Preview {
         let graph = self.graph.clone();
         let managed = PathsInGraph::new(move || graph.managed_paths());
         let mut all = Vec::new();
-        for (step, own) in undo::steps(&Vec::from_iter(&self.entries), &self.ledger) {
+        for (step, own) in undo::steps(&Vec::from_iter(&self.entries), &self.graph, &self.ledger) {
             let id = ResourceId::new(UNDO, step.resource.as_str());
             let cx = self.around.dry_context(&self.graph, &id, managed.clone());
             let held =
@@ -67,10 +67,16 @@ impl Agent {
         shown: &[Entry],
     ) -> Result<(), String> {
         let mut forgotten = std::collections::BTreeSet::new();
+        let blocked = std::mem::take(&mut self.undos.progress.blocked);
         self.revise_ledger(|all| {
             let entries = shown.iter().filter_map(|it| all.get(&it.n)).filter(|it| waits(it));
             if decision == Decision::Apply {
-                return released(entries, Reason::Confirmed, |_| true);
+                return released(entries, Reason::Confirmed, |entry| match entry.fate {
+                    Fate::Due(Reason::Gone) => {
+                        blocked.contains(&ResourceId::new(UNDO, entry.owner.resource.as_str()))
+                    }
+                    fate => matches!(fate, Fate::Held(_)),
+                });
             }
             forgotten.extend(entries.clone().map(|entry| entry.owner.resource.clone()));
             Revision { ended: entries.map(|entry| entry.n).collect(), ..Revision::default() }

@@ -216,6 +216,21 @@ fn change_lines(groups: &[(String, Vec<ChangeLine>)]) -> String {
     text
 }
 
+/// Lists what the hosts undo for a new deploy.
+pub(super) fn undone(checked: &Checked) -> String {
+    const NAMED: usize = 20;
+    let mut lists = Vec::new();
+    for (host, resources) in &checked.undone {
+        let mut names: Vec<_> =
+            resources.iter().take(NAMED).map(|id| shown(&id.to_string())).collect();
+        names
+            .extend((resources.len() > NAMED).then(|| format!("{} more", resources.len() - NAMED)));
+        lists.push((host.to_string(), names.join(", ")));
+    }
+    let line = |(hosts, names)| format!("undoes    {names} on {hosts}\n");
+    grouped(lists).into_iter().map(line).collect()
+}
+
 /// Lists the resources that a rollback removes or leaves in place, and says what to do about them.
 pub(super) fn dropped(checked: &Checked) -> String {
     use Difference::{Deleted, Dropped, PartLeft, Removed};

@@ -24,7 +24,7 @@ use crate::deploy::progress::HostState;
 use crate::deploy::{self, Changes, Checkout, DeployRecord, Deploys, Submission, rollout};
 use crate::exchange::convergence::FAILED_MAX;
 use crate::fleet::known::{Known, read_deploys};
-use crate::ident::{HostName, shown};
+use crate::ident::{HostName, ResourceId, shown};
 use crate::questions::Query;
 use crate::undo;
 
@@ -57,8 +57,9 @@ pub(super) async fn run(
     let sealed = secrets.seal(&source.directory, identity, accepted).await;
     let unsealed = sealed.map(|directory| source.directory = directory).err();
     let git = git.await.ok().flatten();
+    let (testers, undone) = Default::default();
     let mut new =
-        NewDeploy { source, on, step: None, testers: Vec::new(), submit, git, output, connected };
+        NewDeploy { source, on, step: None, testers, undone, submit, git, output, connected };
     if let Some(error) = unsealed {
         // Report the mistakes in the site first. They need no key.
         new.check(&known, Depth::Mistakes).await?;
@@ -81,6 +82,8 @@ pub(super) async fn run(
     }
     let hosts = show::names(&checked.hosts);
     output.progress(format_args!("checked   {}, no errors for {hosts}\n", new.source.directory));
+    output.progress(show::undone(&checked));
+    new.undone = checked.undone;
     secrets.remember_keys(&known, &*connected.store).await?;
     if steps.is_empty() {
         return Ok(new.apply(known).await?.answer(output));
@@ -122,6 +125,8 @@ struct NewDeploy<'a> {
     step: Option<(u32, u32)>,
     /// The hosts that must converge in this step.
     testers: Vec<String>,
+    /// See [`Checked::undone`].
+    undone: BTreeMap<HostName, Vec<ResourceId>>,
     submit: Submit,
     git: Option<Checkout>,
     output: &'a Output,
@@ -136,6 +141,7 @@ struct Applied {
     states: BTreeMap<HostName, HostState>,
     /// The errors of the failed resources, each with its host.
     errors: Vec<(HostName, String)>,
+    undone: BTreeMap<HostName, Vec<ResourceId>>,
 }
 
 impl Applied {
@@ -152,6 +158,13 @@ impl Applied {
             let error =
                 |(host, text): &(HostName, String)| json!({"host": host.as_str(), "text": text});
             document["errors"] = self.errors.iter().map(error).collect();
+        }
+        if !self.undone.is_empty() {
+            let of_host = |(host, all): (&HostName, &Vec<ResourceId>)| {
+                let resources = Vec::from_iter(all.iter().map(ToString::to_string));
+                json!({"host": host.as_str(), "resources": resources})
+            };
+            document["undoes"] = self.undone.iter().map(of_host).collect();
         }
         document
     }
@@ -224,7 +237,7 @@ impl NewDeploy<'_> {
             tell(format_args!("warning: old deploys were not removed: {}\n", error.sentence));
         }
         let errors = self.errors(&states).await.unwrap_or_default();
-        Ok(Applied { id, is_new, states, errors })
+        Ok(Applied { id, is_new, states, errors, undone: self.undone.clone() })
     }
 
     /// Asks the failed hosts for their errors, while they still have them.

@@ -46,6 +46,7 @@ pub use tls::mint;
 pub(crate) use tls::{secret_line, trusts};
 
 pub use self::requests::Operator;
+pub(crate) use self::startup::check;
 pub(crate) use self::startup::ports::check as check_port;
 pub use self::startup::start;
 pub use super::leave::Mode as StopMode;

@@ -8,6 +8,7 @@ use std::path::Path;
 use tokio::process::Command;
 
 use crate::agent::jobs::process::PROGRAM;
+use crate::agent::own_service::fallback;
 use crate::cluster::shell::etcd::process::{self, Found, THIS_PROGRAM};
 use crate::fleet::CommandError;
 use crate::fleet::ask::plain;
@@ -124,6 +125,8 @@ pub(super) async fn configure(
         text += &format!("ExecStart=\nExecStart={PROGRAM} run empty\n");
     }
     put(SETTINGS, text.as_bytes(), 0o644)?;
+    // A failure of these settings must show, and the caller takes them back itself.
+    drop(fs::remove_file(Path::new("/var/lib/quorate").join(fallback::FILE)));
     reload().await
 }
 

@@ -3,7 +3,7 @@
 //! A check reads the account files and starts no process. A change runs the system's tools, such as
 //! `useradd`, one at a time.
 
-pub(super) mod administrators;
+pub(super) mod access;
 mod database;
 pub(super) mod group;
 #[cfg(test)]

@@ -5,13 +5,12 @@
 use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
-use super::administrators::{ONE_AT_A_TIME, is_indispensable, privileged};
+use super::access::{Loss, gives_no_login};
 use super::database::Database;
 use super::user::{Membership, Wanted};
 use super::{Plan, Step, TURN, run_all};
 use crate::ident::ResourceId;
-use crate::kind::authorized_key::can_log_in;
-use crate::kind::undo::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
+use crate::kind::undo::{self, Claim, Effect, Entry, Job, PUT_BACK, Part, Profile, Undo};
 use crate::kind::{Context, needs_root};
 use crate::spec::Fields;
 
@@ -101,14 +100,17 @@ impl Undo for Users {
         &["shell", "comment", "password"]
     }
 
+    fn profile(&self, _: &Entry) -> Profile {
+        Profile::ending_access()
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
-        let _access = ONE_AT_A_TIME.lock().await;
         let _turn = TURN.lock().await;
         let database = Database::read()?;
         let id = job.entry.owner.id();
         let name = id.name();
         let part = &job.entry.claim.aspect;
-        let (steps, verb, ends_access) = match part {
+        let (steps, verb, loss) = match part {
             _ if value(name, part, &database) == job.entry.before => return Ok(Effect::Nothing),
             Part::Field(_) if !database.users.contains_key(name) => return Ok(Effect::Nothing),
             Part::Field(field) => {
@@ -119,10 +121,14 @@ impl Undo for Users {
                 {
                     return Ok(Effect::Kept(format!("others have changed its {field}")));
                 }
-                let is_privilege = field
-                    .strip_prefix(MEMBER)
-                    .is_some_and(|it| privileged().contains(&format!("%{it}")));
-                (steps(name, field, &job.entry.before, &database), PUT_BACK, is_privilege)
+                let loss = match field.strip_prefix(MEMBER) {
+                    Some(group) => Some(Loss::Membership { user: name, group }),
+                    None => {
+                        let old_shell = job.entry.before.as_str().filter(|_| field == "shell");
+                        old_shell.is_some_and(gives_no_login).then_some(Loss::Account(name))
+                    }
+                };
+                (steps(name, field, &job.entry.before, &database), PUT_BACK, loss)
             }
             _ if job.entry.is_creation() => {
                 let absent =
@@ -130,7 +136,7 @@ impl Undo for Users {
                 (
                     absent.map(|it| it.revocations(&database)).unwrap_or_default(),
                     ["expire", "expired"],
-                    true,
+                    Some(Loss::Account(name)),
                 )
             }
             _ => return Ok(Effect::kept("a removed user does not come back")),
@@ -138,8 +144,7 @@ impl Undo for Users {
         if steps.is_empty() {
             return Ok(Effect::Nothing);
         }
-        let may_hold = ends_access && !job.is_rollback() && !job.is_confirmed();
-        if may_hold && is_indispensable(name, &job.cx)? && can_log_in(name, None, &job.cx) {
+        if loss.map_or(Ok(false), |loss| job.locks_out(loss))? {
             return Ok(Effect::Held);
         }
         if job.cx.apply {

@@ -96,6 +96,9 @@ pub(super) fn retire_earlier(current: Option<&KeyEntry>, cx: &Context) -> Result
     let mut entries = Vec::from_iter(current.cloned());
     let mut result = Ok(false);
     for old in before.iter().filter(|old| Some(*old) != current) {
+        if super::undo::is_left_to_the_ledger(old, cx)? {
+            continue;
+        }
         let stays = |path: &Path| {
             current.is_some_and(|it| it.is_at(&old.fingerprint, path))
                 || old.is_declared_in(path, cx)

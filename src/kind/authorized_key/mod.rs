@@ -16,7 +16,7 @@ pub use entry::KeyEntry;
 use key::KeyLine;
 use location::KeyFile;
 use nix::unistd::{Uid, User};
-pub(super) use undo::can_log_in;
+pub(super) use undo::has_key;
 
 use super::atomic_write::blocking;
 use super::confine::ConfinedPath;

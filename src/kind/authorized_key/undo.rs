@@ -1,7 +1,6 @@
 //! Removes a key, also one that was there before, and keeps a copy of its line. A rollback puts
 //! back the old line instead.
 
-use std::cell::RefCell;
 use std::path::Path;
 
 use async_trait::async_trait;
@@ -12,9 +11,11 @@ use super::key::{self, KeyLine};
 use super::location::KeyFile;
 use super::{KIND, KeyEntry, Wanted, look_up, read_line};
 use crate::ident::ResourceId;
-use crate::kind::account::administrators::{ONE_AT_A_TIME, is_indispensable};
+use crate::kind::account::access::{Loss, closes_last_way};
 use crate::kind::fields::{Reader, text};
-use crate::kind::undo::{Claim, Effect, Job, PUT_BACK, Part, REMOVE, Undo};
+use crate::kind::undo::{
+    Claim, Effect, Entry, Fate, Hold, Job, PUT_BACK, Part, Profile, REMOVE, Undo,
+};
 use crate::kind::{Context, Name, edit};
 use crate::spec::Fields;
 
@@ -24,37 +25,61 @@ struct Before {
     line: Option<String>,
 }
 
-/// The fingerprint and the line of each key in the files of `entry`.
-fn keys(entry: &KeyEntry, user: &User) -> Vec<(String, String)> {
-    let found = RefCell::new(Vec::new());
+/// The fingerprint and the line of each key in the files of `entry`, after a loss.
+fn keys(entry: &KeyEntry, user: &User, loss: Option<Loss<'_>>) -> Vec<(String, String)> {
+    let mut found = Vec::new();
     for path in entry.files(Some(user)) {
-        drop(edit::file(&KeyFile { at: (&path).into(), user, mkdir: false }, false, |bytes| {
-            let text = String::from_utf8_lossy(bytes);
-            let keys = text.lines().filter_map(KeyLine::parse);
-            found.borrow_mut().extend(keys.map(|it| (key::fingerprint(it.key), it.text())));
-            Ok(None)
-        }));
+        let bytes = match loss {
+            Some(Loss::Content(changed, new)) if changed == path => new.to_vec(),
+            _ => edit::content(&KeyFile { at: (&path).into(), user, mkdir: false }),
+        };
+        let text = String::from_utf8_lossy(&bytes);
+        let keys = text.lines().filter_map(KeyLine::parse);
+        found.extend(keys.map(|it| (key::fingerprint(it.key), it.text())));
     }
-    found.into_inner()
+    found
 }
 
 fn line_of(entry: &KeyEntry, user: &User) -> Option<String> {
-    keys(entry, user).into_iter().find(|(key, _)| *key == entry.fingerprint).map(|(_, line)| line)
+    let mut all = keys(entry, user, None).into_iter();
+    all.find(|(key, _)| *key == entry.fingerprint).map(|(_, line)| line)
 }
 
-/// Whether a user has a key besides `leaving`. A key with a fixed command gives no shell.
-pub(in crate::kind) fn can_log_in(name: &str, leaving: Option<&KeyEntry>, cx: &Context) -> bool {
+/// Whether a user has a key after a loss. A key with a fixed command gives no shell. The file of
+/// `also` counts besides the usual and the declared ones.
+pub(in crate::kind) fn has_key(
+    name: &str,
+    loss: Option<Loss<'_>>,
+    also: Option<&KeyEntry>,
+    cx: &Context,
+) -> bool {
     let Ok(Some(user)) = look_up(name) else { return false };
-    let usual = KeyEntry { user: name.to_owned(), file: None, fingerprint: String::new() };
-    let declared = cx.in_graph.provided().into_iter().filter_map(|provided| match provided {
+    let mut places =
+        vec![KeyEntry { user: name.to_owned(), file: None, fingerprint: String::new() }];
+    places.extend(also.filter(|entry| entry.user == name).cloned());
+    places.extend(cx.in_graph.provided().into_iter().filter_map(|provided| match provided {
         Name::Key(entry) if entry.user == name && entry.file.is_some() => Some(*entry),
         _ => None,
-    });
-    let mut all =
-        declared.chain([leaving.cloned().unwrap_or(usual)]).flat_map(|it| keys(&it, &user));
-    all.any(|(key, line)| {
-        leaving.is_none_or(|it| it.fingerprint != key) && !line.contains("command=\"")
+    }));
+    places.iter().any(|place| {
+        let is_lost = |key: &str| {
+            matches!(loss, Some(Loss::Key(lost))
+                if lost.user == name && lost.file == place.file && lost.fingerprint == key)
+        };
+        let mut all = keys(place, &user, loss).into_iter();
+        all.any(|(key, line)| !is_lost(&key) && !line.contains("command=\""))
     })
+}
+
+/// Whether the ledger decides about an earlier key of a resource: its undo is due, or the guard
+/// against a lockout holds it, or would.
+pub(super) fn is_left_to_the_ledger(key: &KeyEntry, cx: &Context) -> Result<bool, String> {
+    let claim = claim(&key.user, key.file.as_deref(), &key.fingerprint);
+    match cx.recorder.as_ref().and_then(|recorder| recorder.entry(&claim)) {
+        Some(Entry { fate: Fate::Due(_) | Fate::Held(Hold::Lockout), .. }) => Ok(true),
+        Some(entry) if entry.owner.gone => closes_last_way(Loss::Key(key), cx),
+        _ => Ok(false),
+    }
 }
 
 fn claim(user: &str, file: Option<&Path>, fingerprint: &str) -> Claim {
@@ -85,8 +110,11 @@ impl Undo for Keys {
         vec![claim(user, reader.absolute("file").as_deref(), &key::fingerprint(&key))]
     }
 
+    fn profile(&self, _: &Entry) -> Profile {
+        Profile::ending_access()
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
-        let _access = ONE_AT_A_TIME.lock().await;
         job.blocking(undo).await
     }
 }
@@ -103,8 +131,7 @@ fn undo(job: &Job) -> Result<Effect, String> {
             .effect(Wanted { entry: key, line, mkdir: true }.converge_for(user, cx)?, PUT_BACK);
     }
     let now = user.as_ref().and_then(|user| line_of(&key, user));
-    let may_hold = now.is_some() && !job.is_rollback() && !job.is_confirmed();
-    if may_hold && is_indispensable(&key.user, cx)? && !can_log_in(&key.user, Some(&key), cx) {
+    if now.is_some() && job.locks_out(Loss::Key(&key))? {
         return Ok(Effect::Held);
     }
     now.into_iter().for_each(|line| job.keep_copy(file.clone(), (line + "\n").into_bytes()));

@@ -5,7 +5,9 @@ use async_trait::async_trait;
 use super::{Cron, KIND, UnitFile, fields, own_text};
 use crate::ident::ResourceId;
 use crate::kind::svc::{Control, Startup, State, Wanted};
-use crate::kind::undo::{self, Claim, Effect, Job, PUT_BACK, Part, REMOVE, Undo};
+use crate::kind::undo::{
+    self, Claim, Effect, Entry, Job, PUT_BACK, Part, Patience, Profile, REMOVE, Undo,
+};
 use crate::kind::{Context, Resource};
 use crate::spec::Fields;
 
@@ -31,6 +33,10 @@ impl Undo for Jobs {
 
     fn fields(&self) -> &'static [&'static str] {
         &["session"]
+    }
+
+    fn profile(&self, _: &Entry) -> Profile {
+        Profile::waiting_for(Patience::Successor)
     }
 
     async fn undo(&self, job: &Job) -> Result<Effect, String> {

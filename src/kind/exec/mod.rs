@@ -151,10 +151,16 @@ impl Settings {
     /// Runs the command and `donecmd`. If both succeed, this method saves the given modification
     /// times for comparison in the next run.
     async fn perform(&self, cx: &Context, times: Times) -> Result<Ended, String> {
-        let ended = self.start(&self.command, cx).await?;
+        let entry = undo::record_start(cx).await?;
+        let started = process::Running::start(&self.command).await;
+        if started.is_err() {
+            undo::retract_start(cx).await?;
+        }
+        let ended = process::finish(started?, &self.command, self.limits, &cx.cancel).await?;
         if ended.code != Some(0) {
             return Err(ended.describe(&self.command));
         }
+        undo::record_success(entry, cx).await?;
         if let Some(after) = &self.after {
             let done =
                 self.start(after, cx).await.map_err(|why| format!("error in `donecmd`: {why}"))?;
@@ -242,7 +248,6 @@ impl Resource for Exec {
             self.send_fallback(cx);
             return Ok(settings.would_run());
         }
-        super::undo::record_lasting(cx).await?;
         let ended = settings.perform(cx, times).await?;
         self.send(&ended, cx);
         Ok(Outcome::Changed(format!("`{}` executed", settings.command)))

@@ -16,9 +16,10 @@ use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::undo::{Bytes, digest, hex};
 use crate::kind::{MoveAnnouncer, Validation};
 
-/// The tokens of a missing path and of a directory.
-pub(super) const MISSING: &str = "missing";
-pub(super) const DIRECTORY: &str = "directory";
+/// The tokens of a missing path and of a directory, and the start of the token of a link.
+pub(in crate::kind) const MISSING: &str = "missing";
+pub(in crate::kind) const DIRECTORY: &str = "directory";
+pub(in crate::kind) const LINK: &str = "link ";
 
 /// What is at a path. A link at its end is not followed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +33,7 @@ pub(in crate::kind) enum Snapshot {
 }
 
 pub(super) fn link_token(target: &OsStr) -> String {
-    format!("link {}", digest(target.as_bytes()))
+    format!("{LINK}{}", digest(target.as_bytes()))
 }
 
 /// The digest of all that `source` yields.

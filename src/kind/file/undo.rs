@@ -10,13 +10,15 @@ use async_trait::async_trait;
 
 use super::entry::{DirEntry, EntryInfo, EntryKind};
 use super::plan::{Attributes, Ids, Rights};
-use super::snapshot::{MISSING, Snapshot};
+use super::snapshot::{DIRECTORY, MISSING, Snapshot};
 use crate::ident::ResourceId;
+use crate::kind::account::access::{self, Loss};
 use crate::kind::atomic_write::{explain, reason};
 use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::fields::{flag, text};
 use crate::kind::undo::{
-    self, Claim, DELETE, Effect, Entry, Job, Ledger, Notes, PUT_BACK, Part, Undo, digest,
+    self, Claim, DELETE, Effect, Entry, Job, Ledger, Notes, PUT_BACK, Part, Patience, Profile,
+    Room, Undo, digest,
 };
 use crate::kind::{Recorder, VALIDATE, edit};
 use crate::spec::Fields;
@@ -24,6 +26,16 @@ use crate::state_file::{self, Survives};
 
 const KIND: &str = "file";
 const OTHERS_READ: u32 = 0o044;
+/// The files below these paths are jobs of cron.
+const JOBS: [&str; 7] = [
+    "/etc/cron.d",
+    "/etc/cron.hourly",
+    "/etc/cron.daily",
+    "/etc/cron.weekly",
+    "/etc/cron.monthly",
+    "/etc/crontab",
+    "/var/spool/cron",
+];
 
 /// What a run is about to do with a path.
 pub(super) struct Intent<'a> {
@@ -56,6 +68,9 @@ impl Intent<'_> {
         }
         let mut notes = recorder.notes(object);
         let is_first = notes.first(KIND, &Part::Existence, seen.is_some());
+        if self.new.as_deref() == Some(DIRECTORY) {
+            notes.creates_directory();
+        }
         let changes_rights = self.note_rights(&mut notes, seen);
         let is_ours = is_first && seen.is_none()
             || notes.get(&Part::Existence).is_some_and(Entry::holds_content);
@@ -121,6 +136,7 @@ pub(super) fn record_parents(parents: &[&Path], recorder: &Recorder) -> Result<(
     parents.iter().filter_map(|parent| parent.to_str()).try_for_each(|parent| {
         let mut notes = recorder.notes(parent);
         notes.first(KIND, &Part::Existence, false);
+        notes.creates_directory();
         notes.save(false)
     })
 }
@@ -150,6 +166,23 @@ impl Undo for Files {
 
     fn fields(&self) -> &'static [&'static str] {
         &[VALIDATE]
+    }
+
+    fn profile(&self, entry: &Entry) -> Profile {
+        let path = Path::new(&entry.claim.object);
+        if !entry.is_creation() && entry.claim.aspect != Part::Content {
+            return Profile::default();
+        }
+        let mut profile = if access::depends_on(path) {
+            Profile::ending_access()
+        } else if JOBS.iter().any(|jobs| path.starts_with(jobs)) {
+            Profile::waiting_for(Patience::Successor)
+        } else {
+            Profile::waiting_for(Patience::Site)
+        };
+        // A new mount would hide the file.
+        profile.occupies = path.ancestors().skip(1).map(|it| Room::Below(it.to_owned())).collect();
+        profile
     }
 
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
@@ -186,7 +219,7 @@ fn undo_creation(path: &Path, job: &Job) -> io::Result<Effect> {
     let written = &job.entry.written;
     let (now, _) = Snapshot::of(path.into())?;
     // In a dry run, the earlier undos have not emptied the directory or the file.
-    let is_leaving = |it: std::fs::DirEntry| job.leaving.contains(&*it.path().to_string_lossy());
+    let is_leaving = |it: std::fs::DirEntry| job.needs.is_leaving(&it.path().to_string_lossy());
     match &now {
         Snapshot::Missing => return Ok(Effect::Nothing),
         Snapshot::Directory { empty: true, .. } if written.is_empty() => {}
@@ -200,6 +233,18 @@ fn undo_creation(path: &Path, job: &Job) -> io::Result<Effect> {
             return Ok(Effect::Undone(["delete the file if it is empty", ""]));
         }
         _ => return Ok(Effect::kept("not empty")),
+    }
+    if let Some(package) = job.needs.package_of_file(&job.entry.claim.object) {
+        return Ok(Effect::Kept(format!("it belongs to the package {package}")));
+    }
+    // In a rollback, the unit may still be that of the bad deploy.
+    if !job.is_rollback()
+        && let Some(service) = job.needs.user_of_file(&job.entry.claim.object)
+    {
+        return Ok(Effect::Kept(format!("needed by {service}")));
+    }
+    if job.locks_out(Loss::Content(path, &[])).map_err(io::Error::other)? {
+        return Ok(Effect::Held);
     }
     if job.cx.apply {
         stage(path, Some(MISSING), job)?;
@@ -235,6 +280,9 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
             *attributes = Attributes { mode, ..*current };
         }
         _ => {}
+    }
+    if job.locks_out(Loss::Content(path, &content)).map_err(io::Error::other)? {
+        return Ok(Effect::Held);
     }
     if job.cx.apply {
         stage(path, Some(&before.token()), job)?;

@@ -6,7 +6,10 @@ use super::Wanted;
 use crate::ident::ResourceId;
 use crate::kind::fields::flag;
 use crate::kind::lines::{self, Removed};
-use crate::kind::undo::{Claim, Effect, Job, Notes, PUT_BACK, Part, REMOVE, Undo, digest};
+use crate::kind::undo::{
+    Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Undo, digest,
+    profile_of_edit,
+};
 use crate::kind::{VALIDATE, edit, line_end, str_field};
 use crate::spec::Fields;
 
@@ -52,6 +55,10 @@ impl Undo for Lines {
 
     fn fields(&self) -> &'static [&'static str] {
         &[VALIDATE]
+    }
+
+    fn profile(&self, entry: &Entry) -> Profile {
+        profile_of_edit(entry)
     }
 
     async fn undo(&self, job: &Job) -> Result<Effect, String> {

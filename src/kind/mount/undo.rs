@@ -9,11 +9,13 @@ use super::effects::{converge, edit_fstab, look};
 use super::fstab::Entry;
 use super::{KIND, Mount, is_bind, read_entry};
 use crate::ident::ResourceId;
-use crate::kind::fields::Reader;
+use crate::kind::fields::{Reader, text};
 use crate::kind::file::clean;
-use crate::kind::undo::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
+use crate::kind::undo::{
+    self, Claim, Effect, Fate, Job, PUT_BACK, Part, Patience, Profile, Room, Stage, Undo,
+};
 use crate::kind::{Context, Outcome};
-use crate::spec::Fields;
+use crate::spec::{Fields, Value};
 
 #[derive(Serialize, Deserialize)]
 struct Before {
@@ -46,6 +48,22 @@ impl Undo for Mounts {
 
     fn fields(&self) -> &'static [&'static str] {
         &["device", "type", "options", "state", "passno", "freq"]
+    }
+
+    fn profile(&self, entry: &undo::Entry) -> Profile {
+        let point = clean(entry.owner.id().name());
+        let above = Path::new(&point).ancestors().skip(1);
+        let mut occupies: Vec<Room> = above.map(|path| Room::Below(path.to_owned())).collect();
+        occupies.extend(device(&entry.owner.fields()));
+        Profile { stage: Stage::Remove, occupies, ..Profile::waiting_for(Patience::Site) }
+    }
+
+    fn wants(&self, id: &ResourceId, fields: &Fields) -> Vec<Room> {
+        device(fields).into_iter().chain([Room::Below(clean(id.name()).into())]).collect()
+    }
+
+    fn redo(&self, entry: &undo::Entry) -> Option<Vec<(String, Value)>> {
+        (entry.fate == Fate::Done { changed: true }).then(Vec::new)
     }
 
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
@@ -87,14 +105,19 @@ impl Undo for Mounts {
     }
 }
 
+/// The device of a mount. A word such as `tmpfs` is none.
+fn device(fields: &Fields) -> Option<Room> {
+    let device = text(fields, "device").filter(|device| device.contains(['/', '=']))?;
+    Some(Room::Device(device.to_owned()))
+}
+
 /// Why a file system must stay mounted.
 fn obstacle(point: &Path, is_in_memory: bool, job: &Job) -> Option<&'static str> {
     if job.cx.managed.paths().iter().any(|path| path != point && path.starts_with(point)) {
         return Some("other resources manage files on it");
     }
-    let stays = |it: std::fs::DirEntry| {
-        job.cx.apply || !job.leaving.contains(&*it.path().to_string_lossy())
-    };
+    let stays =
+        |it: std::fs::DirEntry| job.cx.apply || !job.needs.is_leaving(&it.path().to_string_lossy());
     let has_files = is_in_memory && point.read_dir().map_or(true, |all| all.flatten().any(stays));
     has_files.then_some("a tmpfs with files")
 }

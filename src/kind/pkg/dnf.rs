@@ -234,6 +234,23 @@ impl Manager for Dnf {
         Ok(simulation)
     }
 
+    fn fetch(&self, goal: &Goal) -> bool {
+        let argument = argument(goal);
+        let mut args =
+            vec!["--assumeyes", "install", "--downloadonly", "--allowerasing", &argument];
+        args.extend(goal.allow_untrusted.then_some("--nogpgcheck"));
+        query("dnf", &args).is_ok_and(|finished| finished.success)
+    }
+
+    fn files(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<(String, String)> {
+        let listed =
+            query("rpm", &["--query", "--all", "--queryformat", "[%{=NAME}\\t%{FILENAMES}\\n]"]);
+        let output = listed.map(|finished| finished.output).unwrap_or_default();
+        let rows = output.lines().filter_map(|line| line.split_once('\t'));
+        let wanted = rows.filter(|(_, path)| is_wanted(path));
+        wanted.map(|(name, path)| (path.to_owned(), name.to_owned())).collect()
+    }
+
     /// The database of rpm knows no interrupted state.
     fn repair(&self, _: &Session) -> Result<(), String> {
         Ok(())

@@ -68,6 +68,10 @@ pub(super) trait Manager: Sync {
     fn guards_installations(&self) -> bool;
     fn offer(&self, name: &str, dry_run: bool) -> Result<Offer, String>;
     fn simulate(&self, goals: &[&Goal], dry_run: bool) -> Result<Simulation, String>;
+    /// Downloads the packages that a goal needs into the cache. Returns whether that has worked.
+    fn fetch(&self, goal: &Goal) -> bool;
+    /// The files of each installed package for which `is_wanted` is true, each with its package.
+    fn files(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<(String, String)>;
     /// Finishes an interrupted transaction.
     fn repair(&self, session: &Session) -> Result<(), String>;
     fn update_lists(&self, session: &Session) -> Result<(), String>;

@@ -33,7 +33,7 @@ mod tests;
 mod transaction;
 mod undo;
 
-pub(super) use self::undo::object;
+pub(super) use self::undo::{object, owners};
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text(
@@ -76,6 +76,10 @@ fn warnings(_: &ResourceId, fields: &Fields) -> Vec<FieldError> {
 }
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+    Ok(Arc::new(Pkg::new(read(id, fields)?)))
+}
+
+fn read(id: &ResourceId, fields: &Fields) -> Result<Goal, Vec<FieldError>> {
     let mut reader = Reader::new(fields);
     let text = reader.text("state").unwrap_or("installed");
     let state = State::parse(text).unwrap_or_else(|| {
@@ -110,7 +114,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
             ),
         });
     }
-    if errors.is_empty() { Ok(Arc::new(Pkg::new(goal))) } else { Err(errors) }
+    if errors.is_empty() { Ok(goal) } else { Err(errors) }
 }
 
 /// Waits while a package manager works on a service. Returns whether it has waited. See

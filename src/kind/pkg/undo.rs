@@ -1,5 +1,7 @@
 //! Removes a package that the agent has installed, if nothing else needs it.
 
+use std::collections::{BTreeMap, HashMap};
+
 use async_trait::async_trait;
 use serde_json::json;
 
@@ -8,13 +10,45 @@ use super::goal::{Goal, State};
 use super::manager::{self, Manager};
 use super::{KIND, Pkg};
 use crate::ident::{ResourceId, listed};
+use crate::kind::account::access::{Loss, is_server};
 use crate::kind::atomic_write::blocking;
-use crate::kind::undo::{self, Claim, Effect, Job, PUT_BACK, Part, REMOVE, Undo};
+use crate::kind::undo::{
+    self, Claim, Effect, Entry, Job, Newcomer, PUT_BACK, Part, Patience, Profile, REMOVE, Room,
+    Stage, Undo,
+};
 use crate::kind::{Context, Resource};
 use crate::spec::{Fields, Value};
 
 /// Without these, the host could not receive a correction.
 const VITAL: [&str; 3] = ["quorate", "etcd", "etcd-server"];
+
+const SSH_SERVERS: [&str; 3] = ["openssh-server", "dropbear", "dropbear-bin"];
+const SUDO: [&str; 3] = ["sudo", "sudo-ldap", "sudo-rs"];
+
+/// No package has files below these directories, so the search can be saved.
+const WITHOUT_PACKAGES: [&str; 4] = ["/tmp/", "/home/", "/root/", "/run/"];
+
+/// The installed package that owns each of these paths, if there is one. This blocks.
+pub(in crate::kind) fn owners<'p>(
+    paths: impl Iterator<Item = &'p str>,
+) -> BTreeMap<String, String> {
+    // `/lib` is a link to `/usr/lib`, and packages use both spellings.
+    fn merged(path: &str) -> &str {
+        let is_merged =
+            |rest: &&str| ["/bin/", "/sbin/", "/lib"].iter().any(|it| rest.starts_with(it));
+        path.strip_prefix("/usr").filter(is_merged).unwrap_or(path)
+    }
+    let may_be_owned = |path: &&str| {
+        path.starts_with('/') && !WITHOUT_PACKAGES.iter().any(|place| path.starts_with(place))
+    };
+    let paths: HashMap<&str, &str> =
+        paths.filter(may_be_owned).map(|it| (merged(it), it)).collect();
+    let Some(manager) = manager::of_host().ok().filter(|_| !paths.is_empty()) else {
+        return BTreeMap::new();
+    };
+    let found = manager.files(&|path| paths.contains_key(merged(path))).into_iter();
+    found.map(|(path, package)| (paths[merged(&path)].to_owned(), package)).collect()
+}
 
 pub(in crate::kind) fn object(name: &str) -> String {
     format!("the package {name}")
@@ -46,6 +80,27 @@ impl Undo for Packages {
             crate::kind::str_field(fields, "state").is_some_and(|it| !it.ends_with("installed"));
         let parts = [Some(Part::Existence), pins.then(|| Part::field("version")), hold];
         Claim::all(&object(id.name()), parts.into_iter().flatten())
+    }
+
+    fn profile(&self, entry: &Entry) -> Profile {
+        if !entry.is_creation() {
+            return Profile::default();
+        }
+        let occupies = vec![Room::Packages];
+        Profile { stage: Stage::Remove, occupies, ..Profile::waiting_for(Patience::Site) }
+    }
+
+    fn wants(&self, _: &ResourceId, fields: &Fields) -> Vec<Room> {
+        if undo::removes(fields) { Vec::new() } else { vec![Room::Packages, Room::PortsUnasked] }
+    }
+
+    fn redo(&self, entry: &Entry) -> Option<Vec<(String, Value)>> {
+        entry.is_creation().then(Vec::new)
+    }
+
+    async fn is_in_the_way(&self, job: &Job, new: &Newcomer, has_failed: bool) -> bool {
+        let (job, new) = (job.clone(), new.clone());
+        blocking(move || is_in_the_way(&job, &new, has_failed)).await.unwrap_or(false)
     }
 
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
@@ -80,6 +135,34 @@ impl Undo for Packages {
     }
 }
 
+/// An old package is in the way if it conflicts with the new one, or if both may start a service.
+/// It goes only once the new one is downloaded.
+fn is_in_the_way(job: &Job, new: &Newcomer, has_failed: bool) -> Result<bool, String> {
+    let manager = manager::of_host()?;
+    let database = manager.look()?;
+    let id = job.entry.owner.id();
+    let old = database.key(id.name());
+    let Ok(goal) = super::read(&new.id, &new.fields) else { return Ok(false) };
+    if !job.entry.is_creation() || goal.is_met(&database) {
+        return Ok(false);
+    }
+
+    let hinders = if has_failed {
+        let removals = manager.simulate(&[&goal], false)?.removals;
+        removals.iter().any(|name| database.key(name) == old)
+    } else {
+        let is_unit = |path: &str| path.ends_with(".service") || path.starts_with("/etc/init.d/");
+        // A package such as nginx has its unit in a package that is named after it.
+        let is_own = |name: &str| {
+            name == old || name.strip_prefix(old).is_some_and(|it| it.starts_with('-'))
+        };
+        new.wants_ports
+            && manager.files(&is_unit).iter().any(|(_, package)| is_own(package))
+            && job.needs.user_of_packages(&[old]).is_none()
+    };
+    Ok(hinders && manager.fetch(&goal))
+}
+
 fn removal(name: &str) -> Goal {
     Goal {
         name: name.to_owned(),
@@ -88,6 +171,19 @@ fn removal(name: &str) -> Goal {
         allow_downgrade: false,
         allow_untrusted: false,
     }
+}
+
+/// Why these packages stay: a declared service needs one, or the administrators do.
+fn objection(going: &[String], job: &Job) -> Result<Option<Effect>, String> {
+    let going: Vec<&str> = going.iter().map(String::as_str).collect();
+    if let Some(service) = job.needs.user_of_packages(&going) {
+        return Ok(Some(Effect::Kept(format!("needed by {service}"))));
+    }
+    let has = |names: [&str; 3]| names.iter().any(|name| going.contains(name));
+    let is_last_server = has(SSH_SERVERS) && !job.needs.units().any(is_server);
+    let locks_out = (is_last_server && job.locks_out(Loss::Server)?)
+        || (has(SUDO) && job.locks_out(Loss::Sudo)?);
+    Ok(locks_out.then_some(Effect::Held))
 }
 
 /// Removes a package. Other packages that need it may go first, if they are leaving too.
@@ -108,7 +204,7 @@ async fn remove(
     let simulation = simulate(name).await?;
     let may_go = |other: &str| {
         other == name
-            || (job.leaving.contains(&object(other))
+            || (job.needs.is_leaving(&object(other))
                 && !VITAL.contains(&other)
                 && !database.is_held(other))
     };
@@ -118,6 +214,11 @@ async fn remove(
     }
     if !simulation.installs.is_empty() {
         return Ok(Effect::kept("another package would have to replace it"));
+    }
+    let going: Vec<String> = simulation.removals.iter().map(|it| database.key(it).into()).collect();
+    let asker = job.clone();
+    if let Some(effect) = blocking(move || objection(&going, &asker)).await? {
+        return Ok(effect);
     }
     if !job.cx.apply {
         return Ok(Effect::Undone(REMOVE));

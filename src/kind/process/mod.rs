@@ -224,7 +224,17 @@ pub(super) async fn run(
     limits: Limits,
     cancel: &CancellationToken,
 ) -> Result<Ended, String> {
-    run_with(line, limits, cancel, CapturedOutput::stdout).await
+    finish(Running::start(line).await?, line, limits, cancel).await
+}
+
+/// The part of [`run`] after the start.
+pub(super) async fn finish(
+    running: Running,
+    line: &Line,
+    limits: Limits,
+    cancel: &CancellationToken,
+) -> Result<Ended, String> {
+    finish_with(running, line, limits, cancel, CapturedOutput::stdout).await
 }
 
 /// Like [`run`], but keeps the standard output out of all messages.
@@ -233,16 +243,17 @@ pub(super) async fn run_private(
     limits: Limits,
     cancel: &CancellationToken,
 ) -> Result<Ended, String> {
-    run_with(line, limits, cancel, CapturedOutput::private_stdout).await
+    let running = Running::start(line).await?;
+    finish_with(running, line, limits, cancel, CapturedOutput::private_stdout).await
 }
 
-async fn run_with(
+async fn finish_with(
+    mut running: Running,
     line: &Line,
     limits: Limits,
     cancel: &CancellationToken,
     keep_stdout: fn(&mut CapturedOutput, &[u8]),
 ) -> Result<Ended, String> {
-    let mut running = Running::start(line).await?;
     let said_so_far = Arc::new(Mutex::new(CapturedOutput::default()));
     let mut pumps = JoinSet::new();
     if let Some(stdout) = running.stdout.take() {

@@ -90,6 +90,9 @@ pub(crate) struct Declared {
     pub(crate) path: Option<String>,
     /// The kind and the name of a resource of quorate that manages the same.
     pub(crate) like: Option<(String, String)>,
+    /// The kind, the name and the fields of a resource of quorate that does the same. Unlike
+    /// `like`, both may be declared.
+    pub(crate) twin: Option<(String, String, BTreeMap<String, String>)>,
     pub(crate) watches: Vec<String>,
     pub(crate) is_tree: bool,
     pub(crate) purges: bool,

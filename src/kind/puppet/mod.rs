@@ -24,6 +24,8 @@ pub(crate) const PUPPET: &str = "puppet";
 pub(crate) const DATA: &str = "data";
 /// The field with the path, package, unit or account of a resource, as the ledger names it.
 pub(crate) const OBJECT: &str = "object";
+/// The field with a resource of quorate that does the same; see [`twin`].
+pub(crate) const TWIN: &str = "twin";
 /// A resource has this field if it has a secret.
 pub(crate) const SENSITIVE: &str = "sensitive";
 /// The longest message of Puppet that is passed on, in characters.
@@ -71,6 +73,20 @@ pub(crate) fn texts<'a>(all: impl IntoIterator<Item = (&'static str, &'a str)>) 
         fields.insert(name, Value::Str(text.to_owned()));
     }
     fields
+}
+
+/// The value of the field [`TWIN`].
+pub(crate) fn twin_field(declared: &catalog::Declared) -> Option<Value> {
+    let (kind, name, fields) = declared.twin.clone()?;
+    let fields = fields.into_iter().map(|(name, text)| (name, Value::Str(text))).collect();
+    Some(Value::List(vec![Value::Str(kind), Value::Str(name), Value::Map(fields)]))
+}
+
+/// The resource of quorate that does the same as a resource of a catalog with these fields.
+pub(crate) fn twin(fields: &Fields) -> Option<(ResourceId, Fields)> {
+    let Value::List(parts) = fields.get(TWIN)? else { return None };
+    let [Value::Str(kind), Value::Str(name), Value::Map(own)] = &parts[..] else { return None };
+    Some((ResourceId::new(kind.as_str(), name.as_str()), own.clone().into()))
 }
 
 fn quoted(message: &str) -> String {

@@ -395,9 +395,20 @@ class Outline
     { digest: is_alone ? digest(data['parameters']) : @whole, noop: !!resource.noop?,
       place: ("#{resource.file}:#{resource.line}" if resource.file), path: file && file[:path],
       like: ([LIKE[resource.type], resource[:name].to_s] if LIKE.key?(resource.type)),
+      twin: (twin(resource) unless sensitive?(data)),
       watches: watches(resource, file), is_tree: !!(file && file[:recurse]), purges: !!Run.purges?(resource),
       plain: (plain(data) if is_alone && file), target: targets(resource).first,
       is_sensitive: members.one? ? sensitive?(data) : @secrets.any? }
+  end
+
+  def twin(resource)
+    kind, fields = case resource.type
+                   when :exec then ['exec', { cmd: resource[:command], cwd: resource[:cwd], user: resource[:user] }]
+                   when :ssh_authorized_key then ['ssh:authorized_key', { user: resource[:user], key: resource[:key] }]
+                   when :service then ['svc', { state: ('running' unless resource.should(:ensure) == :stopped) }]
+                   end
+    name = resource.type == :service ? resource[:name] : resource.title
+    [kind, name.to_s, fields.select { |_, value| value.is_a?(String) }] if kind
   end
 
   def targets(resource)

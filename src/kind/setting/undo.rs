@@ -11,7 +11,8 @@ use crate::ident::ResourceId;
 use crate::kind::fields::Reader;
 use crate::kind::lines::{self, Removed};
 use crate::kind::undo::{
-    Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, REMOVE, Undo, Verb, digest,
+    Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Undo, Verb, digest,
+    profile_of_edit,
 };
 use crate::kind::{VALIDATE, edit, line_end};
 use crate::spec::Fields;
@@ -235,6 +236,10 @@ impl Undo for Settings {
 
     fn fields(&self) -> &'static [&'static str] {
         &[VALIDATE]
+    }
+
+    fn profile(&self, entry: &Entry) -> Profile {
+        profile_of_edit(entry)
     }
 
     async fn undo(&self, job: &Job) -> Result<Effect, String> {

@@ -283,6 +283,16 @@ async fn act(
             Ok(())
         }
         Action::AwaitRestart => jobs::stays_up(unit).await,
+        Action::Run(Job::Restart) if jobs::is_the_agent(unit).await? => {
+            let own = (name.scope() == Scope::System).then(|| name.to_string());
+            cx.in_graph.prepare_restart(own.as_deref()).await?;
+            // The agent ends only after this run, so the run must not wait for the job. It waits
+            // for the signal, because the host has not converged before the next start.
+            unit.reset_failed().await?;
+            unit.queue(Job::Restart).await?;
+            cx.in_graph.agent_stops().await;
+            Ok(())
+        }
         Action::Run(job) => {
             // systemd limits the starts to end a crash loop. A new configuration gets a new chance.
             if wanted.refresh.is_some() && matches!(job, Job::Start | Job::Restart) {

@@ -25,12 +25,15 @@ pub(super) async fn await_steady(unit: &Unit) -> Result<Status, Error> {
     }
 }
 
+pub(super) async fn is_the_agent(unit: &Unit) -> Result<bool, Error> {
+    Ok(unit.service().await?.main_pid == u64::from(std::process::id()))
+}
+
 /// Runs a job. `before` is the status of the unit before the job.
 pub(super) async fn run(unit: &Unit, job: Job, before: &Status) -> Result<(), Error> {
     let name = &unit.name;
     let log = name.journalctl();
-    let ends_process = matches!(job, Job::Stop | Job::Restart);
-    if ends_process && unit.service().await?.main_pid == u64::from(std::process::id()) {
+    if job == Job::Stop && is_the_agent(unit).await? {
         // The agent ends only after this run, so the run must not wait for the job.
         return unit.queue(job).await.map(drop);
     }

@@ -20,7 +20,7 @@ use async_trait::async_trait;
 
 pub(super) use self::control::Control;
 pub(super) use self::plan::{Refresh, Startup, State, Wanted};
-use super::atomic_write::{blocking, state_file};
+use super::atomic_write::{blocking, state_file, write_state};
 use super::fields::{Reader, flag, text};
 use super::systemd::{Error, Scope, Tracker, UnitName};
 use super::{
@@ -112,6 +112,27 @@ impl Svc {
         Svc { tracker, wanted, configuration, has_caught_up: AtomicBool::new(false) }
     }
 
+    /// Refreshes a unit without `state`. If the last refresh has ended it, this one starts it.
+    async fn refresh_as_it_was(
+        &self,
+        control: &mut Control<'_>,
+        mut wanted: Wanted,
+        cx: &Context,
+    ) -> Result<(), String> {
+        let mark = state_file(&cx.state_dir, cx.in_graph.id()).with_added_extension("failed");
+        if mark.exists() {
+            let status = async { self.tracker.load().await?.status().await };
+            let has_failed = status.await.map_err(|error| error.to_string())?.has_failed;
+            wanted.state = has_failed.then_some(State::Running);
+        }
+        let result = control.converge(wanted).await;
+        match result {
+            Ok(()) => drop(std::fs::remove_file(mark)),
+            Err(_) => drop(blocking(move || write_state(&mark, &[])).await),
+        }
+        result
+    }
+
     /// Whether a notifying file is newer than the last refresh and than the start of the unit.
     async fn has_missed_refresh(&self, cx: &Context) -> Result<bool, Error> {
         if self.has_caught_up.load(Ordering::Relaxed) {
@@ -171,7 +192,11 @@ impl Resource for Svc {
                 || self.has_missed_refresh(cx).await.map_err(|error| error.to_string())?);
         wanted.refresh = wanted.refresh.filter(|_| is_refresh);
         let mut control = Control::new(cx, &self.tracker, self.tracker.name.files());
-        control.converge(wanted).await?;
+        if is_refresh && cx.apply && wanted.state.is_none() {
+            self.refresh_as_it_was(&mut control, wanted, cx).await?;
+        } else {
+            control.converge(wanted).await?;
+        }
         if control.is_postponed() {
             // Only a failed refresh is kept for the next agent.
             let lost = "the refresh must wait until the agent starts again".to_owned();

@@ -4,9 +4,12 @@ use async_trait::async_trait;
 
 use super::{KIND, Svc, unit_name};
 use crate::ident::ResourceId;
+use crate::kind::account::access::{Loss, is_server};
 use crate::kind::fields::text;
-use crate::kind::systemd::{Error, FileState, Load, Phase, Unit, UnitName, unit_with_alias};
-use crate::kind::undo::{self, Claim, Effect, Job, Owner, Part, Undo};
+use crate::kind::systemd::{Error, FileState, Load, Phase, Scope, Unit, UnitName, unit_with_alias};
+use crate::kind::undo::{
+    self, Claim, Effect, Entry, Fate, Job, Owner, Part, Patience, Profile, Room, Stage, Undo,
+};
 use crate::kind::{Context, pkg};
 use crate::spec::{Fields, Value};
 
@@ -71,33 +74,83 @@ impl Undo for Units {
     }
 
     fn fields(&self) -> &'static [&'static str] {
-        &["session", "refresh"]
+        &["session", "refresh", "state"]
+    }
+
+    fn profile(&self, entry: &Entry) -> Profile {
+        let stops = Profile { stage: Stage::Stop, ..Profile::waiting_for(Patience::Site) };
+        match (is_state(entry), entry.before == true) {
+            (true, true) => Profile { stage: Stage::Start, ..Profile::default() },
+            (true, false) => Profile { occupies: vec![Room::Ports], ..stops },
+            (false, true) => Profile::default(),
+            (false, false) => stops,
+        }
+    }
+
+    fn wants(&self, _: &ResourceId, fields: &Fields) -> Vec<Room> {
+        Vec::from_iter((text(fields, "state") != Some("stopped")).then_some(Room::Ports))
+    }
+
+    fn unit(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
+        let is_wanted =
+            text(fields, "state") == Some("running") || text(fields, "startup") == Some("enabled");
+        let name = unit_name(id, fields).ok()?;
+        (is_wanted && name.scope() == Scope::System).then(|| name.to_string())
+    }
+
+    /// A service may run on after it has left the graph.
+    fn refresher(&self, last: Option<&Entry>, _: bool) -> Option<Fields> {
+        let mut fields = last.map(|entry| entry.owner.fields()).unwrap_or_default();
+        fields.remove("state");
+        Some(fields)
+    }
+
+    fn redo(&self, entry: &Entry) -> Option<Vec<(String, Value)>> {
+        // An agent that was killed has not noted the stop.
+        let ran = is_state(entry) && text(&entry.owner.fields(), "state") == Some("running");
+        let has_gone = ran || entry.fate == Fate::Done { changed: true };
+        (has_gone && entry.before == false).then(|| goal(entry, true).0)
     }
 
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
-        let owner = &job.entry.owner;
-        let name = unit_name(&owner.id(), &owner.fields()).map_err(|mistake| mistake.message)?;
-        let was_on: bool = job.entry.before()?;
-        let is_state = job.entry.claim.aspect == Part::field("state");
-        match look(&name).await? {
+        let entry = &job.entry;
+        let name = unit_name(&entry.owner.id(), &entry.owner.fields());
+        let name = name.map_err(|mistake| mistake.message)?;
+        let was_on: bool = entry.before()?;
+        let is_on = match look(&name).await? {
             None if was_on => return Ok(Effect::kept("the unit is missing or masked")),
-            Some((_, is_enabled, _)) if !is_state && is_enabled == was_on => {
-                return Ok(Effect::Nothing);
-            }
-            _ => {}
-        }
-        let (field, value, verb) = match (is_state, was_on) {
-            (true, true) => ("state", "running", ["start", "started"]),
-            (true, false) => ("state", "stopped", ["stop", "stopped"]),
-            (false, true) => ("startup", "enabled", ["enable", "enabled"]),
-            (false, false) => ("startup", "disabled", ["disable", "disabled"]),
+            None => false,
+            Some((runs, ..)) if is_state(entry) => runs,
+            Some((_, is_enabled, _)) if is_enabled == was_on => return Ok(Effect::Nothing),
+            Some((_, is_enabled, _)) => is_enabled,
         };
-        let fields = [(field, value), ("refresh", "none")];
-        job.run_with(
-            &KIND,
-            fields.map(|(name, it)| (name.into(), Value::Str(it.into()))).into(),
-            verb,
-        )
-        .await
+
+        let is_last_server = is_server(name.program()) && !job.needs.units().any(is_server);
+        if is_on && !was_on && is_last_server && job.locks_out(Loss::Server)? {
+            return Ok(Effect::Held);
+        }
+        // A bad configuration may have used up the starts that systemd allows.
+        if is_state(entry) && was_on && !is_on && job.cx.apply {
+            let unit = Unit::load(&name).await.map_err(|error| error.to_string())?;
+            drop(unit.reset_failed().await);
+        }
+        let (fields, verb) = goal(entry, was_on);
+        job.run_with(&KIND, fields, verb).await
     }
+}
+
+fn is_state(entry: &Entry) -> bool {
+    entry.claim.aspect == Part::field("state")
+}
+
+/// The fields that switch the part of an entry on or off.
+fn goal(entry: &Entry, is_on: bool) -> (Vec<(String, Value)>, undo::Verb) {
+    let (field, value, verb) = match (is_state(entry), is_on) {
+        (true, true) => ("state", "running", ["start", "started"]),
+        (true, false) => ("state", "stopped", ["stop", "stopped"]),
+        (false, true) => ("startup", "enabled", ["enable", "enabled"]),
+        (false, false) => ("startup", "disabled", ["disable", "disabled"]),
+    };
+    let fields = [("state", ""), (field, value), ("refresh", "none")];
+    (fields.map(|(name, it)| (name.into(), Value::Str(it.into()))).into(), verb)
 }

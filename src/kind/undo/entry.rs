@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use crate::ident::ResourceId;
+use crate::kind::file::snapshot::{DIRECTORY, LINK, MISSING};
 use crate::spec::{Fields, Value};
 
 /// A part of an object that a resource can manage by itself.
@@ -97,6 +98,12 @@ pub(crate) struct Entry {
     /// Set for a created file once no resource decides its content any more.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) released: bool,
+    /// Whether the agent has created a directory. Version 0.4 has not noted that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) directory: bool,
+    /// Set if the resource has left for another cause than a deploy. A rollback then holds it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) doubt: Option<Hold>,
     #[serde(flatten)]
     pub(crate) owner: Owner,
 }
@@ -116,6 +123,32 @@ impl Entry {
     /// Whether the entry of a created file also stands for its content.
     pub(crate) fn holds_content(&self) -> bool {
         self.is_creation() && !self.written.is_empty() && !self.released
+    }
+
+    /// Whether the agent has put a symbolic link at the path.
+    pub(crate) fn is_link(&self) -> bool {
+        self.written.last().is_some_and(|token| token.starts_with(LINK))
+    }
+
+    /// Whether the agent has put a file or a link at the path, so that nothing can be below it.
+    pub(crate) fn is_no_directory(&self) -> bool {
+        let is_whole = matches!(self.claim.aspect, Part::Existence | Part::Content);
+        let token = self.written.last().map(String::as_str);
+        is_whole
+            && self.claim.path().is_some()
+            && !matches!(token, None | Some(DIRECTORY | MISSING))
+    }
+
+    /// Whether the path that the agent has created is a directory, if that is known.
+    pub(crate) fn created_directory(&self) -> Option<bool> {
+        if !self.is_creation() || self.claim.path().is_none() {
+            return None;
+        }
+        if self.is_no_directory() {
+            return Some(false);
+        }
+        let is_named = self.owner.id().name().strip_suffix('/') == Some(&self.claim.object);
+        (self.directory || is_named).then_some(true)
     }
 
     /// Whether a resource that claims the part goes on with this entry.
@@ -182,6 +215,10 @@ pub(crate) enum Hold {
     LostDeploy,
     #[error("it would lock out root or the only administrator")]
     Lockout,
+    #[error("its command has never succeeded")]
+    NeverSucceeded,
+    #[error("the file of its role is empty")]
+    EmptyRole,
 }
 
 /// The resource that has claimed a part last.
@@ -223,8 +260,19 @@ impl Owner {
     }
 
     pub(crate) fn fields(&self) -> Fields {
-        map_of(&self.fields).into()
+        fields_of(&self.fields)
     }
+}
+
+/// Reads fields from their form in the ledger.
+pub(crate) fn fields_of(stored: &BTreeMap<String, Json>) -> Fields {
+    map_of(stored).into()
+}
+
+/// The fields with these names, in their form in the ledger.
+pub(crate) fn stored(fields: &Fields, names: &[&str]) -> BTreeMap<String, Json> {
+    let chosen = fields.iter().filter(|(name, _)| names.contains(name));
+    chosen.map(|(name, value)| (name.to_owned(), value.to_json())).collect()
 }
 
 fn map_of<'a>(map: impl IntoIterator<Item = (&'a String, &'a Json)>) -> BTreeMap<String, Value> {
@@ -251,4 +299,7 @@ pub(crate) struct Basis {
     pub(crate) deploy: Option<Deploy>,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) facts: Json,
+    /// The resources that had failed or were blocked, each with a digest of its fields.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) failing: BTreeMap<String, String>,
 }

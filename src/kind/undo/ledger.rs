@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use thiserror::Error;
 
+use super::replacement::Asides;
 use super::{Basis, Claim, Entry, Fate, Report};
 use crate::kind::atomic_write::reason;
 use crate::state_file::{self, Survives};
@@ -55,6 +56,7 @@ pub(crate) struct Ledger {
     folder: PathBuf,
     book: Mutex<Book>,
     reports: Mutex<Vec<Report>>,
+    pub(crate) asides: Asides,
 }
 
 #[derive(Default)]
@@ -146,7 +148,12 @@ impl Book {
 impl Ledger {
     /// A ledger that has not read its file.
     pub(crate) fn empty(state_dir: &Path) -> Ledger {
-        Ledger { folder: state_dir.join(FOLDER), book: Mutex::default(), reports: Mutex::default() }
+        Ledger {
+            folder: state_dir.join(FOLDER),
+            book: Mutex::default(),
+            reports: Mutex::default(),
+            asides: Asides::default(),
+        }
     }
 
     /// Reads the ledger. A damaged one moves to `archive/` with its originals.

@@ -2,24 +2,35 @@
 //!
 //! At its first run, a resource tells the `recorder` how it has found each part that it manages.
 //! The `ledger` keeps these entries. When no resource claims a part any more, a `step` hands the
-//! entry back to its kind's [`Undo`]. The module `crate::undo` decides when that happens.
+//! entry back to its kind's [`Undo`]. The module `crate::undo` decides when that happens,
+//! from the `profile` that the kind gives. An undo spares what `needs` finds. An object that is in
+//! the way of a new resource goes and returns in a `replacement`.
 
 mod entry;
 mod ledger;
+mod needs;
+mod profile;
 mod recorder;
+mod replacement;
 mod step;
 
-use std::collections::BTreeSet;
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use sha2::{Digest, Sha256};
 
-pub(crate) use self::entry::{Basis, Claim, Deploy, Entry, Fate, Hold, Owner, Part, Reason};
+pub(crate) use self::entry::{
+    Basis, Claim, Deploy, Entry, Fate, Hold, Owner, Part, Reason, fields_of, stored,
+};
 pub(crate) use self::ledger::{Entries, Ledger, Revision};
+pub(crate) use self::needs::Needs;
+pub(crate) use self::profile::{Patience, Profile, Room, Stage};
 pub use self::recorder::Recorder;
 pub(super) use self::recorder::{Notes, record, record_lasting};
-pub(crate) use self::step::{Report, SECRET, Step, UNDO, Verdict};
+pub(crate) use self::replacement::{Hindrance, Obstacles, Replacement};
+pub(crate) use self::step::{Refusal, Report, SECRET, Step, UNDO, Verdict};
+use super::account::access::{self, Loss};
 use super::{Context, Kind, Outcome, Replaced, str_field};
 use crate::ident::ResourceId;
 use crate::spec::{Fields, Value};
@@ -40,8 +51,55 @@ pub(crate) trait Undo: Debug + Sync {
         true
     }
 
+    /// What the plan must know in order to place the undo of an entry.
+    fn profile(&self, _entry: &Entry) -> Profile {
+        Profile::default()
+    }
+
+    /// Why an operator must decide about this entry.
+    fn hold(&self, _entry: &Entry) -> Option<Hold> {
+        None
+    }
+
+    /// What a resource with these fields needs, and an old object may take up.
+    fn wants(&self, _id: &ResourceId, _fields: &Fields) -> Vec<Room> {
+        Vec::new()
+    }
+
+    /// The unit that a resource with these fields needs to be able to start.
+    fn unit(&self, _id: &ResourceId, _fields: &Fields) -> Option<String> {
+        None
+    }
+
+    /// The fields of a resource that only takes refreshes, in the place of one that has left.
+    /// `last` is an entry of that one.
+    fn refresher(&self, _last: Option<&Entry>, _is_rollback: bool) -> Option<Fields> {
+        None
+    }
+
+    /// The fields that bring back the object of an entry that is done, besides those in the ledger.
+    /// Paths come back without this.
+    fn redo(&self, _entry: &Entry) -> Option<Vec<(String, Value)>> {
+        None
+    }
+
+    /// Whether the object must go for a resource. The question comes before the run of that
+    /// resource, and again if it has failed.
+    async fn is_in_the_way(&self, _job: &Job, _new: &Newcomer, has_failed: bool) -> bool {
+        has_failed
+    }
+
     /// Undoes one entry, unless this is a dry run.
     async fn undo(&self, job: &Job) -> Result<Effect, String>;
+}
+
+/// A resource that may need the place of an old object.
+#[derive(Clone)]
+pub(crate) struct Newcomer {
+    pub(crate) id: ResourceId,
+    pub(crate) fields: Fields,
+    /// Whether it may start a service.
+    pub(crate) wants_ports: bool,
 }
 
 /// The undo of one entry.
@@ -49,8 +107,7 @@ pub(crate) trait Undo: Debug + Sync {
 pub(crate) struct Job {
     pub(super) entry: Entry,
     pub(super) cx: Context,
-    /// The objects that the agent has created, and that are undone at the same time.
-    pub(super) leaving: std::sync::Arc<BTreeSet<String>>,
+    pub(super) needs: Arc<Needs>,
 }
 
 /// A change as a plan and as a result, such as `delete` and `deleted`.
@@ -87,8 +144,13 @@ impl Job {
         self.entry.fate == Fate::Due(Reason::Rollback)
     }
 
-    pub(super) fn is_confirmed(&self) -> bool {
-        self.entry.fate == Fate::Due(Reason::Confirmed)
+    /// Whether the undo must be held, because this loss would close the last way into the host. An
+    /// operator and a rollback may do that.
+    pub(super) fn locks_out(&self, loss: Loss<'_>) -> Result<bool, String> {
+        if matches!(self.entry.fate, Fate::Due(Reason::Rollback | Reason::Confirmed)) {
+            return Ok(false);
+        }
+        access::closes_last_way(loss, &self.cx)
     }
 
     /// The effect of a run that leads to the old state.
@@ -154,6 +216,17 @@ impl Undo for Stays {
 /// The undo of the kind with this name.
 pub(crate) fn of(kind: &str) -> Option<&'static dyn Undo> {
     super::find(kind)?.undo
+}
+
+/// The profile of an entry. That of an unknown kind is the default.
+pub(crate) fn profile(entry: &Entry) -> Profile {
+    of(&entry.kind).map(|undo| undo.profile(entry)).unwrap_or_default()
+}
+
+/// The profile for the undo of a line or a setting, which may end an access.
+pub(super) fn profile_of_edit(entry: &Entry) -> Profile {
+    let concerns_access = entry.claim.path().is_some_and(access::depends_on);
+    Profile { concerns_access, ..Profile::waiting_for(Patience::Successor) }
 }
 
 /// Whether a resource removes its object. Such a resource brings nothing back when it leaves.

@@ -37,6 +37,20 @@ impl Recorder {
         drop(self.ledger.revise(|_| Revision { ended, ..Revision::default() }));
     }
 
+    /// The open entry of a part.
+    pub(in crate::kind) fn entry(&self, claim: &Claim) -> Option<Entry> {
+        self.ledger.open(claim)
+    }
+
+    /// Replaces the old state in entry `n`. This blocks.
+    pub(in crate::kind) fn amend(&self, n: u64, before: Json) -> Result<(), String> {
+        let revision = |all: &super::Entries| {
+            let amended = all.get(&n).map(|entry| Entry { before, ..entry.clone() });
+            Revision { changed: Vec::from_iter(amended), ..Revision::default() }
+        };
+        Ok(self.ledger.revise(revision)?)
+    }
+
     /// Whether the agent has created this object.
     pub(in crate::kind) fn has_created(&self, object: &str) -> bool {
         self.ledger.open(&Claim::new(object, Part::Existence)).is_some_and(|it| it.is_creation())
@@ -82,10 +96,19 @@ impl Notes<'_> {
             deploy: self.recorder.deploy.clone(),
             fate: Fate::Managed,
             released: false,
+            directory: false,
+            doubt: None,
             owner: (self.recorder.owner)(part),
         };
         self.entries.push((entry, true));
         true
+    }
+
+    /// Notes that the object, which was missing, becomes a directory.
+    pub(in crate::kind) fn creates_directory(&mut self) {
+        if let Some((entry, true)) = self.find(&Part::Existence) {
+            entry.directory = entry.is_creation();
+        }
     }
 
     /// Notes that the run replaces the value `now` with `new`. The change may still fail, so `now`

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 
-use super::{Effect, Entry, Fate, Hold, Job, Ledger, Part, Reason, Verb};
+use super::{Effect, Entry, Fate, Hold, Job, Ledger, Needs, Part, Reason, Verb, replacement};
+use crate::kind::account::access::ONE_AT_A_TIME;
 use crate::kind::{Context, Outcome, Resource, Watch};
 
 /// The kind of a [`Step`]. No file can declare it.
@@ -29,13 +30,15 @@ pub(crate) enum Verdict {
     Held,
 }
 
+#[derive(Clone)]
 pub(crate) struct Step {
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) resource: String,
     /// The numbers of its entries, in the order of their undos.
     pub(crate) entries: Vec<u64>,
-    /// See [`Job::leaving`].
-    pub(crate) leaving: Arc<BTreeSet<String>>,
+    pub(crate) needs: Arc<Needs>,
+    /// Whether its paths make room for a resource, and so must be able to come back.
+    pub(crate) may_return: bool,
     /// The paths of which this step or an earlier one has kept a part.
     pub(crate) kept: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -49,30 +52,51 @@ impl std::fmt::Debug for Step {
 
 /// The effects of the entries of one step.
 #[derive(Default)]
-struct Effects {
+pub(super) struct Effects {
     fates: Vec<(u64, Fate)>,
     verbs: Vec<Verb>,
     kept: Vec<String>,
     is_held: bool,
-    error: Option<String>,
+    pub(super) error: Option<String>,
 }
 
 impl Step {
-    async fn undo_all(&self, entries: Vec<Entry>, cx: &Context) -> Effects {
+    async fn undo(&self, job: &Job) -> Result<Effect, String> {
+        let Some(undo) = super::of(&job.entry.kind) else {
+            return Ok(Effect::kept("this version of quorate does not know its kind"));
+        };
+        let mut _turn = None;
+        if undo.profile(&job.entry).concerns_access {
+            _turn = Some(ONE_AT_A_TIME.lock().await);
+        }
+        let Some(path) = job.entry.claim.path().filter(|_| self.may_return && job.cx.apply) else {
+            return undo.undo(job).await;
+        };
+
+        let before = replacement::look(path).await;
+        let effect = undo.undo(job).await?;
+        if let (Effect::Undone(_), Some(before)) = (&effect, before) {
+            self.ledger.asides.note(job.entry.n, path, before).await;
+        }
+        Ok(effect)
+    }
+
+    pub(super) async fn undo_all(&self, entries: Vec<Entry>, cx: &Context) -> Effects {
         let mut all = Effects::default();
         let kept = || self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let cx = Context { refresh: false, recorder: None, ..cx.clone() };
         for entry in entries {
-            let job = Job { entry, cx: cx.clone(), leaving: self.leaving.clone() };
+            let job = Job { entry, cx: cx.clone(), needs: self.needs.clone() };
             let claim = &job.entry.claim;
             // The old mode could open content that stays to other users.
             let follows = claim.aspect.is_attribute() || claim.aspect == Part::Existence;
             let stays = follows && claim.path().is_some() && kept().contains(&claim.object);
-            let effect = match super::of(&job.entry.kind) {
-                _ if all.is_held => Ok(Effect::Held),
-                _ if stays => Ok(Effect::Nothing),
-                Some(undo) => undo.undo(&job).await,
-                None => Ok(Effect::kept("this version of quorate does not know its kind")),
+            let effect = if all.is_held {
+                Ok(Effect::Held)
+            } else if stays {
+                Ok(Effect::Nothing)
+            } else {
+                self.undo(&job).await
             };
             let fate = match effect {
                 Err(why) => return Effects { error: Some(why), ..all },
@@ -108,7 +132,7 @@ impl Step {
         if words.is_empty() { "nothing to undo".to_owned() } else { words.join(", ") }
     }
 
-    fn current(&self) -> Vec<Entry> {
+    pub(super) fn current(&self) -> Vec<Entry> {
         self.ledger.with(|all| self.entries.iter().filter_map(|n| all.get(n)).cloned().collect())
     }
 }
@@ -157,5 +181,21 @@ impl Resource for Step {
             None if had_changed => Ok(Outcome::Changed("reverted".to_owned())),
             None => Ok(Outcome::Unchanged),
         }
+    }
+}
+
+/// Stands for an undo that may not run yet, and blocks the resources that its object would mislead.
+/// The text is the error.
+#[derive(Debug)]
+pub(crate) struct Refusal(pub(crate) String);
+
+#[async_trait]
+impl Resource for Refusal {
+    fn watches(&self) -> Vec<Watch> {
+        Vec::new()
+    }
+
+    async fn run(&self, _: &Context) -> Result<Outcome, String> {
+        Err(self.0.clone())
     }
 }

@@ -7,15 +7,18 @@ mod pending;
 mod set;
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::FutureExt;
+use nix::fcntl::renameat;
 use nix::sys::signal::Signal;
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +26,7 @@ pub(crate) use self::pending::recover;
 pub(crate) use self::set::{MEMBERS, Sets};
 use super::atomic_write::blocking;
 use super::confine::ConfinedPath;
+use super::directory::OpenDirectory;
 use super::fields::{flag, mistake, text};
 use super::process::{self, Limits, Line};
 use super::{Context, FieldDef, FieldError, Hints, Outcome, Resource, TEMPORARY, VALIDATE, Watch};
@@ -78,6 +82,8 @@ pub struct Validation {
     command: String,
     /// Whether the output of the command could quote a secret.
     is_secret: bool,
+    /// See [`Sets::is_rollback`].
+    is_rollback: bool,
     state_dir: Arc<Path>,
     cancel: CancellationToken,
     runtime: tokio::runtime::Handle,
@@ -85,10 +91,11 @@ pub struct Validation {
 }
 
 impl Validation {
-    fn new(command: &str, is_secret: bool, cx: &Context) -> Arc<Validation> {
+    fn new(command: &str, is_secret: bool, is_rollback: bool, cx: &Context) -> Arc<Validation> {
         Arc::new(Validation {
             command: command.to_owned(),
             is_secret,
+            is_rollback,
             state_dir: cx.state_dir.clone(),
             cancel: cx.cancel.clone(),
             runtime: tokio::runtime::Handle::current(),
@@ -115,16 +122,37 @@ impl Validation {
         }
     }
 
+    /// Whether the change is a way back from files that the command rejects. It may then reject all
+    /// files, as `sshd -t` does once sshd has ended, and must not keep the bad ones in place.
+    async fn is_overruled(&self, present: &str) -> bool {
+        self.is_rollback && self.run(present).await.is_err() && !self.cancel.is_cancelled()
+    }
+
     /// With `%s`, judges the file `temporary` that is about to replace `target`. This blocks.
+    ///
+    /// Many programs take the type of a file from its name, so the file has another one meanwhile.
     pub(super) fn judge(&self, target: &Path, temporary: &Path) -> io::Result<()> {
         if self.is_in_place() {
             return Ok(());
         }
-        let file = target.with_file_name(temporary);
+        let directory = OpenDirectory::to(target)?;
+        let rename = |from: &Path, to: &Path| renameat(directory.dir(), from, directory.dir(), to);
+        let name = judged_name(target, temporary);
+        let file = target.with_file_name(&name);
         let _note = pending::note_temporary(&self.state_dir, &file);
-        let file = file.to_string_lossy();
-        self.runtime.block_on(self.run(&file)).map_err(|why| {
-            let why = why.replace(&*file, &target.to_string_lossy());
+
+        rename(temporary, &name)?;
+        let verdict = self.runtime.block_on(self.run(&file.to_string_lossy()));
+        rename(&name, temporary)?;
+
+        let present = target.to_string_lossy();
+        if verdict.is_err() && target.exists() && self.runtime.block_on(self.is_overruled(&present))
+        {
+            return Ok(());
+        }
+        verdict.map_err(|why| {
+            let own = target.file_name().unwrap_or_default().to_string_lossy();
+            let why = why.replace(&*name.to_string_lossy(), &own);
             io::Error::other(format!("`validate` rejects the new content: {why}"))
         })
     }
@@ -144,8 +172,18 @@ impl Validation {
     }
 }
 
+/// The hidden name `temporary`, followed by as much of the end of the target's name as fits.
+fn judged_name(target: &Path, temporary: &Path) -> PathBuf {
+    const NAME_MAX: usize = 255;
+    let mut name = temporary.as_os_str().as_bytes().to_vec();
+    name.push(b'-');
+    let own = target.file_name().unwrap_or_default().as_bytes();
+    name.extend(&own[own.len().saturating_sub(NAME_MAX - name.len())..]);
+    OsString::from_vec(name).into()
+}
+
 /// Runs a resource outside the small pool that all files share, because a command can take long.
-async fn run_apart(resource: Arc<dyn Resource>, cx: Context) -> Result<Outcome, String> {
+pub(super) async fn run_apart(resource: Arc<dyn Resource>, cx: Context) -> Result<Outcome, String> {
     if !resource.blocks() {
         return resource.run(&cx).await;
     }
@@ -183,6 +221,7 @@ struct Validated {
     resource: Arc<dyn Resource>,
     command: String,
     is_secret: bool,
+    is_rollback: bool,
     /// `None` with `%s`.
     set: Option<Arc<set::Set>>,
 }
@@ -207,7 +246,8 @@ impl Resource for Validated {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        let validation = cx.apply.then(|| Validation::new(&self.command, self.is_secret, cx));
+        let validation =
+            cx.apply.then(|| Validation::new(&self.command, self.is_secret, self.is_rollback, cx));
         let cx = Context { validation, ..cx.clone() };
         match &self.set {
             Some(set) => set.offer(self, cx).await,

@@ -25,6 +25,8 @@ pub(crate) const MEMBERS: &str = "members";
 /// The sets of an agent, by their commands.
 #[derive(Default)]
 pub(crate) struct Sets {
+    /// Whether the host runs its deploy because a later one was rolled back.
+    pub(crate) is_rollback: bool,
     all: HashMap<String, Arc<Set>>,
     /// One set changes at a time, because a command may also read the files of another set.
     turn: Arc<Mutex<()>>,
@@ -65,7 +67,11 @@ impl Sets {
             |command: &str| self.all.entry(command.to_owned()).or_insert_with(new).clone();
         if id.kind() == VALIDATE {
             let members = list(fields, MEMBERS)?;
-            return Some(Arc::new(Judge { set: set(id.name()), members }));
+            return Some(Arc::new(Judge {
+                set: set(id.name()),
+                members,
+                is_rollback: self.is_rollback,
+            }));
         }
         let command =
             text(fields, VALIDATE).filter(|_| !fields.contains_key(crate::kind::WAITS))?;
@@ -73,6 +79,7 @@ impl Sets {
             resource: resource.clone(),
             command: command.trim().to_owned(),
             is_secret,
+            is_rollback: self.is_rollback,
             set: set_of(fields).map(set),
         }))
     }
@@ -122,6 +129,7 @@ impl Set {
 struct Judge {
     set: Arc<Set>,
     members: Vec<String>,
+    is_rollback: bool,
 }
 
 impl Judge {
@@ -170,10 +178,12 @@ impl Resource for Judge {
         };
         on_disk(pending::put_back_untouched).await?;
         let has_secret = self.set.has_secret.load(Ordering::Relaxed);
-        let validation = Validation::new(cx.in_graph.id().name(), has_secret, cx);
+        let validation = Validation::new(cx.in_graph.id().name(), has_secret, self.is_rollback, cx);
+        let is_overruled = validation.is_overruled("").await;
         let changes = self.change(&waiting, &validation).await;
         let verdict = match &changes {
             Ok(0) => Ok(()),
+            Ok(_) if is_overruled => Ok(()),
             Ok(_) => validation.run("").await,
             Err(why) => Err(why.clone()),
         };

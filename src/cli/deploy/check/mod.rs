@@ -53,6 +53,8 @@ pub(super) struct Checked {
     pub(super) damaged: BTreeSet<u64>,
     /// The host that undoes the most resources, and their number.
     pub(super) most_undone: Option<(usize, HostName)>,
+    /// The resources of which each host undoes at least a part.
+    pub(super) undone: BTreeMap<HostName, Vec<ResourceId>>,
     /// Whether a host gets a site with the keys for undoing.
     pub(super) records: bool,
     inputs: Inputs,
@@ -185,6 +187,7 @@ fn compare(
         }
     }
     let (mut problems, mut today) = (Vec::new(), None);
+    let mut forgotten = undos::Forgotten::default();
     let with_placeholders = LazyCell::new(|| gather::kinds_with_placeholders(&scene));
     for (host, result) in previews(&scene, change.depth) {
         let Switch { before, after, is_target } = switches[&host];
@@ -195,6 +198,12 @@ fn compare(
             .unwrap_or_default();
         if fates.len() > checked.most_undone.as_ref().map_or(0, |(count, _)| *count) {
             checked.most_undone = Some((fates.len(), host.clone()));
+        }
+        if !fates.is_empty() {
+            checked.undone.insert(host.clone(), fates.iter().map(|it| it.id.clone()).collect());
+        }
+        if let Some(new) = new.filter(|_| is_target) {
+            forgotten.add(old, new);
         }
         match (result, new) {
             (Ok(HostPreview { mut changes, problems: texts, added }), part) => {
@@ -233,6 +242,7 @@ fn compare(
             deploys[&id].sites.values().any(|it| it.needs().abilities.contains(&Ability::Undo));
         checked.warnings = found.report(|one| !one.is_error()).1;
         checked.warnings += &warnings::of(&deploys[&id], &source.private, known);
+        checked.warnings += &forgotten.warnings();
         if !emptied.is_empty() {
             checked.warnings += &format!(
                 "warning: the directory has no graph file for {}; such a host stops managing its \

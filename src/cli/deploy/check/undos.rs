@@ -1,8 +1,11 @@
 //! Finds the resources that a deploy or a rollback undoes on a host, and those that it leaves.
 
+use std::collections::BTreeSet;
+
 use super::parts::Part;
 use crate::deploy::preview::{Difference, ResourceChange};
 use crate::graph::Program;
+use crate::ident::shown;
 use crate::kind::undo;
 use crate::spec::UndoWhen;
 use crate::undo::Coverage;
@@ -39,6 +42,42 @@ pub(super) fn of(before: &Part, after: Option<&Part>, is_rollback: bool) -> Vec<
             (is_undone || is_rollback).then(|| ResourceChange { id: spec.id.clone(), what })
         });
     fates.collect()
+}
+
+/// The entries of `forget` in a new deploy, and those that are known to mean something.
+#[derive(Default)]
+pub(super) struct Forgotten {
+    entries: BTreeSet<String>,
+    known: BTreeSet<String>,
+}
+
+impl Forgotten {
+    /// Takes the files of one host. An entry that an earlier deploy had waits for other hosts.
+    pub(super) fn add(&mut self, before: Option<&Part>, after: &Part) {
+        let entries = &after.undo.forget;
+        if entries.is_empty() {
+            return;
+        }
+        let Some(before) = before else { return };
+        self.entries.extend(entries.iter().cloned());
+        self.known.extend(before.undo.forget.iter().cloned());
+        for part in [before, after] {
+            let resources = part.program.iter().flat_map(|program| &program.resources);
+            let roles = part.undo.resources.values().flat_map(|terms| terms.roles.iter().cloned());
+            let names = resources.map(|spec| spec.id.to_string()).chain(roles);
+            self.known.extend(names.filter(|name| entries.contains(name)));
+        }
+    }
+
+    pub(super) fn warnings(&self) -> String {
+        let warning = |entry: &String| {
+            let entry = shown(entry);
+            format!(
+                "warning: `forget` has {entry}, but no host runs or gets that; check its spelling\n"
+            )
+        };
+        self.entries.difference(&self.known).map(warning).collect()
+    }
 }
 
 /// Adds the result of [`of`] to the sorted changes of a host.

@@ -234,6 +234,12 @@ impl Server {
     }
 }
 
+/// Makes those checks of [`start`] that read only the flags and the etcd program.
+pub(crate) async fn check(config: &Config) -> Result<(), StartError> {
+    ListenUrls::new(&addresses(config)?, config.flags.tls.join_port)?;
+    server(config, true).await.map(drop)
+}
+
 /// Finds the etcd program. A host without etcd runs as a client. Fails if the user specified a
 /// program that is missing or too old.
 async fn server(config: &Config, hurry: bool) -> Result<Server, StartError> {

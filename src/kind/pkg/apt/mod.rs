@@ -182,6 +182,28 @@ impl Manager for Apt {
         Ok(simulation)
     }
 
+    fn fetch(&self, goal: &Goal) -> bool {
+        let mut options = vec!["--download-only", "--allow-downgrades"];
+        options.extend(goal.allow_untrusted.then_some("--allow-unauthenticated"));
+        let args = install(&options, &[goal]);
+        query("apt-get", &Vec::from_iter(args.iter().map(String::as_str)))
+            .is_ok_and(|it| it.success)
+    }
+
+    fn files(&self, is_wanted: &dyn Fn(&str) -> bool) -> Vec<(String, String)> {
+        let Ok(database) = self.look() else { return Vec::new() };
+        let mut found = Vec::new();
+        for list in entries("/var/lib/dpkg/info") {
+            let name = list.file_name().and_then(|name| name.to_str()?.strip_suffix(".list"));
+            let Some(name) = name.filter(|name| database.present(name).is_some()) else { continue };
+            let bytes = std::fs::read(&list).unwrap_or_default();
+            for path in String::from_utf8_lossy(&bytes).lines().filter(|path| is_wanted(path)) {
+                found.push((path.to_owned(), database.key(name).to_owned()));
+            }
+        }
+        found
+    }
+
     fn repair(&self, session: &Session) -> Result<(), String> {
         let words = ["dpkg", "--force-confdef", "--force-confold", "--configure", "--pending"];
         let finished = run_with_scripts(session, &words)?;

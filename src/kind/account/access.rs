@@ -1,0 +1,200 @@
+//! The guard against a lockout: finds out whether a change closes the last way into the host.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use super::database::{Database, User};
+use crate::kind::Context;
+use crate::kind::authorized_key::{KeyEntry, has_key};
+use crate::kind::setting::disk;
+
+/// Hold this from the question until the change, or two administrators could go at once.
+pub(in crate::kind) static ONE_AT_A_TIME: tokio::sync::Mutex<()> =
+    tokio::sync::Mutex::const_new(());
+
+const SUDOERS: &str = "/etc/sudoers";
+const MORE_SUDOERS: &str = "/etc/sudoers.d";
+/// The groups of administrators on a host whose sudoers the agent cannot read.
+const USUAL_GROUPS: [&str; 3] = ["%sudo", "%wheel", "%admin"];
+
+/// What a change takes away.
+#[derive(Clone, Copy)]
+pub(in crate::kind) enum Loss<'a> {
+    Key(&'a KeyEntry),
+    /// The user can no longer log in.
+    Account(&'a str),
+    Membership {
+        user: &'a str,
+        group: &'a str,
+    },
+    /// The file gets this content.
+    Content(&'a Path, &'a [u8]),
+    /// The program sudo.
+    Sudo,
+    /// The ssh server.
+    Server,
+}
+
+/// Whether the file holds keys or the rules of sudo.
+pub(in crate::kind) fn depends_on(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().as_encoded_bytes();
+    path == Path::new(SUDOERS)
+        || path.parent() == Some(Path::new(MORE_SUDOERS))
+        || name.starts_with(b"authorized_keys")
+}
+
+/// Whether the unit, with or without its suffix, is an ssh server.
+pub(in crate::kind) fn is_server(unit: &str) -> bool {
+    let program = unit.split(['.', '@']).next().unwrap_or_default();
+    ["ssh", "sshd", "dropbear"].contains(&program)
+}
+
+/// The ways to become root. One cannot stand in for another, because sshd may reject root, and it
+/// may reject passwords.
+#[derive(Default)]
+struct Ways {
+    root_has_key: bool,
+    administrator_has_key: bool,
+    anybody_has_key_or_password: bool,
+}
+
+/// Whether a way that is open now would be closed. This blocks.
+pub(in crate::kind) fn closes_last_way(loss: Loss<'_>, cx: &Context) -> Result<bool, String> {
+    if matches!(loss, Loss::Content(path, _) if !depends_on(path)) {
+        return Ok(false);
+    }
+    let database = Database::read()?;
+    let also = if let Loss::Key(key) = loss { Some(key) } else { None };
+    let [now, later] = [None, Some(loss)].map(|loss| ways(&database, loss, also, cx));
+    Ok((now.root_has_key && !later.root_has_key)
+        || (now.administrator_has_key && !later.administrator_has_key)
+        || (now.anybody_has_key_or_password && !later.anybody_has_key_or_password))
+}
+
+/// The ways after a loss. The file of the key `also` counts besides the usual ones.
+fn ways(
+    database: &Database,
+    loss: Option<Loss<'_>>,
+    also: Option<&KeyEntry>,
+    cx: &Context,
+) -> Ways {
+    let mut ways = Ways::default();
+    let privileged = match loss {
+        Some(Loss::Server) => return ways,
+        Some(Loss::Sudo) => BTreeSet::new(),
+        _ => privileged(loss),
+    };
+    for (name, user) in &database.users {
+        let is_closed = database.closed.contains(name)
+            || gives_no_login(&user.shell)
+            || matches!(loss, Some(Loss::Account(lost)) if lost == name);
+        if is_closed || (user.uid != 0 && !may_sudo((name, user), &privileged, database, loss)) {
+            continue;
+        }
+        let has_key = has_key(name, loss, also, cx);
+        let password = database.passwords.as_ref().and_then(|all| all.get(name));
+        ways.root_has_key |= has_key && user.uid == 0;
+        ways.administrator_has_key |= has_key && user.uid != 0;
+        ways.anybody_has_key_or_password |=
+            has_key || password.is_some_and(|hash| hash.starts_with('$'));
+    }
+    ways
+}
+
+pub(super) fn gives_no_login(shell: &str) -> bool {
+    shell.ends_with("/nologin") || shell.ends_with("/false")
+}
+
+fn may_sudo(
+    (name, user): (&str, &User),
+    privileged: &BTreeSet<String>,
+    database: &Database,
+    loss: Option<Loss<'_>>,
+) -> bool {
+    let is_member = |group: &str| {
+        let Some(found) = database.groups.get(group) else { return false };
+        let leaves = match loss {
+            Some(Loss::Membership { user, group: left }) => (user, left) == (name, group),
+            _ => false,
+        };
+        found.gid == user.gid || (found.members.contains(name) && !leaves)
+    };
+    privileged.iter().any(|word| word.strip_prefix('%').map_or(word == name, is_member))
+}
+
+/// The users and the `%groups` that may use sudo after a loss.
+fn privileged(loss: Option<Loss<'_>>) -> BTreeSet<String> {
+    let more = Path::new(MORE_SUDOERS).read_dir().into_iter().flatten().flatten();
+    // sudo skips such names.
+    let more = more.filter(|entry| {
+        let name = entry.file_name();
+        !name.as_encoded_bytes().contains(&b'.') && !name.as_encoded_bytes().ends_with(b"~")
+    });
+    let mut text = String::new();
+    for file in more.map(|entry| entry.path()).chain([PathBuf::from(SUDOERS)]) {
+        match loss {
+            Some(Loss::Content(path, new)) if path == file => text += &String::from_utf8_lossy(new),
+            _ => text += &String::from_utf8_lossy(&disk::read(&file)),
+        }
+        text.push('\n');
+    }
+    let mut names = named_in(&text);
+    if disk::read(Path::new(SUDOERS)).is_empty() {
+        names.extend(USUAL_GROUPS.map(str::to_owned));
+    }
+    names
+}
+
+/// The users and the `%groups` whom these rules allow all commands.
+fn named_in(sudoers: &str) -> BTreeSet<String> {
+    let joined = sudoers.replace("\\\n", " ");
+    let mut aliases: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut open = Vec::new();
+    for line in joined.lines().map(|line| line.split('#').next().unwrap_or_default().trim()) {
+        if let Some((alias, users)) =
+            line.strip_prefix("User_Alias").and_then(|it| it.split_once('='))
+        {
+            aliases.insert(alias.trim().to_owned(), list_at_start(users));
+        } else if line.ends_with("ALL") && !line.starts_with("Defaults") {
+            open.extend(list_at_start(line));
+        }
+    }
+    let mut names = BTreeSet::new();
+    while let Some(name) = open.pop() {
+        match aliases.remove(&name) {
+            Some(users) => open.extend(users),
+            None => drop(names.insert(name)),
+        }
+    }
+    names
+}
+
+/// The words at the start of a text that commas join.
+fn list_at_start(text: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    for item in text.split(',') {
+        let mut words = item.split_whitespace();
+        names.extend(words.next().map(str::to_owned));
+        if words.next().is_some() {
+            break;
+        }
+    }
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_rule_for_all_commands_makes_an_administrator() {
+        for (rules, names) in [
+            ("%sudo\tALL=(ALL:ALL) ALL\r\n", "%sudo"),
+            ("ann, bob ALL=(ALL) NOPASSWD:ALL # both", "ann bob"),
+            ("User_Alias OPS = ann,\\\n %ops\nOPS ALL=(root, www) ALL", "%ops ann"),
+            ("#ann ALL=(ALL) ALL\nbob ALL=/bin/ls\nDefaults env_keep += LC_ALL", ""),
+        ] {
+            assert_eq!(Vec::from_iter(named_in(rules)).join(" "), names, "{rules}");
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Finds out whether a declared service or an installed package still needs what is leaving.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::OnceLock;
+
+use crate::ident::ResourceId;
+use crate::kind::pkg;
+use crate::kind::setting::disk;
+
+/// Where systemd looks for the file of a unit. The first one wins.
+const UNIT_DIRECTORIES: [&str; 4] = [
+    "/etc/systemd/system",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+];
+
+/// What goes and what stays. All undos of one plan share it.
+#[derive(Default)]
+pub(crate) struct Needs {
+    /// The objects that the agent has created, and that are undone at the same time.
+    leaving: BTreeSet<String>,
+    /// The units that must be able to run, each after its resource.
+    services: Vec<(ResourceId, String)>,
+    /// The files that these units name, each with the resource.
+    used: OnceLock<BTreeMap<String, ResourceId>>,
+    /// The leaving files that belong to a package, each with that package.
+    packaged: OnceLock<BTreeMap<String, String>>,
+}
+
+impl Needs {
+    pub(crate) fn new(leaving: BTreeSet<String>, services: Vec<(ResourceId, String)>) -> Needs {
+        Needs { leaving, services, ..Needs::default() }
+    }
+
+    /// The same undos, on a host whose services need nothing.
+    pub(super) fn without_services(&self) -> Needs {
+        Needs::new(self.leaving.clone(), Vec::new())
+    }
+
+    pub(in crate::kind) fn is_leaving(&self, object: &str) -> bool {
+        self.leaving.contains(object)
+    }
+
+    /// The names of the declared units.
+    pub(in crate::kind) fn units(&self) -> impl Iterator<Item = &str> {
+        self.services.iter().map(|(_, unit)| unit.as_str())
+    }
+
+    /// The service that cannot start without this file. This blocks.
+    pub(in crate::kind) fn user_of_file(&self, path: &str) -> Option<&ResourceId> {
+        self.used.get_or_init(|| self.read_units()).get(path)
+    }
+
+    /// The installed package that owns this leaving file. This blocks.
+    pub(in crate::kind) fn package_of_file(&self, path: &str) -> Option<&str> {
+        let owners = || pkg::owners(self.leaving.iter().map(String::as_str));
+        self.packaged.get_or_init(owners).get(path).map(String::as_str)
+    }
+
+    /// A service that cannot start without one of these packages. This blocks.
+    pub(in crate::kind) fn user_of_packages(&self, packages: &[&str]) -> Option<ResourceId> {
+        let mut used = self.read_units();
+        let owners = pkg::owners(used.keys().map(String::as_str));
+        let (path, _) = owners.iter().find(|(_, owner)| packages.contains(&owner.as_str()))?;
+        used.remove(path)
+    }
+
+    fn read_units(&self) -> BTreeMap<String, ResourceId> {
+        let mut all = BTreeMap::new();
+        for (resource, unit) in &self.services {
+            all.extend(files_of(unit).into_iter().map(|path| (path, resource.clone())));
+        }
+        all
+    }
+}
+
+/// The files without which a unit cannot start.
+fn files_of(unit: &str) -> Vec<String> {
+    let (stem, suffix) = unit.rsplit_once('.').unwrap_or((unit, ""));
+    let template = stem.split_once('@').map(|(program, _)| format!("{program}@.{suffix}"));
+    let mut found = Vec::new();
+    for name in [unit].into_iter().chain(template.as_deref()) {
+        let paths = UNIT_DIRECTORIES.iter().map(|directory| format!("{directory}/{name}"));
+        found.extend(paths.filter(|path| Path::new(path).exists()));
+    }
+    // The last file stays when the ones that override it go.
+    let Some(last) = found.pop() else { return vec![format!("/etc/init.d/{stem}")] };
+    let text = disk::read(Path::new(found.first().unwrap_or(&last)));
+    let mut files = named_files(&String::from_utf8_lossy(&text));
+    files.push(last);
+    files
+}
+
+/// The absolute paths that a unit needs for its start. A `-` makes a line optional.
+fn named_files(unit: &str) -> Vec<String> {
+    const KEYS: [&str; 4] = ["ExecStart", "ExecStartPre", "EnvironmentFile", "WorkingDirectory"];
+    let mut files = Vec::new();
+    for line in unit.replace("\\\n", " ").lines() {
+        let Some((key, value)) = line.split_once('=') else { continue };
+        let value = value.trim().trim_start_matches(['@', '+', '!', ':']);
+        if KEYS.contains(&key.trim()) && !value.starts_with('-') {
+            let words = value.split([' ', '\t', '=', '"', '\'', ';']);
+            let paths = words.filter(|word| word.starts_with('/'));
+            files.extend(paths.map(|path| path.trim_end_matches('/').to_owned()));
+        }
+    }
+    files
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unit_needs_its_programs_but_no_optional_file() {
+        let unit = "[Service]\nEnvironmentFile=-/etc/default/a\nEnvironmentFile = /etc/a.env\r\n\
+                    ExecStartPre=-/bin/maybe\nExecStart=+/usr/bin/a \\\n --config=\"/etc/a.conf\"\n\
+                    #ExecStart=/bin/old\nWorkingDirectory=/srv/a/\nPIDFile=/run/a.pid";
+        assert_eq!(named_files(unit), ["/etc/a.env", "/usr/bin/a", "/etc/a.conf", "/srv/a"]);
+    }
+}

@@ -1,0 +1,300 @@
+//! Runs a resource that may need the place of old objects. If it fails, they come back.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use tokio::sync::RwLock;
+
+use super::{Entry, Fate, Job, Needs, Newcomer, PUT_BACK, Reason, Revision, Step};
+use crate::ident::listed;
+use crate::kind::atomic_write::blocking;
+use crate::kind::file::snapshot::{MISSING, Snapshot};
+use crate::kind::validate::run_apart;
+use crate::kind::{Context, Hints, Outcome, Resource, Watch, edit};
+
+/// How much content of old files the agent holds in memory, in bytes.
+const ASIDE_BYTES_MAX: usize = 64 << 20;
+
+/// How old objects stand to a resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hindrance {
+    /// They must be gone whenever the resource runs.
+    Certain,
+    /// Their kind says whether they are in the way.
+    Possible,
+    /// They have gone for a resource that waits for this one.
+    Indirect,
+}
+
+/// The undos of the old objects in one place.
+#[derive(Clone)]
+pub(crate) struct Obstacles {
+    pub(crate) hindrance: Hindrance,
+    pub(crate) steps: Arc<[Arc<Step>]>,
+}
+
+/// A path before its undos.
+struct Aside {
+    before: Snapshot,
+    content: Vec<u8>,
+    /// The token of the path after the undos. Any other token comes from others.
+    left: String,
+    entries: Vec<u64>,
+}
+
+/// What the agent remembers about the objects that have made room.
+#[derive(Default)]
+pub(crate) struct Asides {
+    /// No replacement runs while an old object goes or comes back.
+    turn: RwLock<()>,
+    paths: Mutex<BTreeMap<PathBuf, Aside>>,
+    /// How often the objects of each resource have come back.
+    returns: Mutex<BTreeMap<String, u32>>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The state and the content of a path. `None` if it could not come back.
+pub(super) async fn look(path: &Path) -> Option<(Snapshot, Vec<u8>)> {
+    let path = path.to_owned();
+    let found = blocking(move || Snapshot::of((&path).into()).map_err(|it| it.to_string())).await;
+    let (snapshot, content) = found.ok()?;
+    Some((snapshot, content?))
+}
+
+impl Asides {
+    pub(crate) fn returns(&self) -> BTreeMap<String, u32> {
+        locked(&self.returns).clone()
+    }
+
+    /// Forgets all, because no undo is left.
+    pub(crate) fn clear(&self) {
+        locked(&self.paths).clear();
+        locked(&self.returns).clear();
+    }
+
+    /// Notes that the undo of entry `n` has found a path like this.
+    pub(super) async fn note(&self, n: u64, path: &Path, (before, content): (Snapshot, Vec<u8>)) {
+        let Some((after, _)) = look(path).await else { return };
+        let mut paths = locked(&self.paths);
+        if let Some(aside) = paths.get_mut(path).filter(|aside| aside.left == before.token()) {
+            aside.left = after.token();
+            aside.entries.push(n);
+            return;
+        }
+        let held: usize = paths.values().map(|aside| aside.content.len()).sum();
+        if held + content.len() <= ASIDE_BYTES_MAX {
+            let aside = Aside { before, content, left: after.token(), entries: vec![n] };
+            paths.insert(path.to_owned(), aside);
+        }
+    }
+
+    /// Puts a path back unless others have changed it, and returns the entries of its undos.
+    async fn put_back(&self, path: &Path) -> Result<Vec<u64>, String> {
+        let Some(aside) = locked(&self.paths).remove(path) else { return Ok(Vec::new()) };
+        let path = path.to_owned();
+        blocking(move || {
+            let restore = || -> std::io::Result<Vec<u64>> {
+                let (now, _) = Snapshot::of((&path).into())?;
+                let is_bare = matches!(now, Snapshot::Directory { empty: true, .. });
+                if now.token() != aside.left && !(is_bare && aside.left == MISSING) {
+                    return Ok(Vec::new());
+                }
+                aside.before.restore((&path).into(), &aside.content, None)?;
+                Ok(aside.entries)
+            };
+            edit::alone(&path, restore).map_err(|it| crate::kind::atomic_write::explain(&path, &it))
+        })
+        .await
+    }
+}
+
+/// A resource with the old objects that may be in its way.
+pub(crate) struct Replacement {
+    pub(crate) resource: Arc<dyn Resource>,
+    pub(crate) newcomer: Newcomer,
+    pub(crate) obstacles: Vec<Obstacles>,
+}
+
+impl std::fmt::Debug for Replacement {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Replacement").field(&self.newcomer.id).finish()
+    }
+}
+
+impl Replacement {
+    fn steps(&self) -> impl Iterator<Item = &Arc<Step>> {
+        self.obstacles.iter().flat_map(|obstacles| obstacles.steps.iter())
+    }
+
+    /// The steps whose objects are there, and in the way.
+    async fn in_the_way(&self, has_failed: bool, cx: &Context) -> Vec<&Step> {
+        let mut found = Vec::new();
+        for Obstacles { hindrance, steps } in &self.obstacles {
+            for step in steps.iter() {
+                for entry in step.current().into_iter().filter(|it| matches!(it.fate, Fate::Due(_)))
+                {
+                    let job = Job { entry, cx: cx.clone(), needs: step.needs.clone() };
+                    let is_in_the_way = match (hindrance, super::of(&job.entry.kind)) {
+                        (Hindrance::Certain, _) => true,
+                        (Hindrance::Possible, Some(undo)) => {
+                            undo.is_in_the_way(&job, &self.newcomer, has_failed).await
+                        }
+                        _ => false,
+                    };
+                    if is_in_the_way {
+                        found.push(&**step);
+                        break;
+                    }
+                }
+            }
+        }
+        found
+    }
+
+    /// Removes the old objects, and runs the resource.
+    async fn run_without(&self, old: &[&Step], cx: &Context) -> Result<Outcome, String> {
+        for step in old {
+            // The new resource is to serve the services from now on.
+            let needs = Arc::new(step.needs.without_services());
+            let step = Step { needs, ..Step::clone(step) };
+            step.run(cx).await.map_err(|why| format!("{} is in the way: {why}", step.resource))?;
+        }
+        run_apart(self.resource.clone(), cx.clone()).await
+    }
+
+    /// Undoes what the failed run has done, because that may have taken the place.
+    async fn take_back(&self, any: &Step, cx: &Context) {
+        let Some(recorder) = &cx.recorder else { return };
+        let made = locked(&recorder.made).clone();
+        let step = Step {
+            resource: self.newcomer.id.to_string(),
+            entries: made.into_iter().rev().collect(),
+            needs: Arc::new(Needs::default()),
+            kept: Arc::default(),
+            may_return: false,
+            ledger: any.ledger.clone(),
+        };
+        let as_rollback = |entry| Entry { fate: Fate::Due(Reason::Rollback), ..entry };
+        let entries = step.current().into_iter().map(as_rollback).collect();
+        if step.undo_all(entries, cx).await.error.is_none() {
+            recorder.retract();
+        }
+    }
+
+    /// Brings back the objects of one step, and makes their undo due again. Returns whether there
+    /// was any.
+    async fn bring_back(step: &Step, cx: &Context) -> Result<bool, String> {
+        let ledger = &step.ledger;
+        let mut done = step.current();
+        done.retain(|entry| matches!(entry.fate, Fate::Done { .. }));
+        // A directory comes before its files.
+        done.sort_by(|left, right| left.claim.path().cmp(&right.claim.path()));
+
+        let mut back = Vec::new();
+        for entry in done {
+            if let Some(path) = entry.claim.path() {
+                back.extend(ledger.asides.put_back(path).await?);
+                continue;
+            }
+            let Some(kind) = crate::kind::find(&entry.kind) else { continue };
+            let Some(fields) = kind.undo.and_then(|undo| undo.redo(&entry)) else { continue };
+            back.push(entry.n);
+            let cx = Context { refresh: false, recorder: None, ..cx.clone() };
+            let job = Job { entry, cx, needs: step.needs.clone() };
+            job.run_with(kind, fields, PUT_BACK).await?;
+        }
+
+        ledger.revise(|all| {
+            let mut revision = Revision::default();
+            for entry in back.iter().filter_map(|n| all.get(n)) {
+                let resource = entry.owner.resource.clone();
+                *locked(&ledger.asides.returns).entry(resource).or_default() += 1;
+                revision.changed.push(Entry { fate: Fate::Due(Reason::Gone), ..entry.clone() });
+            }
+            revision
+        })?;
+        Ok(!back.is_empty())
+    }
+
+    /// Goes back to the old objects, and adds the result to the error.
+    async fn give_up(&self, mut why: String, cx: &Context) -> String {
+        let has_gone = |step: &&Arc<Step>| {
+            step.current().iter().any(|entry| matches!(entry.fate, Fate::Done { .. }))
+        };
+        let Some(any) = self.steps().find(has_gone) else { return why };
+        // A timeout of the new resource must not keep the old one away.
+        let cx = &Context { cancel: Default::default(), ..cx.clone() };
+        self.take_back(any, cx).await;
+
+        let mut back = Vec::new();
+        let steps: Vec<_> = self.steps().collect();
+        for step in steps.into_iter().rev() {
+            match Replacement::bring_back(step, cx).await {
+                Ok(true) => back.push(&step.resource),
+                Ok(false) => {}
+                Err(error) => why += &format!("; {} cannot come back: {error}", step.resource),
+            }
+        }
+        if !back.is_empty() {
+            why += &format!("; {} put back", listed(back.iter().take(5)));
+        }
+        why
+    }
+}
+
+#[async_trait]
+impl Resource for Replacement {
+    fn watches(&self) -> Vec<Watch> {
+        self.resource.watches()
+    }
+
+    fn hints(&self) -> Hints {
+        self.resource.hints()
+    }
+
+    fn adds_to(&self) -> Option<&Path> {
+        self.resource.adds_to()
+    }
+
+    /// Each attempt causes events, and interrupts the old object. So no event repeats a failure.
+    fn observe(&self) -> Option<u64> {
+        Some(0)
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        let Some(any) = self.steps().next().filter(|_| cx.apply) else {
+            return run_apart(self.resource.clone(), cx.clone()).await;
+        };
+        let turn = &any.ledger.asides.turn;
+
+        let shared = turn.read().await;
+        let old = self.in_the_way(false, cx).await;
+        let mut result = if old.is_empty() {
+            let result = self.run_without(&[], cx).await;
+            drop(shared);
+            result
+        } else {
+            drop(shared);
+            let _alone = turn.write().await;
+            self.run_without(&old, cx).await
+        };
+        if result.is_ok() {
+            return result;
+        }
+
+        let _alone = turn.write().await;
+        let old = self.in_the_way(true, cx).await;
+        if !old.is_empty() && !cx.cancel.is_cancelled() {
+            result = self.run_without(&old, cx).await;
+        }
+        match result {
+            Ok(outcome) => Ok(outcome),
+            Err(why) => Err(self.give_up(why, cx).await),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! What the plan knows about the runs so far.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use crate::graph::{Graph, Vertex};
+use crate::ident::ResourceId;
+use crate::kind::VALIDATE;
+use crate::kind::undo::{self, Entries, Fate, Part};
+use crate::kind::validate::set_of;
+
+/// How many failed resources the ledger remembers.
+const FAILING_MAX: usize = 1000;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Progress {
+    /// The resources that have come or changed, and have not succeeded since.
+    pub(crate) changed: BTreeSet<ResourceId>,
+    /// Those of them whose object had no entry.
+    pub(crate) new: BTreeSet<ResourceId>,
+    /// The resources and steps that had failed or were blocked when the engine was last idle.
+    pub(crate) failed: BTreeSet<ResourceId>,
+    pub(crate) blocked: BTreeSet<ResourceId>,
+    /// The resources that had failed before any undo was due; see [`failing`].
+    pub(crate) failing: BTreeMap<String, String>,
+    /// How often the objects of each resource have come back, because a new one has failed.
+    pub(crate) returns: BTreeMap<String, u32>,
+}
+
+fn digest(vertex: &Vertex) -> String {
+    let names: Vec<&str> = vertex.fields.keys().collect();
+    let fields = serde_json::json!(undo::stored(&vertex.fields, &names));
+    format!("{:.16}", undo::digest(fields.to_string()))
+}
+
+/// Describes failed and blocked resources for the ledger, so that no later undo waits for them.
+///
+/// A rejected change is left out. The files that have come back may need what leaves later.
+pub(crate) fn failing<'a>(vertices: impl Iterator<Item = &'a Vertex>) -> BTreeMap<String, String> {
+    let is_validated = |it: &&Vertex| it.id.kind() == VALIDATE || it.fields.contains_key(VALIDATE);
+    let plain = vertices.filter(|vertex| !is_validated(vertex)).take(FAILING_MAX);
+    plain.map(|vertex| (vertex.id.to_string(), digest(vertex))).collect()
+}
+
+impl Progress {
+    /// Whether a resource has failed in this form before the change.
+    pub(super) fn is_old_failure(&self, vertex: &Vertex) -> bool {
+        !self.failing.is_empty()
+            && self.failing.get(&vertex.id.to_string()).is_some_and(|old| *old == digest(vertex))
+    }
+
+    /// Finds the new resources among the changed ones. Call this before they run.
+    pub(crate) fn find_new(&mut self, graph: &Graph, entries: &Entries) {
+        let mut known = HashSet::new();
+        for entry in entries.values().filter(|entry| entry.fate == Fate::Managed) {
+            let id = entry.owner.id();
+            let Some(vertex) = graph.vertices.get(&id) else { continue };
+            let is_own = match &entry.claim.aspect {
+                // A resource also claims the directories above its path, and a line its file.
+                Part::Existence => {
+                    let path = entry.claim.path();
+                    entry.kind == id.kind()
+                        && (path.is_none() || path == vertex.resource.hints().path.as_deref())
+                }
+                part => !part.is_frame(),
+            };
+            if is_own {
+                known.insert(id);
+            }
+        }
+        self.new.extend(self.changed.iter().filter(|id| !known.contains(*id)).cloned());
+    }
+
+    /// Takes the results of an idle engine.
+    pub(crate) fn settle(
+        &mut self,
+        graph: &Graph,
+        failed: BTreeSet<ResourceId>,
+        blocked: BTreeSet<ResourceId>,
+    ) {
+        let is_bad = |id: &ResourceId| failed.contains(id) || blocked.contains(id);
+        // The set has the error of a rejected member.
+        let set = |id: &ResourceId| {
+            Some(ResourceId::new(VALIDATE, set_of(&graph.vertices.get(id)?.fields)?))
+        };
+        let is_open = |id: &ResourceId| is_bad(id) || set(id).is_some_and(|it| is_bad(&it));
+        self.changed.retain(is_open);
+        self.new.retain(is_open);
+        (self.failed, self.blocked) = (failed, blocked);
+    }
+}
