@@ -30,6 +30,8 @@ const FIRST: &str = "1ad41e5.tar.gz";
 const WITH_DEPLOYS: &str = "050f5e2.tar.xz";
 /// The first version that stores sites, secrets, events and copies.
 const WITH_SITES: &str = "4c59ce8.tar.xz";
+/// The first version with a ledger. Its archive also has the managed files (`files/`).
+const WITH_LEDGER: &str = "bb5c221.tar.xz";
 
 fn unpack(archive: &str) -> Site {
     let site = Site::new();
@@ -59,6 +61,12 @@ impl Sample {
         lock.lock().expect("a lock");
         fs::remove_dir_all(FILES).ok();
         let site = unpack(archive);
+        if site.path("files").exists() {
+            let mut copy = Command::new("cp");
+            assert!(
+                copy.arg("-a").arg(site.path("files")).arg(FILES).status().expect("cp").success()
+            );
+        }
         let mut command = support::PROGRAM.command();
         command.args(["run", "--hostname", "compat", "--prefix"]).arg(site.state()).args(ADDRESSES);
         command.args(graph.iter().map(|word| site.fill(word))).env("QUORATE_ETCD", etcd());
@@ -179,6 +187,35 @@ fn site_events_and_copies_of_released_version_open() {
     sample.stop();
 }
 
+/// The site has mcl, and a command, a setting and a replaced file that the ledger can undo.
+#[test]
+fn ledger_of_released_version_opens_and_undoes() {
+    if !has_xz() {
+        return support::skip("some tests need xz");
+    }
+    let sample = Sample::start(WITH_LEDGER, &["empty"]);
+    let Sample { agent, site, .. } = &sample;
+    agent.until(|status| status.deploy_id() == Some(2) && status.cluster_converged == Some(true));
+    sample.is_whole();
+    sample.answers("hosts", &["host", "list", "--json"]);
+    sample.answers("status-on", &["status", "--on", "all", "--json"]);
+    sample.answers("deploy-status", &["deploy", "status", "--json"]);
+    let (old, new) = sample.answers("deploy-list", &["deploy", "list", "--json"]);
+    assert_eq!(new["deploys"], old["deploys"]);
+
+    let text = site.read("site/site.yaml").expect("the site");
+    let leaves =
+        |line: &str| ["  exec:", "  setting:", "/replaced,"].iter().any(|it| line.contains(it));
+    let lines: Vec<&str> = text.lines().filter(|line| !leaves(line)).collect();
+    site.write("site/site.yaml", &lines.join("\n"));
+    site.ask(&["deploy", &site.fill("DIR/site")]).exits(0);
+    let file = |name| fs::read_to_string(Path::new(FILES).join(name)).ok();
+    assert_eq!(file("mark"), None);
+    assert!(file("app.ini").expect("a file").contains("port = 1\n"));
+    assert_eq!(file("replaced").expect("a file").trim_end(), "original");
+    sample.stop();
+}
+
 /// Collects the JSON keys that are in the old output but not in the new output. In lists, only the
 /// first element is compared.
 fn missing(at: &str, old: &Value, new: &Value, wrong: &mut Vec<String>) {
@@ -206,7 +243,7 @@ fn released_commands_flags_and_variables_exist() {
         return support::skip("some tests need xz");
     }
     let stored = |archive| unpack(archive).read("out/help.txt").expect("the stored help");
-    let old = [FIRST, WITH_DEPLOYS, WITH_SITES].map(stored);
+    let old = [FIRST, WITH_DEPLOYS, WITH_SITES, WITH_LEDGER].map(stored);
     let mut commands: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for section in old.iter().flat_map(|help| help.split("## quorate").skip(1)) {
         let (command, text) = section.split_once('\n').expect("a heading");

@@ -177,6 +177,7 @@ pub(super) const FURTHER: &[(&str, &[&str])] = &[
 
 /// Required tests that call `scaled`. `--long` runs them again with more rounds or larger inputs.
 pub(super) const SCALED: &[&str] = &[
+    "debian::histories::engine_no_history_locks_out_or_loses_data",
     "debian::web_farm::engine_steps_lose_no_request_and_stop_at_a_failure",
     "deploy::planning::plan_announces_what_happens_on_disk",
     "deploy::sites::graph_of_each_host_equals_the_plan",

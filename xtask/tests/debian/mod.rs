@@ -5,9 +5,11 @@
 
 mod account;
 mod dialects;
+mod histories;
 mod idle;
 mod long;
 mod nodes;
+mod own_service;
 mod past;
 mod pkg;
 mod puppet;

@@ -44,7 +44,7 @@ unit() {
 login() { ssh -n -i "$1" -o BatchMode=yes -o StrictHostKeyChecking=no "$2@127.0.0.1" true; }
 key() { echo "ssh:authorized_key: [{name: k, user: $2, content: $(cat "$1.pub"), $3}]"; }
 deb() {
-    printf 'Package: %s\nVersion: %s\nArchitecture: all\n' "$1" "$2" >"$1/DEBIAN/control"
+    printf '%s\n' "Package: $1" "Version: $2" 'Architecture: all' "$3" "$4" | grep . >"$1/DEBIAN/control"
     chmod -R 755 "$1"
     dpkg-deb --build "$1" "$1$2.deb"
     repo-add "$1$2.deb"
