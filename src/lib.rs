@@ -48,6 +48,7 @@ pub mod cluster;
 #[doc(hidden)]
 pub mod deploy;
 pub mod diag;
+mod disk;
 #[doc(hidden)]
 pub mod engine;
 #[doc(hidden)]

@@ -465,6 +465,7 @@ impl Agent {
         let runs = self.executor.running.generation > 0 && self.graph_file.error.is_none();
         if !self.desired.completeness.is_lacking && runs && self.shutdown.is_running() {
             self.executor.engine.drop_inherited_refreshes();
+            self.executor.prune_refreshes();
         }
         if just_now {
             self.executor.managed_paths_changed().await;

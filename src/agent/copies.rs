@@ -22,6 +22,7 @@ use sha2::{Digest as _, Sha256};
 use super::event_loop::Agent;
 use super::executor::runs::RunEnd;
 use crate::cluster::tls::token::hex;
+use crate::disk::RECORDS;
 use crate::exchange::Content;
 use crate::graph::Origin;
 use crate::ident::{HostName, ResourceId};
@@ -72,6 +73,14 @@ impl Copies {
             tracing::warn!(path = %file.path.display(), %error, "cannot keep the old content");
         };
         self.write(file).inspect_err(warn).ok()
+    }
+
+    /// Saves the original of an entry that leaves the ledger, and returns the number of the copy.
+    /// It is on the disk after the next flush of [`RECORDS`].
+    pub(super) fn keep_original(&mut self, path: &Path, content: Vec<u8>) -> io::Result<u64> {
+        let n = self.write(&Replaced::new(path.to_owned(), content))?;
+        RECORDS.places().add_entry(&self.folder.join(n.to_string()));
+        Ok(n)
     }
 
     fn write(&mut self, file: &Replaced) -> io::Result<u64> {

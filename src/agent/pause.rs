@@ -16,7 +16,7 @@ use crate::events::{Action, Event, Kind};
 use crate::exchange::convergence::Pause;
 use crate::ident::counted;
 use crate::journal;
-use crate::state_file::{Survives, write_from_task};
+use crate::state_file::{self, Survives, write_from_task};
 
 const FILE: &str = "pause.json";
 /// The longest pause.
@@ -69,7 +69,7 @@ impl Agent {
             None if self.pause.ends.is_none() => return Ok("not paused".to_owned()),
             None => {
                 let text = "the pause is over; this host is repaired again".to_owned();
-                (Action::Resumed, text, tokio::fs::remove_file(&path).await)
+                (Action::Resumed, text, state_file::remove(&path))
             }
         };
         tracing::warn!("{text}");

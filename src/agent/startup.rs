@@ -244,11 +244,13 @@ fn listen(
     Ok((socket.map_err(failed)?, heard))
 }
 
-/// Puts back the files of an interrupted validation, and reads the ledger.
+/// Cleans up after an interrupted agent, and reads the ledger.
 fn ledger(settings: &Settings, state_dir: &Path) -> Result<Ledger, Refusal> {
     if settings.noop {
         return Ok(Ledger::empty(state_dir));
     }
+    crate::state_file::remove_leftovers(state_dir);
+    crate::kind::remove_leftovers_from_now_on();
     crate::kind::validate::recover(state_dir);
     Ledger::read(state_dir).map_err(|why| {
         let folder = state_dir.display();

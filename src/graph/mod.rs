@@ -209,6 +209,15 @@ impl GraphView for Graph {
         edges.filter_map(|((from, _), _)| self.vertices.get(from)?.resource.hints().path).collect()
     }
 
+    fn notified_by(&self, id: &ResourceId) -> Vec<ResourceId> {
+        if self.edges.is_empty() {
+            return Vec::new();
+        }
+        let edges = self.edges.range((id.clone(), ResourceId::new("", ""))..);
+        let own = edges.take_while(|((from, _), _)| from == id);
+        own.filter(|(_, edge)| edge.notify).map(|((_, to), _)| to.clone()).collect()
+    }
+
     fn mode_of(&self, path: &Path) -> Option<&str> {
         self.vertices.values().find_map(|vertex| {
             let is_there = |_: &&str| vertex.resource.hints().path.is_some_and(|own| own == path);

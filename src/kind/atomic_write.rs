@@ -16,12 +16,14 @@ use nix::sys::stat::Mode;
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 
-use super::Outcome;
 use super::attributes::carry;
 use super::confine::ConfinedPath;
-use super::directory::{OpenDirectory, Temporary, reading, umask};
+use super::directory::{OpenDirectory, reading, umask};
 use super::obstacle::remedy;
+use super::{Context, Outcome};
+use crate::disk::{CHANGES, Temporary};
 use crate::ident::ResourceId;
+use crate::state_file;
 
 /// The bits of a mode that are permissions.
 const MODE_MASK: u32 = 0o7777;
@@ -97,7 +99,7 @@ pub(super) fn replace_in(
     last: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<()> {
     let first = Mode::from_bits_truncate(if old.is_some() { 0o600 } else { mode });
-    let (temporary, mut file) = Temporary::file(directory.dir(), first)?;
+    let (mut temporary, mut file) = Temporary::file(directory.dir(), first)?;
     match old {
         Some(old) => carry(old, &file)?,
         // The new file was created with `mode`, but the umask may have cleared some of those bits.
@@ -114,7 +116,7 @@ pub(super) fn replace_in(
         (None, Some((uid, gid))) => fchown(&file, Some(uid), Some(gid))?,
         (None, None) => {}
     }
-    file.sync_all()?;
+    temporary.sync(&file)?;
     last(&temporary.name)?;
     temporary.put(directory.name())
 }
@@ -198,13 +200,12 @@ impl Write for Comparison {
 /// Updates a file if its content differs from the output of the callback `fill`. The callback may
 /// run twice and must write the same data both times. A newly created file is readable only by its
 /// owner, because the content may come from a secret file.
-pub(super) fn converge<'a>(
-    at: impl Into<ConfinedPath<'a>>,
-    apply: bool,
-    cancel: &CancellationToken,
+pub(super) fn converge(
+    path: &Path,
+    cx: &Context,
     fill: impl Fn(&mut dyn Write) -> io::Result<()>,
 ) -> Result<Outcome, String> {
-    let at = at.into();
+    let (at, cancel) = (ConfinedPath { path, within: cx.within.as_deref() }, &cx.cancel);
     let words = match open(at)? {
         None => "created".to_owned(),
         Some(old) => {
@@ -220,9 +221,10 @@ pub(super) fn converge<'a>(
             }
         }
     };
-    if !apply {
+    if !cx.apply {
         return Ok(Outcome::WouldChange(words));
     }
+    cx.before_change()?;
     replace(at, 0o600, |file| {
         let mut to = Guarded { to: BufWriter::new(file), cancel };
         fill(&mut to)?;
@@ -267,15 +269,21 @@ pub(super) fn state_file(state_dir: &Path, id: &ResourceId) -> PathBuf {
     state_dir.join("kinds").join(id.kind()).join(name)
 }
 
-/// Writes the state file of a resource. Only the agent's user can read the file. The error is a
-/// message for the user.
+/// Writes the state file of a resource, after the changes that it may describe. Only the agent's
+/// user can read the file. The error is a message for the user.
 pub(super) fn write_state(path: &Path, bytes: &[u8]) -> Result<(), String> {
     if let Some(parent) = path.parent() {
         let mut builder = fs::DirBuilder::new();
         let made = builder.recursive(true).mode(0o700).create(parent);
         made.map_err(|error| format!("cannot create {}: {}", parent.display(), reason(&error)))?;
     }
-    replace(path, 0o600, |file| file.write_all(bytes))
+    await_changes()?;
+    state_file::write_durably(path, bytes).map_err(|error| explain(path, &error))
+}
+
+/// Waits until the changes so far are on the disk. The error is a message for the user.
+pub(super) fn await_changes() -> Result<(), String> {
+    CHANGES.flush().map_err(|error| format!("cannot sync a change to disk: {}", reason(&error)))
 }
 
 #[cfg(test)]

@@ -9,32 +9,27 @@
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Component, Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use nix::errno::Errno;
-use nix::fcntl::{
-    AT_FDCWD, AtFlags, OFlag, OpenHow, ResolveFlag, openat, openat2, readlinkat, renameat,
-};
+use nix::fcntl::{AT_FDCWD, OFlag, OpenHow, ResolveFlag, openat, openat2, readlinkat};
 use nix::libc::mode_t;
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat};
-use nix::unistd::{Uid, UnlinkatFlags, linkat, unlinkat};
+use nix::unistd::Uid;
 use thiserror::Error;
 
 use super::confine::ConfinedPath;
 use super::directory_turn::{DirectoryTurns, Ours};
+use super::file::staged::Staged;
+use crate::disk;
 
-/// The prefix of every temporary name. If a temporary file is left behind, the prefix shows users
-/// that quorate created the file.
-pub(super) const TEMPORARY: &str = ".quorate-";
-
-/// The maximum number of attempts to find an unused random name for a temporary file.
-const TEMPORARY_TRIES: usize = 16;
+/// Whether the process may remove what an earlier agent has left. A dry run may not.
+static REMOVES_LEFTOVERS: AtomicBool = AtomicBool::new(false);
 
 /// The maximum number of symbolic links to follow in one path. The kernel has the same limit.
 pub(super) const LINKS_MAX: usize = 40;
@@ -87,6 +82,8 @@ pub struct OpenDirectories(Option<Arc<ThreadState>>);
 struct ThreadState {
     kept: Mutex<Option<Kept>>,
     turns: DirectoryTurns,
+    /// The file that the present run leaves to the agent's next batch.
+    staged: Mutex<Option<Staged>>,
 }
 
 /// A directory handle that is cached from one resource run to the next. It is reused only if `path`
@@ -123,6 +120,7 @@ impl OpenDirectories {
         OpenDirectories(Some(Arc::new(ThreadState {
             kept: Mutex::default(),
             turns: turns.clone(),
+            staged: Mutex::default(),
         })))
     }
 
@@ -138,6 +136,11 @@ impl OpenDirectories {
         {
             kept.turn = Asked::Given { _ours: hand.turns.wait(&kept.path) };
         }
+    }
+
+    /// The place for a file that waits for a batch. Only a thread of the agent's pool has one.
+    pub(crate) fn staged(&self) -> Option<MutexGuard<'_, Option<Staged>>> {
+        Some(self.0.as_ref()?.staged.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Empties the cache, so that the directory is opened again when it is next needed.
@@ -159,7 +162,9 @@ impl<'a> OpenDirectory<'a> {
     pub(super) fn to(at: impl Into<ConfinedPath<'a>>) -> io::Result<Self> {
         let at = at.into();
         let (parent, name) = split(at.path);
-        Ok(OpenDirectory { dir: Arc::new(at.directory(parent)?), name, kept: false })
+        let dir = at.directory(parent)?;
+        tidy(dir.as_fd(), parent);
+        Ok(OpenDirectory { dir: Arc::new(dir), name, kept: false })
     }
 
     /// Opens the parent directory of `at`, like [`OpenDirectory::to`], but uses the cache `ways`.
@@ -194,7 +199,8 @@ impl<'a> OpenDirectory<'a> {
 
     /// Pairs the file name of `path` with `dir`, an existing handle to the parent directory.
     pub(super) fn within(dir: OwnedFd, path: &'a Path) -> Self {
-        let name = path.file_name().map_or(Path::new("."), Path::new);
+        let (parent, name) = split(path);
+        tidy(dir.as_fd(), parent);
         OpenDirectory { dir: Arc::new(dir), name, kept: false }
     }
 
@@ -204,6 +210,21 @@ impl<'a> OpenDirectory<'a> {
 
     pub(super) fn name(&self) -> &'a Path {
         self.name
+    }
+}
+
+/// From now on, the first look into a directory removes the temporary files of earlier agents.
+pub(crate) fn remove_leftovers_from_now_on() {
+    REMOVES_LEFTOVERS.store(true, Ordering::Relaxed);
+}
+
+pub(super) fn removes_leftovers() -> bool {
+    REMOVES_LEFTOVERS.load(Ordering::Relaxed)
+}
+
+fn tidy(dir: BorrowedFd<'_>, path: &Path) {
+    if removes_leftovers() {
+        disk::remove_leftovers(dir, path);
     }
 }
 
@@ -329,94 +350,6 @@ fn counts(link: &FileStat, directory: &FileStat, us: u32) -> bool {
     ours(link.st_uid) || (ours(directory.st_uid) && directory.st_mode & OTHERS_WRITE == 0)
 }
 
-/// A temporary file that later replaces another file. If this value is dropped before the
-/// replacement, the temporary file is removed.
-pub(super) struct Temporary<'a> {
-    dir: BorrowedFd<'a>,
-    pub(super) name: PathBuf,
-    put: bool,
-}
-
-impl<'a> Temporary<'a> {
-    pub(super) fn make<T>(
-        dir: BorrowedFd<'a>,
-        make: impl Fn(BorrowedFd<'a>, &Path) -> nix::Result<T>,
-    ) -> io::Result<(Self, T)> {
-        let mut taken = Errno::EEXIST;
-        for _ in 0..TEMPORARY_TRIES {
-            let random = RandomState::new().hash_one(TEMPORARY);
-            let name = PathBuf::from(format!("{TEMPORARY}{random:016x}"));
-            match make(dir, &name) {
-                Ok(made) => return Ok((Temporary { dir, name, put: false }, made)),
-                Err(Errno::EEXIST) => taken = Errno::EEXIST,
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Err(taken.into())
-    }
-
-    /// Creates a temporary file with a random name and the given mode.
-    pub(super) fn file(dir: BorrowedFd<'a>, mode: Mode) -> io::Result<(Self, File)> {
-        let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY | OFlag::O_CLOEXEC;
-        Self::make(dir, |dir, name| openat(dir, name, flags, mode).map(File::from))
-    }
-
-    /// Gives a temporary name to a file that was created with [`unnamed`].
-    pub(super) fn of(dir: BorrowedFd<'a>, file: &File) -> io::Result<Self> {
-        let inode = format!("/proc/self/fd/{}", file.as_raw_fd());
-        let follow = AtFlags::AT_SYMLINK_FOLLOW;
-        let named = Self::make(dir, |dir, name| linkat(AT_FDCWD, &*inode, dir, name, follow))?;
-        Ok(named.0)
-    }
-
-    /// Renames the temporary file to `name`. If `name` is a mount point, a rename is impossible, so
-    /// the content of `name` is overwritten instead.
-    pub(super) fn put(mut self, name: &Path) -> io::Result<()> {
-        match renameat(self.dir, &self.name, self.dir, name) {
-            Err(Errno::EBUSY) => return self.write_over(name),
-            moved => moved?,
-        }
-        self.put = true;
-        Ok(())
-    }
-
-    fn write_over(&self, name: &Path) -> io::Result<()> {
-        let writing = OFlag::O_WRONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
-        let open =
-            |name: &Path, flags| openat(self.dir, name, flags, Mode::empty()).map(File::from);
-        let busy = |_| io::Error::from(Errno::EBUSY);
-        let mut new = open(&self.name, reading()).map_err(busy)?;
-        let mut old = open(name, writing)?;
-        let (wanted, found) = (new.metadata()?, old.metadata()?);
-        if !(wanted.is_file() && found.is_file()) {
-            return Err(Errno::EBUSY.into());
-        }
-        if (found.uid(), found.gid()) != (wanted.uid(), wanted.gid()) {
-            fchown(&old, Some(wanted.uid()), Some(wanted.gid()))?;
-        }
-        if found.mode() != wanted.mode() {
-            old.set_permissions(wanted.permissions())?;
-        }
-        // Copy the content only after the owner and mode are set, because the content may be
-        // secret.
-        io::copy(&mut new, &mut old)?;
-        old.set_len(wanted.len())?;
-        // Unlike a rename, an overwrite is not atomic: a crash could leave a mix of old and new
-        // content. So wait until the new content is on the disk.
-        old.sync_all()
-    }
-}
-
-impl Drop for Temporary<'_> {
-    fn drop(&mut self) {
-        if !self.put
-            && let Err(error) = unlinkat(self.dir, &self.name, UnlinkatFlags::NoRemoveDir)
-        {
-            tracing::debug!("cannot remove the temporary file {}: {error}", self.name.display());
-        }
-    }
-}
-
 /// The umask of the process, cached after the first call. It is read from `/proc`, because
 /// `umask(2)` can read the umask only by changing it. If another thread started a command during
 /// that change, the command would inherit the wrong umask.
@@ -427,13 +360,6 @@ pub(super) fn umask() -> u32 {
         let mask = text.lines().find_map(|line| line.strip_prefix("Umask:"));
         mask.and_then(|octal| u32::from_str_radix(octal.trim(), 8).ok()).unwrap_or(0o022)
     })
-}
-
-/// Creates a file without a name, so that nothing remains if the agent is killed. `None` if the
-/// file system does not support this.
-pub(super) fn unnamed(dir: BorrowedFd<'_>, mode: Mode) -> Option<File> {
-    let flags = OFlag::O_TMPFILE | OFlag::O_WRONLY | OFlag::O_CLOEXEC;
-    openat(dir, ".", flags, mode).map(File::from).ok()
 }
 
 /// Resolves the symbolic links in `path` one by one. Returns a list of paths, one for each resolved
@@ -462,6 +388,7 @@ pub(super) fn missing(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use nix::fcntl::AtFlags;
     use std::fs;
     use std::os::unix::fs::{lchown, symlink};
 

@@ -18,6 +18,7 @@ use super::confine::ConfinedPath;
 use super::directory::{OpenDirectory, missing};
 use super::undo::{Effect, Job, Notes, Part, Verb, digest};
 use super::{Context, Outcome, Validation, line_end, lines};
+use crate::disk::CHANGES;
 
 /// The maximum file size, in bytes. Two copies of the content are held in memory.
 const FILE_MAX: u64 = 16 << 20;
@@ -77,6 +78,18 @@ pub(super) fn file(
     change(at, at.new_file(), apply, plan, |_, _| Ok(()), None)
 }
 
+/// Like [`file`], for a run that has not called [`Context::before_change`] yet.
+pub(super) fn announced(
+    at: &impl Location,
+    cx: &Context,
+    plan: impl Fn(&[u8]) -> Plan,
+) -> Result<Outcome, String> {
+    let announce = |_: Option<&[u8]>, new: Option<&[u8]>| {
+        if cx.apply && new.is_some() { cx.before_change() } else { Ok(()) }
+    };
+    change(at, at.new_file(), cx.apply, plan, announce, None)
+}
+
 /// The content of a file, or nothing if it cannot be read. This does not wait for other edits.
 pub(super) fn content(at: &impl Location) -> Vec<u8> {
     read(at).ok().flatten().map(|found| found.bytes).unwrap_or_default()
@@ -107,7 +120,10 @@ pub(super) fn part(
                 notes.first("line", &Part::LineBreak, lines::of(bytes).last().map(digest));
             }
             note(&mut notes, bytes, new);
-            notes.save(old.and(new).is_some())?;
+            notes.save()?;
+        }
+        if cx.apply && new.is_some() {
+            cx.before_change()?;
         }
         let staged = cx.validation.as_ref().zip(new).filter(|_| cx.apply);
         staged.map_or(Ok(()), |(validation, new)| validation.stage(at, Some(&digest(new))))
@@ -187,7 +203,10 @@ fn change(
             replace_in(&directory, old, new_file, |file| file.write_all(&content), unchanged)
         });
         match written {
-            Ok(()) => return Ok(Outcome::Changed(words)),
+            Ok(()) => {
+                CHANGES.places().add_content(path.parent().unwrap_or(path));
+                return Ok(Outcome::Changed(words));
+            }
             Err(_) if raced => {}
             Err(error) => return Err(explain(path, &error)),
         }

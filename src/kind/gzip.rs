@@ -11,7 +11,6 @@ use async_trait::async_trait;
 use flate2::{Compression, GzBuilder};
 
 use super::atomic_write::{blocking, converge, reason};
-use super::confine::ConfinedPath;
 use super::fields::{Reader, text};
 use super::file::clean;
 use super::{
@@ -158,17 +157,13 @@ impl Resource for Gzip {
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         undo::record_lasting(cx).await?;
-        let (gzip, apply, cancel) = (self.clone(), cx.apply, cx.cancel.clone());
-        let within = cx.within.clone();
+        let (gzip, cx) = (self.clone(), cx.clone());
         blocking(move || match gzip.input_error() {
             // In a dry run, a missing input is not an error: another resource may create it in a
             // real run.
-            Some(why) if !apply => Ok(Outcome::NotYet(why)),
+            Some(why) if !cx.apply => Ok(Outcome::NotYet(why)),
             Some(why) => Err(why),
-            None => {
-                let at = ConfinedPath { path: &gzip.path, within: within.as_deref() };
-                converge(at, apply, &cancel, |to| gzip.fill(to))
-            }
+            None => converge(&gzip.path, &cx, |to| gzip.fill(to)),
         })
         .await
     }
@@ -236,7 +231,7 @@ mod tests {
         assert!(error.ends_with("is unusable (not a regular file)"), "{error}");
         fs::remove_file(&input).unwrap();
         fs::write(&input, "secret").unwrap();
-        converge(&path, true, &context().cancel, |to| gzip.fill(to)).unwrap();
+        converge(&path, &context(), |to| gzip.fill(to)).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().mode() & 0o7777, 0o600);
     }
 

@@ -200,6 +200,7 @@ impl Resource for Names {
             }
             if cx.apply {
                 needs_root("set the host name")?;
+                cx.before_change()?;
             }
             if AGENT_HAS_MACHINE_NAME.load(Ordering::Relaxed) {
                 names.check_agent_keeps(&cx.host)?;

@@ -52,6 +52,7 @@ mod pkg;
 mod print;
 pub mod process;
 pub mod puppet;
+mod refreshes;
 mod relations;
 mod replaced;
 mod setting;
@@ -75,7 +76,10 @@ pub use unfilled::{unfilled, withheld};
 pub use self::authorized_key::KeyEntry;
 pub use self::directory::OpenDirectories;
 pub(crate) use self::directory::led_to;
+pub(crate) use self::directory::remove_leftovers_from_now_on;
 pub use self::directory_turn::DirectoryTurns;
+pub(crate) use self::file::staged::{self, Staged};
+pub(crate) use self::file::undo::unrestored_original;
 pub(crate) use self::hostname::note_agent_has_machine_name;
 pub(crate) use self::kernel_file::KernelFile;
 pub(crate) use self::kv::key_in_store;
@@ -84,6 +88,7 @@ pub(crate) use self::mount::awaited::AwaitedMounts;
 pub(crate) use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
 pub(crate) use self::noop::idle;
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
+pub(crate) use self::refreshes::Refreshes;
 pub(crate) use self::relations::OwnRestart;
 pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configuration_of};
 pub use self::replaced::Replaced;
@@ -92,9 +97,6 @@ pub use self::source::{Reporter, Source};
 pub(crate) use self::systemd::end_waits_for_the_agent;
 pub use self::undo::Recorder;
 pub use self::validate::Validation;
-
-/// The prefix of all temporary files that the agent creates next to managed files.
-pub(crate) const TEMPORARY: &str = directory::TEMPORARY;
 
 /// The fields that only an agent with the ability `undo` knows.
 pub(crate) const UNDO_FIELDS: [&str; 3] = [VALIDATE, "undocmd", "undoshell"];
@@ -680,6 +682,10 @@ pub trait Resource: Send + Sync + Debug {
     /// The path that a run may write. The agent does not let it write below a missing mount.
     fn writes_at(&self) -> Option<PathBuf> {
         self.hints().path
+    }
+    /// Whether a refresh runs a command that may write to any disk.
+    fn refresh_writes_anywhere(&self) -> bool {
+        false
     }
     /// A digest of the state on the machine, for a resource whose failed changes cause events.
     /// After a failed run, the agent drops the resource's events while the digest stays the same.

@@ -200,6 +200,7 @@ impl Resource for Password {
         if !cx.apply {
             return Ok(Outcome::WouldChange(words.to_owned()));
         }
+        cx.prepare_change().await?;
         let password = make(self.length)?;
         if self.saved {
             let kept = password.clone();

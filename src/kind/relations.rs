@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use async_trait::async_trait;
 use tokio_util::sync::CancellationToken;
 
+use super::Refreshes;
 use super::authorized_key::KeyEntry;
 use crate::ident::ResourceId;
 
@@ -78,6 +79,10 @@ pub trait GraphView: Send + Sync {
     }
     /// The paths of the resources whose changes refresh the resource `id`.
     fn notifying_paths(&self, id: &ResourceId) -> Vec<PathBuf>;
+    /// The resources that a change of the resource `id` refreshes.
+    fn notified_by(&self, _id: &ResourceId) -> Vec<ResourceId> {
+        Vec::new()
+    }
     /// The `mode` that a resource declares for this path.
     fn mode_of(&self, _path: &Path) -> Option<&str> {
         None
@@ -107,6 +112,7 @@ struct SharedNotes {
     private_files: Mutex<BTreeSet<PathBuf>>,
     stopping: CancellationToken,
     own_restart: OnceLock<Arc<dyn OwnRestart>>,
+    refreshes: OnceLock<Arc<Refreshes>>,
 }
 
 /// How many warnings of a resource are remembered.
@@ -115,6 +121,15 @@ const WARNINGS_KEPT: usize = 8;
 impl Notes {
     pub(crate) fn set_own_restart(&self, own: Arc<dyn OwnRestart>) {
         self.0.own_restart.get_or_init(|| own);
+    }
+
+    pub(crate) fn set_refreshes(&self, refreshes: Arc<Refreshes>) {
+        self.0.refreshes.get_or_init(|| refreshes);
+    }
+
+    /// `None` in a dry run.
+    pub(crate) fn refreshes(&self) -> Option<&Arc<Refreshes>> {
+        self.0.refreshes.get()
     }
 
     pub(crate) fn set_private_files(&self, paths: BTreeSet<PathBuf>) {
@@ -196,6 +211,17 @@ impl InGraph {
     pub(crate) fn warning(&self) -> String {
         let all = self.notes.0.warnings.lock().unwrap();
         all.get(&self.id).map(|logged| logged[0].clone()).unwrap_or_default()
+    }
+
+    /// Notes the refreshes that the next change will owe. Returns whether there are any.
+    pub(super) fn announce_change(&self) -> bool {
+        let Some(refreshes) = self.notes.refreshes() else { return false };
+        let targets = self.graph.notified_by(&self.id);
+        let has_targets = !targets.is_empty();
+        if has_targets {
+            refreshes.announce(&self.id, targets);
+        }
+        has_targets
     }
 
     /// See [`OwnRestart::prepare`].

@@ -24,7 +24,7 @@ pub struct Replaced {
 }
 
 impl Replaced {
-    pub(super) fn new(path: PathBuf, content: Vec<u8>) -> Replaced {
+    pub(crate) fn new(path: PathBuf, content: Vec<u8>) -> Replaced {
         Replaced { path, content, is_outdated: false, sources: Vec::new() }
     }
 }

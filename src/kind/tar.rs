@@ -18,8 +18,7 @@ use async_trait::async_trait;
 use nix::errno::Errno;
 
 use super::atomic_write::{blocking, converge, reason};
-use super::confine::ConfinedPath;
-use super::directory::{OpenDirectory, TEMPORARY};
+use super::directory::OpenDirectory;
 use super::fields::{Reader, text};
 use super::file::clean;
 use super::file::entry::EntryKind;
@@ -27,6 +26,7 @@ use super::file::root::Root;
 use super::{
     Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
 };
+use crate::disk::TEMPORARY;
 use crate::ident::ResourceId;
 use crate::kind::undo;
 use crate::spec::Fields;
@@ -254,20 +254,18 @@ impl Resource for Tar {
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         undo::record_lasting(cx).await?;
-        let (tar, apply, cancel) = (self.clone(), cx.apply, cx.cancel.clone());
-        let within = cx.within.clone();
+        let (tar, cx) = (self.clone(), cx.clone());
         blocking(move || {
             // A dry run accepts a missing input. In a real run, another resource might create that
             // input first.
             let missing = |path: &&PathBuf| fs::symlink_metadata(path).is_err();
-            if let (false, Some(path)) = (apply, tar.inputs.values().find(missing)) {
+            if let (false, Some(path)) = (cx.apply, tar.inputs.values().find(missing)) {
                 let path = path.display();
                 let words =
                     format!("content set to an archive of {path} (which does not exist yet)");
                 return Ok(Outcome::WouldChange(words));
             }
-            let at = ConfinedPath { path: &tar.path, within: within.as_deref() };
-            converge(at, apply, &cancel, |to| tar.fill(to))
+            converge(&tar.path, &cx, |to| tar.fill(to))
         })
         .await
     }

@@ -1,20 +1,18 @@
 //! Writes small files in the state directory atomically, so that a reader never sees partial
 //! content. Only the agent's user can read the files.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+mod log;
 
-/// What the written content must survive: a restart of the agent, or also a power failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Survives {
-    /// The content must survive a restart of the agent.
-    Restart,
-    /// The content must also survive a power failure. The write waits until the data is on the
-    /// disk.
-    PowerFailure,
-}
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::path::Path;
+
+use nix::fcntl::{OFlag, open};
+use nix::sys::stat::Mode;
+
+pub(crate) use self::log::{Log, is_torn};
+pub(crate) use crate::disk::Survives;
+use crate::disk::{self, Places, Temporary};
 
 /// Writes the file. Its directory has to exist.
 ///
@@ -22,26 +20,53 @@ pub(crate) enum Survives {
 /// Fails if the file system returns an error. After an error, the file normally keeps its old
 /// content. But if the final sync of the directory fails, the file already has the new content.
 pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("/"));
-    let draft = draft(path);
-    // A killed agent may have left a temporary file. Remove that file, since it may have the wrong
-    // permissions.
-    match std::fs::remove_file(&draft) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
-    let written = file.write_all(content).and_then(|()| match survives {
-        Survives::Restart => Ok(()),
-        Survives::PowerFailure => file.sync_all(),
-    });
-    // On a full disk, a partial file would take the last space from smaller files.
-    written.inspect_err(|_| drop(std::fs::remove_file(&draft)))?;
-    std::fs::rename(&draft, path)?;
+    let path = std::path::absolute(path)?;
+    let Some((folder, name)) = path.parent().zip(path.file_name()) else {
+        return Err(io::ErrorKind::IsADirectory.into());
+    };
+    let dir = open(folder, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
+    disk::remove_leftovers(dir.as_fd(), folder);
+
+    let (mut temporary, mut file) = Temporary::file(dir.as_fd(), Mode::S_IRUSR | Mode::S_IWUSR)?;
+    file.write_all(content)?;
+    let mut places = Places::default();
     if survives == Survives::PowerFailure {
-        File::open(folder)?.sync_all()?;
+        temporary.sync(&file)?;
+        places.add_content(folder);
     }
-    Ok(())
+    drop(file);
+    temporary.put(Path::new(name))?;
+    places.sync()
+}
+
+/// [`write()`] for content that must survive a power loss.
+pub(crate) fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
+    write(path, content, Survives::PowerFailure)
+}
+
+/// Removes a file if it exists, so that no power loss brings it back.
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        removed => removed?,
+    }
+    let mut places = Places::default();
+    places.add_content(path);
+    places.sync()
+}
+
+/// Removes the temporary files of earlier agents from the state directory and two levels below.
+pub(crate) fn remove_leftovers(state_dir: &Path) {
+    let mut open = vec![(state_dir.to_owned(), 0)];
+    while let Some((folder, depth)) = open.pop() {
+        for entry in folder.read_dir().into_iter().flatten().flatten() {
+            if disk::is_leftover(&entry.file_name()) {
+                drop(std::fs::remove_file(entry.path()));
+            } else if depth < 2 && entry.file_type().is_ok_and(|it| it.is_dir()) {
+                open.push((entry.path(), depth + 1));
+            }
+        }
+    }
 }
 
 /// Calls [`write()`] on a separate thread, so that the async runtime is not blocked.
@@ -58,13 +83,6 @@ pub(crate) async fn write_from_task(
     written.await.unwrap_or_else(|failure| Err(io::Error::other(failure)))
 }
 
-/// The path of the temporary file: `NAME.new` in the same directory.
-fn draft(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".new");
-    name.into()
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
@@ -75,8 +93,8 @@ mod tests {
     fn file_is_replaced_and_private_whatever_was_there() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("heard");
+        std::fs::write(dir.path().join(".quorate-ffffff0000abcdef"), "of a killed agent").unwrap();
         for (content, survives) in [("a", Survives::Restart), ("b", Survives::PowerFailure)] {
-            std::fs::write(dir.path().join("heard.new"), "a longer draft").unwrap();
             write(&path, content.as_bytes(), survives).unwrap();
             assert_eq!(std::fs::read_to_string(&path).unwrap(), content);
             assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);

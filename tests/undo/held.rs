@@ -1,7 +1,5 @@
 //! When a host undoes nothing, and how an operator decides.
 
-use std::fs;
-
 use support::{Agent, Site, State, StatusExt};
 
 use crate::undo::{apply, edit, has, names, once, put, removing, start, with};
@@ -132,7 +130,7 @@ fn damaged_ledger_is_archived_and_a_cut_one_is_read() {
 fn resource_changes_nothing_without_its_entry() {
     let site = with(&[("f", "vendor")]);
     apply(&site, "");
-    fs::create_dir_all(site.path("state/undo/ledger.jsonl.new")).unwrap();
+    put(&site, "state/undo/content", "no directory");
     has(&once(&site, &removing(FILE), 5), "file[f] failed: cannot write the ledger");
     assert_eq!(site.read("o/f").unwrap(), "vendor");
 }

@@ -196,7 +196,7 @@ impl Storage {
         let data: Vec<PathBuf> = all().map(|one| self.data_file(one.deploy.id)).collect();
         for entry in fs::read_dir(&self.folder)? {
             let path = entry?.path();
-            // A write that was interrupted leaves a file that ends in `.new`.
+            // An interrupted write of version 0.4 has left a file that ends in `.new`.
             let is_data = path.extension().is_some_and(|end| end == "data" || end == "new");
             if is_data && !data.contains(&path) {
                 remove(&path)?;

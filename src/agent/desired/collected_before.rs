@@ -88,7 +88,7 @@ pub(in crate::agent) async fn note(
         return;
     }
     let path = state_dir.join(FILE);
-    if let Err(error) = write_from_task(&path, now.render().into(), Survives::Restart).await {
+    if let Err(error) = write_from_task(&path, now.render().into(), Survives::PowerFailure).await {
         tracing::warn!(path = %path.display(), %error, "cannot update a state file");
     }
 }

@@ -6,9 +6,10 @@
 
 use std::path::Path;
 
+use crate::disk::CHANGES;
 use crate::exchange::collector::{read_removals, write_removals};
 use crate::graph::Collected;
-use crate::state_file::{Survives, write_from_task};
+use crate::state_file::write_durably;
 use crate::store::Store;
 
 /// The file in the state directory that lists the pending removals.
@@ -44,7 +45,10 @@ pub(in crate::agent) async fn keep(
         return;
     }
     let path = state_dir.join(FILE);
-    match write_from_task(&path, write_removals(&pending), Survives::Restart).await {
+    let (file, bytes) = (path.clone(), write_removals(&pending));
+    // A removal leaves the list only when it is on the disk.
+    let write = move || CHANGES.flush().and_then(|()| write_durably(&file, &bytes));
+    match tokio::task::spawn_blocking(write).await.unwrap_or_else(|it| Err(it.into())) {
         Ok(()) => *kept = pending,
         Err(error) => {
             tracing::warn!(

@@ -54,7 +54,7 @@ pub(super) async fn instance(state_dir: &Path) -> String {
 async fn keep(path: &Path, instance: &str) -> io::Result<()> {
     let identity = Instance { v: 1, instance: instance.to_owned() };
     tokio::fs::create_dir_all(path.parent().unwrap_or(path)).await?;
-    write_from_task(path, serde_json::to_vec(&identity)?, Survives::Restart).await
+    write_from_task(path, serde_json::to_vec(&identity)?, Survives::PowerFailure).await
 }
 
 #[cfg(test)]

@@ -6,14 +6,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use nix::errno::Errno;
-use nix::fcntl::{OFlag, open};
-use nix::sys::stat::{Mode, fstat};
+use nix::sys::stat::fstat;
 use nix::unistd::syncfs;
 use tokio::task::JoinHandle;
 
 use super::Executor;
 use crate::agent::settings::Settings;
+use crate::disk::nearest_directory;
 use crate::kind::{Hints, Outcome};
 
 /// The result of a sync. The error is a full sentence.
@@ -143,7 +142,7 @@ impl Executor {
 fn sync(folders: &BTreeSet<PathBuf>) -> Synced {
     let mut synced = BTreeSet::new();
     for folder in folders {
-        let result = nearest(folder).and_then(|handle| {
+        let result = nearest_directory(folder).and_then(|handle| {
             let new = synced.insert(fstat(&handle)?.st_dev);
             if new { syncfs(&handle) } else { Ok(()) }
         });
@@ -157,15 +156,6 @@ fn sync(folders: &BTreeSet<PathBuf>) -> Synced {
         })?;
     }
     Ok(())
-}
-
-/// Opens a directory for `syncfs`. If the directory was removed, opens its nearest existing
-/// ancestor, so that the removal reaches the disk too.
-fn nearest(folder: &Path) -> nix::Result<std::os::fd::OwnedFd> {
-    let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-    let mut opened = folder.ancestors().map(|at| open(at, flags, Mode::empty()));
-    let there = |one: &nix::Result<_>| !matches!(one, Err(Errno::ENOENT | Errno::ENOTDIR));
-    opened.find(there).unwrap_or(Err(Errno::ENOENT))
 }
 
 #[cfg(test)]

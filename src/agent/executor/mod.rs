@@ -1,6 +1,7 @@
 //! Runs the graph: sends this machine's events to the engine, and carries out the engine's
 //! commands.
 
+mod batch;
 mod causes;
 pub(crate) mod disk_sync;
 mod failed_changes;
@@ -28,7 +29,6 @@ use self::causes::Causes;
 use self::disk_sync::{DiskSync, Synced};
 use self::failed_changes::FailedChanges;
 use self::log_once::LoggedResults;
-use self::pending_refreshes::SavedRefreshes;
 use self::prerequisites::{Obstacle, Prerequisites};
 use self::received::{ReceivedValues, ResourceForRun};
 use self::run_queue::QueuedRun;
@@ -83,8 +83,6 @@ pub(super) struct Executor {
     sources: EventSources,
     received: ReceivedValues,
     logged: LoggedResults,
-    /// `None` with `--noop`.
-    refreshes: Option<SavedRefreshes>,
     /// With `--durable`, tracks the changes that are not on the disks yet.
     pub(super) disk_sync: Option<DiskSync>,
     engine_says: EngineState,
@@ -239,11 +237,12 @@ impl Executor {
     ) -> Self {
         let converged_after = settings.converged.map(|converged| converged.after);
         let mut engine = Engine::new(Options { converged_after });
-        let refreshes = (!settings.noop).then(|| SavedRefreshes::read(&surroundings.state_dir));
-        engine.inherit_refreshes(refreshes.iter().flat_map(SavedRefreshes::pairs).collect());
+        let notes = Notes::default();
+        if !settings.noop {
+            pending_refreshes::inherit(&mut engine, &notes, &surroundings.state_dir);
+        }
         Executor {
             engine,
-            refreshes,
             running: RunningGraph::default(),
             watches,
             runs: Runs::new(),
@@ -256,7 +255,7 @@ impl Executor {
             is_paused: false,
             held_refreshes: BTreeSet::new(),
             surroundings,
-            notes: Notes::default(),
+            notes,
             failed_changes: FailedChanges::default(),
             prerequisites: Prerequisites::default(),
             sources,
@@ -385,9 +384,6 @@ impl Executor {
         let mut events = VecDeque::new();
         while let Some(event) = first.take().or_else(|| events.pop_front()) {
             let now = Timestamp(self.clock.start.elapsed());
-            if let Event::Finished { vertex, result: Err(_), .. } = &event {
-                self.keep_failed_refresh(&vertex.resource).await;
-            }
             let mut to_watch = Vec::new();
             for command in self.engine.step(now, event) {
                 match command {
@@ -406,10 +402,10 @@ impl Executor {
 
     /// Replaces the running graph.
     pub(super) async fn run_graph(&mut self, graph: Arc<Graph>) {
+        self.pass_on_refreshes(&graph);
         // Freeing a large graph takes time. Keep the old graph until this function returns, so that
         // the changed resources start first.
-        let old = std::mem::replace(&mut self.running.graph, graph.clone());
-        self.pass_on_refreshes(&old, &graph);
+        let _old = std::mem::replace(&mut self.running.graph, graph.clone());
         let (managing, copying) = (graph.clone(), graph.clone());
         self.running.paths = PathsInGraph::new(move || managing.managed_paths())
             .with_copies(move || copying.copied_directories());
@@ -652,9 +648,6 @@ impl Executor {
         match self.is_paused {
             true => self.held_refreshes.extend(refresh.then(|| vertex.resource.clone())),
             false => refresh |= self.held_refreshes.remove(&vertex.resource),
-        }
-        if let (true, Some(saved)) = (refresh && !self.is_paused, &mut self.refreshes) {
-            saved.remove(&vertex.resource).await;
         }
         let is_stale = !polled && (rearm || resource.watches_are_stale());
         let armed = if is_stale { self.rearm(&vertex, &*resource).await } else { None };

@@ -155,6 +155,7 @@ impl Executor {
 
     /// Handles the result of a run.
     pub(super) async fn run_ended(&mut self, mut ended: RunEnd) {
+        self.note_change(&ended);
         let is_prerequisite = self.note_prerequisites(&mut ended);
         if let Some(limit) = self.runs.late.remove(&ended.run) {
             ended.result = Err(engine::timeout_message(limit));
@@ -204,7 +205,11 @@ impl Executor {
         let RunEnd { vertex, run, result, sent, withheld, .. } = ended;
         self.note_withheld(&vertex.resource, &sent, withheld);
         self.note_removal(&vertex, &result);
+        let refreshed = ended.refreshed.then(|| (vertex.resource.clone(), result.is_err()));
         self.feed(Event::Finished { vertex, run, result, sent }).await;
+        if let Some((id, has_failed)) = refreshed {
+            self.end_refresh(&id, has_failed);
+        }
         if is_prerequisite {
             self.try_refused_again().await;
         }

@@ -1,116 +1,85 @@
-//! Saves refreshes, and delivers them after the next start. For example, the agent changes a config
-//! file, but stops before it can reload the service, or the reload fails. The agent then reloads
-//! the service after the next start.
-//!
-//! A refresh is saved as soon as it fails, and when the agent stops before its run has begun. It is
-//! removed before each run, and stays removed if the run fails while the agent is stopping.
-//! Otherwise, a refresh that reboots the machine would cause an endless reboot loop.
+//! Keeps the saved [`Refreshes`] in step with the engine, so that the next agent can deliver them.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
 
 use super::Executor;
+use super::runs::RunEnd;
+use crate::disk::CHANGES;
+use crate::engine::Engine;
+use crate::events::{Action, Event, Kind};
 use crate::graph::Graph;
 use crate::ident::ResourceId;
-use crate::state_file::{Survives, write_from_task};
+use crate::journal;
+use crate::kind::{GraphView, Notes, Outcome, Refreshes};
 
-/// The file in the state directory that holds the pending refreshes.
-const FILE: &str = "refreshes.json";
-
-/// One pending refresh: the kind and name of the changed resource, then the kind and name of the
-/// resource to refresh.
-type Line = [String; 4];
-
-/// The content of [`FILE`].
-pub(super) struct SavedRefreshes {
-    path: PathBuf,
-    /// For each resource to refresh, the resources that have notified it.
-    notifiers: BTreeMap<ResourceId, BTreeSet<ResourceId>>,
-}
-
-impl SavedRefreshes {
-    /// Reads the file. A missing or damaged file counts as empty.
-    pub(super) fn read(state_dir: &Path) -> Self {
-        let mut saved = SavedRefreshes { path: state_dir.join(FILE), notifiers: BTreeMap::new() };
-        let bytes = std::fs::read(&saved.path).unwrap_or_default();
-        let lines: Vec<Line> = serde_json::from_slice(&bytes).unwrap_or_default();
-        for [kind, name, to_kind, to_name] in lines {
-            saved.add(ResourceId::new(kind, name), ResourceId::new(to_kind, to_name));
-        }
-        saved
+/// Gives the engine the refreshes that the last agent owed, and reports those that it had begun.
+pub(super) fn inherit(engine: &mut Engine, notes: &Notes, state_dir: &Path) {
+    let (refreshes, interrupted) = Refreshes::read(state_dir);
+    for id in interrupted {
+        let text = format!(
+            "{id}: its refresh was interrupted, and is not repeated, because it may have been a \
+             reboot; check its result"
+        );
+        tracing::warn!("{text}");
+        journal::record(Event::new(Kind::Resource, Action::Abandoned, &id, text));
     }
-
-    /// The refreshes, as pairs of the notifying resource and the resource to refresh.
-    pub(super) fn pairs(&self) -> impl Iterator<Item = (ResourceId, ResourceId)> {
-        let all = self.notifiers.iter();
-        all.flat_map(|(to, notifiers)| notifiers.iter().map(|from| (from.clone(), to.clone())))
-    }
-
-    /// Returns whether the refresh is new. Does not write the file.
-    fn add(&mut self, from: ResourceId, to: ResourceId) -> bool {
-        self.notifiers.entry(to).or_default().insert(from)
-    }
-
-    /// Removes the refreshes of a resource that is about to run.
-    pub(super) async fn remove(&mut self, to: &ResourceId) {
-        if self.notifiers.remove(to).is_some() && !self.write().await {
-            // The old content would repeat this refresh. Deleting works even on a full disk.
-            drop(tokio::fs::remove_file(&self.path).await);
-        }
-    }
-
-    /// Writes the file, or deletes it if it would be empty. Logs an error and returns false if that
-    /// fails.
-    async fn write(&self) -> bool {
-        let part = |id: &ResourceId| [id.kind().to_owned(), id.name().to_owned()];
-        let lines: Vec<_> =
-            self.pairs().map(|(from, to)| [part(&from), part(&to)].concat()).collect();
-        let written = if lines.is_empty() {
-            tokio::fs::remove_file(&self.path).await
-        } else {
-            let bytes = serde_json::to_vec(&lines).unwrap_or_default();
-            write_from_task(&self.path, bytes, Survives::Restart).await
-        };
-        match written {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                let path = self.path.display();
-                tracing::warn!(%path, %error, "cannot save which resources still need a refresh");
-                false
-            }
-            _ => true,
-        }
-    }
+    engine.inherit_refreshes(refreshes.pairs());
+    notes.set_refreshes(Arc::new(refreshes));
 }
 
 impl Executor {
-    /// Saves the refreshes of a resource whose run has failed.
-    pub(super) async fn keep_failed_refresh(&mut self, to: &ResourceId) {
-        let Some(saved) = self.refreshes.as_mut().filter(|_| !self.engine_says.is_ending) else {
+    /// Saves the refreshes that a run has caused, and notes its change for the next record.
+    pub(super) fn note_change(&self, ended: &RunEnd) {
+        let Some(refreshes) = self.notes.refreshes() else { return };
+        let (id, resource) = (&ended.vertex.resource, &ended.resource);
+        // A timer ticks again anyway.
+        if !matches!(ended.result, Ok(Outcome::Changed(_))) || resource.event_is_change() {
+            refreshes.sent(id, &[]);
             return;
-        };
-        let mut is_new = false;
-        for from in self.engine.notifiers_of(to) {
-            is_new |= saved.add(from.clone(), to.clone());
         }
-        if is_new {
-            saved.write().await;
+        let targets = self.running.graph.notified_by(id);
+        refreshes.sent(id, &targets);
+        refreshes.sync_soon();
+
+        let is_recorded = !targets.is_empty()
+            || self.awaited.removals.contains(id)
+            || self.running.graph.vertices.get(id).is_some_and(|it| self.safeguards.records(it));
+        match is_recorded.then(|| resource.writes_at()).flatten() {
+            Some(path) if resource.copies_directory() => CHANGES.places().add_tree(&path),
+            Some(path) => CHANGES.places().add_entry(&path),
+            None => {}
         }
+    }
+
+    /// Ends the refresh of a run that the engine knows to be over. A refresh that fails while the
+    /// agent stops may be the reason for the stop, so it stays begun.
+    pub(super) fn end_refresh(&self, to: &ResourceId, has_failed: bool) {
+        let Some(refreshes) = self.notes.refreshes() else { return };
+        if (has_failed && self.engine_says.is_ending) || self.held_refreshes.contains(to) {
+            return;
+        }
+        let vertex = self.running.graph.vertices.get(to);
+        let writes = vertex.is_some_and(|it| it.resource.refresh_writes_anywhere());
+        refreshes.end(to, &self.engine.notifiers_of(to).collect(), writes && !has_failed);
+        refreshes.sync_soon();
     }
 
     /// The failed refreshes that the graph still needs, and those that have not begun.
-    fn pending_refreshes(&self) -> Vec<(ResourceId, ResourceId)> {
-        let is_needed = |(from, to): &(ResourceId, ResourceId)| {
-            self.engine.notifiers_of(to).any(|notifier| notifier == from)
-        };
-        let failed = self.refreshes.iter().flat_map(SavedRefreshes::pairs).filter(is_needed);
-        failed.chain(self.engine.unhandled_refreshes()).collect()
+    fn pending_refreshes(&self) -> BTreeSet<(ResourceId, ResourceId)> {
+        let mut pending = BTreeSet::from_iter(self.engine.unhandled_refreshes());
+        let saved = self.notes.refreshes().map(|it| it.pairs()).unwrap_or_default();
+        let edges = &self.running.graph.edges;
+        pending.extend(saved.into_iter().filter(|it| edges.get(it).is_some_and(|it| it.notify)));
+        pending
     }
 
-    /// Gives the refreshes of a resource that leaves to its successor: a new one of its kind that
-    /// the same resource notifies. The name of a command is often its text, so a correction of
-    /// the command renames it.
-    pub(super) fn pass_on_refreshes(&mut self, old: &Graph, new: &Graph) {
+    /// Gives the refreshes of a resource that is about to leave to its successor: a new one of its
+    /// kind that the same resource notifies. The name of a command is often its text, so a
+    /// correction of the command renames it.
+    pub(super) fn pass_on_refreshes(&mut self, new: &Graph) {
+        let old = &self.running.graph;
         let mut orphans = self.pending_refreshes();
         orphans.retain(|(_, to)| old.vertices.contains_key(to) && !new.vertices.contains_key(to));
         if orphans.is_empty() {
@@ -123,6 +92,9 @@ impl Executor {
                 passed.push((from.clone(), to.clone()));
             }
         }
+        if let Some(refreshes) = self.notes.refreshes() {
+            refreshes.revise(&passed.iter().cloned().collect(), |_| true);
+        }
         self.engine.inherit_refreshes(passed);
     }
 
@@ -131,17 +103,19 @@ impl Executor {
         self.pending_refreshes().into_iter().map(|(from, _)| from).collect()
     }
 
-    /// Saves the pending refreshes.
+    /// Drops the saved refreshes that the graph no longer has.
+    pub(in crate::agent) fn prune_refreshes(&self) {
+        if let Some(refreshes) = self.notes.refreshes().filter(|it| !it.pairs().is_empty()) {
+            let pending = self.pending_refreshes();
+            refreshes.revise(&BTreeSet::new(), |pair| pending.contains(pair));
+            refreshes.sync_soon();
+        }
+    }
+
+    /// Saves the pending refreshes when the agent ends.
     pub(in crate::agent) async fn keep_refreshes(&mut self) {
-        let pending = self.pending_refreshes();
-        let Some(saved) = &mut self.refreshes else { return };
-        if pending.is_empty() && saved.notifiers.is_empty() {
-            return;
-        }
-        saved.notifiers.clear();
-        for (from, to) in pending {
-            saved.add(from, to);
-        }
-        saved.write().await;
+        let Some(refreshes) = self.notes.refreshes().cloned() else { return };
+        refreshes.revise(&self.pending_refreshes(), |_| false);
+        drop(tokio::task::spawn_blocking(move || refreshes.close()).await);
     }
 }

@@ -30,6 +30,10 @@ pub(crate) struct QueuedRun {
 pub(crate) struct RunQueue(VecDeque<QueuedRun>);
 
 impl RunQueue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Removes this run, if it is waiting.
     fn take(&mut self, run: RunId) -> Option<QueuedRun> {
         let at = self.0.binary_search_by_key(&run, |waiting| waiting.run).ok()?;
@@ -52,7 +56,7 @@ impl Executor {
     pub(super) async fn start_or_queue(&mut self, waiting: QueuedRun) -> Option<Event> {
         let found = self.engine.vertex(&waiting.vertex);
         let blocks = found.is_some_and(|found| found.resource.blocks());
-        let full = !self.runs.queue.0.is_empty() || self.runs.ready() >= READY;
+        let full = !self.runs.queue.is_empty() || !self.runs.has_room();
         if blocks && full {
             self.runs.queue.0.push_back(waiting);
             return None;
@@ -62,7 +66,7 @@ impl Executor {
 
     /// Takes runs from the queue and starts them, as long as the thread pool has room.
     pub(super) async fn start_more(&mut self) {
-        while self.runs.ready() < READY
+        while self.runs.has_room()
             && let Some(waiting) = self.runs.queue.next()
         {
             if let Some(event) = self.start_if_current(waiting).await {

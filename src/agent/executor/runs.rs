@@ -11,8 +11,9 @@ use tokio::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+use super::batch::{Batches, StagedRun};
 use super::flapping::Flapping;
-use super::run_queue::RunQueue;
+use super::run_queue::{READY, RunQueue};
 use super::threads::pool::Pool;
 use super::threads::relay::LoopPoll;
 use crate::engine::{RunId, VertexId};
@@ -48,11 +49,18 @@ pub(crate) struct RunEnd {
     pub(crate) span: tracing::Span,
 }
 
+/// The result of a thread of the pool.
+enum Pooled {
+    Ended(Box<RunEnd>),
+    Staged(Box<StagedRun>),
+}
+
 /// All current runs.
 pub(crate) struct Runs {
     tasks: JoinSet<RunEnd>,
     /// The thread pool for resources that make blocking calls.
-    pool: Pool<RunEnd, OpenDirectories>,
+    pool: Pool<Pooled, OpenDirectories>,
+    batches: Batches,
     /// The runs that have not been submitted to the pool yet, because it is full.
     pub(super) queue: RunQueue,
     /// The runs that were cancelled for taking too long, each with the time limit that it exceeded.
@@ -71,6 +79,7 @@ impl Runs {
         Runs {
             tasks: JoinSet::new(),
             pool,
+            batches: Batches::default(),
             queue: RunQueue::default(),
             late: BTreeMap::new(),
             ready: 0,
@@ -107,7 +116,14 @@ impl Runs {
             let spare = (vertex.clone(), resource.clone(), span.clone());
             let job = move |directories: &OpenDirectories| {
                 context.directories = directories.clone();
-                span.in_scope(|| run_blocking(vertex, run, resource, &context))
+                let ended = span.in_scope(|| run_blocking(vertex, run, resource, &context));
+                match directories.staged().and_then(|mut slot| slot.take()) {
+                    Some(file) => {
+                        context.directories = OpenDirectories::default();
+                        Pooled::Staged(Box::new(StagedRun { ended, file, context }))
+                    }
+                    None => Pooled::Ended(Box::new(ended)),
+                }
             };
             let submitted = self.pool.submit(run.0, job);
             self.ready += usize::from(submitted.is_ok());
@@ -150,15 +166,18 @@ impl Runs {
             if context.cancel.is_cancelled() {
                 return finish(vertex, run, resource, cancelled(), start, &context);
             }
+            if !resource.is_border() {
+                begin_refresh(&context).await;
+            }
             let result = AssertUnwindSafe(resource.run(&context)).catch_unwind().await;
             finish(vertex, run, resource, result, start, &context)
         };
         self.tasks.spawn(task.instrument(span));
     }
 
-    /// The number of runs that were submitted to the pool and whose results are still outstanding.
-    pub(crate) fn ready(&self) -> usize {
-        self.ready
+    /// Whether the pool takes another run.
+    pub(super) fn has_room(&self) -> bool {
+        self.ready < READY && !self.batches.is_full()
     }
 
     /// Cancels a run.
@@ -169,14 +188,23 @@ impl Runs {
         }
     }
 
-    /// Waits until at least one run has ended, and returns the results.
+    /// Waits until a run has ended or has left the pool, and returns the results.
     pub(crate) async fn next(&mut self) -> Vec<RunEnd> {
+        self.batches.start(!self.queue.is_empty());
         let ended = loop {
             tokio::select! {
                 all = self.pool.finished() => {
                     self.ready = self.ready.saturating_sub(all.len());
-                    break all;
+                    let mut ended = Vec::with_capacity(all.len());
+                    for one in all {
+                        match one {
+                            Pooled::Ended(one) => ended.push(*one),
+                            Pooled::Staged(run) => self.batches.add(*run),
+                        }
+                    }
+                    break ended;
                 }
+                ended = self.batches.finished() => break ended,
                 // An aborted task has no result.
                 one = self.tasks.join_next(), if !self.tasks.is_empty() => {
                     if let Some(Ok(one)) = one {
@@ -200,6 +228,7 @@ impl Runs {
     /// Aborts all runs. An aborted run kills its child processes when it is dropped.
     pub(crate) async fn kill(&mut self) {
         self.pool.clear();
+        self.batches.clear();
         self.queue = RunQueue::default();
         self.ready = 0;
         self.tasks.shutdown().await;
@@ -207,8 +236,20 @@ impl Runs {
     }
 }
 
+/// Notes that a refresh begins. Runs on files and the borders of roles do without, because the next
+/// agent can safely repeat them.
+async fn begin_refresh(context: &Context) {
+    if context.refresh
+        && context.apply
+        && let Some(refreshes) = context.in_graph.notes.refreshes().cloned()
+    {
+        let id = context.in_graph.id().clone();
+        drop(tokio::task::spawn_blocking(move || refreshes.begin(&id)).await);
+    }
+}
+
 /// Runs a resource that makes blocking calls, on the current thread.
-fn run_blocking(
+pub(super) fn run_blocking(
     vertex: VertexId,
     run: RunId,
     resource: Arc<dyn Resource>,

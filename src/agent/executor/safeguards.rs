@@ -40,8 +40,12 @@ impl Safeguards {
         self.sets.retain(|id| graph.vertices.contains_key(id));
     }
 
+    pub(super) fn records(&self, vertex: &Vertex) -> bool {
+        self.owners.records(vertex, self.deploy.is_some())
+    }
+
     pub(super) fn recorder(&self, vertex: &Arc<Vertex>) -> Option<Arc<Recorder>> {
-        self.owners.records(vertex, self.deploy.is_some()).then(|| {
+        self.records(vertex).then(|| {
             let owners = self.owners.clone();
             let vertex = vertex.clone();
             Arc::new(Recorder {

@@ -80,11 +80,11 @@ impl JobFolder {
             .open(draft.path().join(JOB))?;
         lock.write_all(&serde_json::to_vec(job)?)?;
         lock.lock()?;
+        lock.sync_all()?;
         match fs::rename(&draft, self.path()) {
             Err(_) if self.path().exists() => return Ok(None),
             renamed => renamed?,
         }
-        lock.sync_all()?;
         File::open(jobs)?.sync_all()?;
         Ok(Some(lock))
     }
@@ -100,6 +100,7 @@ impl JobFolder {
 
     pub(super) fn finish(&self, outcome: &Outcome) -> io::Result<()> {
         drop(fs::remove_dir_all(self.path().join("work")));
+        crate::disk::sync_after_command();
         write(&self.path().join(RESULT), &serde_json::to_vec(outcome)?, Survives::PowerFailure)
     }
 

@@ -1,5 +1,6 @@
 //! Compares the ledger with each new graph, and runs that graph with the undos that are due.
 
+mod originals;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -266,7 +267,13 @@ impl Agent {
     }
 
     fn revise_ledger(&mut self, decide: impl FnOnce(&Entries) -> Revision) {
-        let trouble = self.executor.safeguards.ledger.revise(decide).err().map(String::from);
+        let Executor { safeguards, copies, .. } = &mut self.executor;
+        let revised = safeguards.ledger.revise(|entries| {
+            let mut revision = decide(entries);
+            originals::keep(&mut revision.ended, entries, copies, &self.state_dir);
+            revision
+        });
+        let trouble = revised.err().map(String::from);
         if let Some(why) = trouble.as_ref().filter(|_| self.undos.trouble.is_none()) {
             tracing::error!("nothing is undone: {why}");
         }

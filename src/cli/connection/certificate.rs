@@ -64,7 +64,7 @@ impl Saved {
         let text: String = urls.iter().filter(is_safe).flat_map(|url| [plain(url), "\n"]).collect();
         let file = self.folder.join(VOTERS);
         if !text.is_empty() && !fs::read_to_string(&file).is_ok_and(|old| old == text) {
-            drop(write(&file, text.as_bytes(), Survives::Restart));
+            drop(write(&file, text.as_bytes(), Survives::PowerFailure));
         }
     }
 }
@@ -125,7 +125,7 @@ pub(in crate::cli) fn choose(name: &str) -> Result<(), CommandError> {
             "{name} is unknown: this machine remembers {known}; add one with `quorate login`"
         )));
     }
-    write(&root().join(DEFAULT), name.as_bytes(), Survives::Restart)
+    write(&root().join(DEFAULT), name.as_bytes(), Survives::PowerFailure)
         .map_err(CommandError::of("save the choice"))
 }
 
@@ -155,7 +155,8 @@ pub(super) fn label(
     let is_own =
         |it: &Remembered| seeds.iter().any(|seed| it.seeds.iter().any(|url| url == plain(seed)));
     let Some(own) = known.iter().find(|it| is_own(it)) else { return Ok(()) };
-    let put = |file, text: &str| write(&own.folder.join(file), text.as_bytes(), Survives::Restart);
+    let put =
+        |file, text: &str| write(&own.folder.join(file), text.as_bytes(), Survives::PowerFailure);
     // These two only save typing, so a read-only home is no obstacle.
     port.filter(|_| port != own.join_port).map(|port| put(JOIN_PORT, &port.to_string()));
     (!own.folder.join(NAME).exists()).then(|| put(NAME, &own.name));

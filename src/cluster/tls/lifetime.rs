@@ -31,6 +31,13 @@ impl Validity {
         Validity { from: now.saturating_sub(back), until: now.saturating_add(lifetime) }
     }
 
+    /// The validity period of a CA. It does not depend on the clock being right, because the hosts
+    /// could not agree on a new CA without the old one.
+    pub fn of_authority(now: u64) -> Self {
+        const START_OF_2026: u64 = 1_767_225_600;
+        Validity { from: DAY, until: now.max(START_OF_2026).saturating_add(AUTHORITY) }
+    }
+
     /// The time at which to renew the certificate: after two thirds of its lifetime. The last third
     /// leaves time for several attempts.
     pub fn renewal(&self) -> u64 {

@@ -162,7 +162,7 @@ impl Setup {
             systemctl("stop").await?;
             rename(folder, name)?;
             if let Some(Invitation { token, .. }) = &self.invitation {
-                write(Path::new(TOKEN), token.text().expose().as_bytes(), Survives::Restart)
+                write(Path::new(TOKEN), token.text().expose().as_bytes(), Survives::PowerFailure)
                     .map_err(CommandError::of("save the token"))?;
             }
             service::configure(&self.variables(name, address), self.keep_graph).await?;

@@ -162,6 +162,7 @@ async fn change(wanted: &Arc<impl Plan>, cx: &Context) -> Result<Outcome, String
             turn = Some(waited.ok_or("the change was interrupted by the agent")?);
             continue;
         }
+        cx.prepare_change().await?;
         let Err(why) = run_all(&steps, cx).await else { return Ok(Outcome::Changed(what)) };
         // Another program may have changed the files since the look. For example, `userdel` removes
         // a user and then its group. The agent drops the events of a failed run, so plan again now.

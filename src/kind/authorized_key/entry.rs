@@ -64,9 +64,9 @@ impl KeyEntry {
             let plan =
                 |old: &[u8]| Ok(key::plan(old, &self.fingerprint, None).filter(|_| !stays(path)));
             match user {
-                Some(user) => edit::file(&KeyFile { at, user, mkdir: false }, cx.apply, plan),
+                Some(user) => edit::announced(&KeyFile { at, user, mkdir: false }, cx, plan),
                 // A later user of this name must not inherit the key.
-                None => edit::file(&at, cx.apply, plan),
+                None => edit::announced(&at, cx, plan),
             }
         };
         let mut files = self.files(user);

@@ -207,7 +207,7 @@ impl Wanted {
         let at = ConfinedPath { path: &path, within: cx.within.as_deref() };
         let file = KeyFile { at, user, mkdir: self.mkdir };
         let plan = |old: &[u8]| Ok(key::plan(old, &self.entry.fingerprint, Some(line)));
-        edit::file(&file, cx.apply, plan)
+        edit::announced(&file, cx, plan)
     }
 
     fn path(&self, user: &User) -> PathBuf {

@@ -94,7 +94,7 @@ impl Wanted {
         let Claim { object, aspect } = claim(&key.user, key.file.as_deref(), &key.fingerprint);
         let mut notes = recorder.notes(&object);
         notes.first(KIND.name, &aspect, Before { line: line_of(&key, user), key });
-        notes.save(true)
+        notes.save()
     }
 }
 

@@ -152,6 +152,7 @@ impl Settings {
     /// times for comparison in the next run.
     async fn perform(&self, cx: &Context, times: Times) -> Result<Ended, String> {
         let entry = undo::record_start(cx).await?;
+        cx.prepare_change().await?;
         let started = process::Running::start(&self.command).await;
         if started.is_err() {
             undo::retract_start(cx).await?;
@@ -169,7 +170,11 @@ impl Settings {
             }
         }
         if !times.is_empty() {
-            on_note(cx, &self.id, move |note| stamp::save(&note, &times)).await?;
+            let save = move |note: PathBuf| {
+                crate::disk::sync_after_command();
+                stamp::save(&note, &times)
+            };
+            on_note(cx, &self.id, save).await?;
         }
         Ok(ended)
     }
@@ -230,6 +235,10 @@ impl Resource for Exec {
     fn fresh(&self) -> Option<Arc<dyn Resource>> {
         let settings = Arc::clone(&self.settings);
         Some(Arc::new(Exec { settings, ran: AtomicBool::new(false) }))
+    }
+
+    fn refresh_writes_anywhere(&self) -> bool {
+        true
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {

@@ -75,7 +75,13 @@ pub(super) async fn record_success(entry: Option<Entry>, cx: &Context) -> Result
     if run == entry.before {
         return Ok(());
     }
-    blocking(move || recorder.amend(entry.n, run)).await
+    blocking(move || {
+        if Commands.acts(&recorder.fields) {
+            crate::disk::sync_after_command();
+        }
+        recorder.amend(entry.n, run)
+    })
+    .await
 }
 
 /// The fields for `undocmd`: its last declaration, in the setting of the run that it undoes.

@@ -15,8 +15,8 @@ use super::mirror::Source;
 use super::plan::{Body, Fragment, Observed, narrowed};
 use super::template;
 use super::tree::COPIED_BITS;
+use crate::disk::TEMPORARY;
 use crate::kind::directory;
-use crate::kind::directory::TEMPORARY;
 
 /// The source of the wanted content.
 pub(super) enum Material<'a> {

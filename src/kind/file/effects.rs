@@ -22,10 +22,13 @@ use super::mirror::{Mirror, managed_below};
 use super::plan::{Action, Body, Ids, Observed, Rights, State, Wanted, describe, in_turn, plan};
 use super::root::Root;
 use super::snapshot::{DIRECTORY, MISSING, link_token};
+use super::staged::{self, Staged};
 use super::undo::{Intent, record_parents};
+use crate::disk::Survives;
 use crate::kind::atomic_write::unlinked;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, missing};
+use crate::kind::refreshes::await_records;
 use crate::kind::replaced::OldFile;
 
 /// The maximum number of attempts. A run tries again if another program changes the path in the
@@ -115,6 +118,17 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     let rewrites = actions.iter().any(|action| matches!(action, Action::Write { new: false, .. }));
     let seen = way.as_ref().filter(|_| rewrites).and_then(|way| DirEntry::of(way).look().ok()?);
     let unlinked = unlinked(seen.map_or(1, |seen| seen.links));
+    let has_records = job.apply && !actions.is_empty() && job.announce_change();
+    if let ([Action::Write { rights, new }], Some(way)) = (&actions[..], &way)
+        && job.apply
+        && (!new || has_records)
+        && leave_to_batch(way, path, &mut material, wanted, (*rights, *new), job)
+    {
+        return Ok(Outcome::Changed(describe(&observed, &actions, wanted) + unlinked));
+    }
+    if has_records {
+        await_records().map_err(Trouble::Failed)?;
+    }
     let old = way.as_ref().filter(|_| rewrites).map(|way| DirEntry::of(way).open().ok());
     let mut old = old.map(|file| OldFile::new(file, sources(&wanted.body)));
     for (room, action) in in_turn(&actions).filter(|_| job.apply) {
@@ -166,6 +180,29 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         (false, true) => Outcome::Changed(words),
         (false, false) => Outcome::WouldChange(words),
     })
+}
+
+/// Writes the temporary file, which the agent then syncs and renames together with others. Returns
+/// false if this run has to do that itself. After an error, it thereby finds the cause.
+fn leave_to_batch(
+    way: &OpenDirectory<'_>,
+    path: &Path,
+    material: &mut Material<'_>,
+    wanted: &Wanted,
+    (rights, new): (Rights, bool),
+    job: &Job<'_>,
+) -> bool {
+    let place = DirEntry::of(way);
+    let Some(mut slot) = job.directories.staged() else { return false };
+    if job.validation.is_some() || !staged::fits(&place, path) {
+        return false;
+    }
+    job.directories.take_turn();
+    let at = ConfinedPath { path, within: job.within };
+    let sources = (!new).then(|| sources(&wanted.body));
+    let write = |filling| Staged::write((&place, at), filling, rights, sources, job.mover);
+    *slot = material.filling(job).and_then(write).ok();
+    slot.is_some()
 }
 
 /// The token of the path after these actions, if they change it.
@@ -354,7 +391,8 @@ fn perform<'a>(
             place.make_directory(rights.ids, rights.mode)
         }
         Action::MakeFile(rights) if room.is_some() => {
-            place.replace(Filling::Bytes(&[]), rights, true, |_| make_room(), job.mover)
+            let new = (true, Survives::Restart);
+            place.replace(Filling::Bytes(&[]), rights, new, |_| make_room(), job.mover)
         }
         Action::MakeFile(rights) => place.make_file(rights.ids, rights.mode),
         Action::Write { rights, new } => {
@@ -362,7 +400,10 @@ fn perform<'a>(
                 job.validation.map_or(Ok(()), |it| it.judge(path, name))?;
                 make_room()
             };
-            place.replace(material.filling(job)?, rights, new, last, job.mover)
+            // An undo would keep a file that is not whole, and `validate` has not judged that.
+            let is_watched = job.recorder.is_some() || job.validation.is_some();
+            let survives = if is_watched { Survives::PowerFailure } else { Survives::Restart };
+            place.replace(material.filling(job)?, rights, (new, survives), last, job.mover)
         }
         Action::MakeLink { ids, .. } => match &wanted.body {
             Body::Link(target) => place.link(target, ids, make_room),

@@ -14,7 +14,7 @@ use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
 use nix::sys::stat::{Mode, SFlag, fstatat, mkdirat};
-use nix::unistd::{Gid, Uid, UnlinkatFlags, fchownat, symlinkat, unlinkat};
+use nix::unistd::{Gid, Uid, UnlinkatFlags, fchownat, unlinkat};
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
@@ -22,11 +22,10 @@ use super::super::MoveAnnouncer;
 use super::download::Download;
 use super::plan::{Attributes, Ids, MODE_MASK, Rights};
 use super::root::go_on;
+use crate::disk::{Survives, Temporary, unnamed};
 use crate::kind::attributes::carry_from;
 use crate::kind::directory;
-use crate::kind::directory::{
-    OTHERS_WRITE, OpenDirectory, Temporary, passage, reading, umask, unnamed,
-};
+use crate::kind::directory::{OTHERS_WRITE, OpenDirectory, passage, reading, umask};
 
 /// The number of bytes compared at a time.
 const COMPARE_CHUNK: usize = 64 << 10;
@@ -221,17 +220,37 @@ impl<'a> DirEntry<'a> {
     /// the time of the rename. To remove a directory that is in the way, use the callback `room`,
     /// which gets the temporary name just before the rename.
     ///
-    /// Set the parameter `new` to false if a file already exists here. That file's extended
-    /// attributes are then copied to the temporary file. The data is not synced to disk, because
-    /// `fsync` takes several times as long as the write.
+    /// Set the parameter `new` to false if a file already exists here. `survives` concerns only the
+    /// content of a new file.
     pub(in crate::kind) fn replace(
         &self,
         filling: Filling<'_>,
         rights: Rights,
-        new: bool,
+        (new, survives): (bool, Survives),
         room: impl FnOnce(&Path) -> io::Result<()>,
         mover: &MoveAnnouncer,
     ) -> io::Result<()> {
+        // No later run could tell that a download without a checksum is incomplete.
+        let is_download = matches!(filling, Filling::Download(..));
+        let (mut temporary, file) = self.draft(filling, rights, new)?;
+        if !new || is_download || survives == Survives::PowerFailure {
+            temporary.sync(&file)?;
+        }
+        drop(file);
+        room(&temporary.name)?;
+        let name = temporary.name.clone();
+        let put = || temporary.put(self.name);
+        if is_ours_alone(rights) { mover.announced(&name, put) } else { put() }
+    }
+
+    /// Writes the temporary file for this entry. Unless it is `new`, it gets the extended
+    /// attributes of the present file.
+    pub(super) fn draft(
+        &self,
+        filling: Filling<'_>,
+        rights: Rights,
+        new: bool,
+    ) -> io::Result<(Temporary<'a>, File)> {
         let first = first_mode(rights, new);
         let long = matches!(&filling, Filling::File { bytes, .. } if *bytes > LONG)
             || matches!(filling, Filling::Download(..));
@@ -253,12 +272,7 @@ impl<'a> DirEntry<'a> {
             }
         }
         finish(&file, rights, first)?;
-        let temporary = temporary.map_or_else(|| Temporary::of(self.dir, &file), Ok)?;
-        drop(file);
-        room(&temporary.name)?;
-        let name = temporary.name.clone();
-        let put = || temporary.put(self.name);
-        if is_ours_alone(rights) { mover.announced(&name, put) } else { put() }
+        Ok((temporary.map_or_else(|| Temporary::of(self.dir, &file), Ok)?, file))
     }
 
     /// Replaces this entry with a symbolic link. The entry must not be a directory.
@@ -268,7 +282,7 @@ impl<'a> DirEntry<'a> {
         ids: Ids,
         room: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
-        let (temporary, ()) = Temporary::make(self.dir, |dir, name| symlinkat(target, dir, name))?;
+        let temporary = Temporary::link(self.dir, target)?;
         DirEntry { dir: self.dir, name: &temporary.name }.chown(ids)?;
         room()?;
         temporary.put(self.name)
@@ -346,7 +360,7 @@ pub(in crate::kind) fn open_source(path: &Path) -> io::Result<(File, fs::Metadat
 /// event. If this function returns true, the agent can ignore that event. If it returns false,
 /// another user may have written to the temporary file. The event must then trigger a new check of
 /// the file.
-fn is_ours_alone(rights: Rights) -> bool {
+pub(super) fn is_ours_alone(rights: Rights) -> bool {
     let ours = |owner| owner == 0 || owner == Uid::effective().as_raw();
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)
 }
@@ -542,7 +556,13 @@ mod tests {
                 let cancel = CancellationToken::new();
                 let filling = Filling::File { file: &mut source, bytes: 2 * LONG, cancel: &cancel };
                 let rights = Rights { ids: Ids::default(), mode: Some(0o640) };
-                place.replace(filling, rights, true, |_| Ok(()), &MoveAnnouncer::default())
+                place.replace(
+                    filling,
+                    rights,
+                    (true, Survives::Restart),
+                    |_| Ok(()),
+                    &MoveAnnouncer::default(),
+                )
             });
             // The data does not fit into the pipe's buffer, so this write blocks until the other
             // thread reads from the pipe. After the write, the copy is therefore in progress.

@@ -36,6 +36,11 @@ pub(super) struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
+    /// Notes the refreshes of the next change. Returns whether that has records to wait for.
+    pub(super) fn announce_change(&self) -> bool {
+        self.in_graph.announce_change() || self.recorder.is_some()
+    }
+
     /// Pairs `path` with the directory that it must stay inside.
     pub(super) fn at(&self, path: &'a Path) -> ConfinedPath<'a> {
         ConfinedPath { path, within: self.within }

@@ -20,8 +20,12 @@ use super::plan::{Ids, Rights};
 use super::root::{ENTRIES_MAX, Root};
 use super::snapshot::{DIRECTORY, digest_of, link_token};
 use super::spared::Spared;
+use super::staged::{self, Staged};
 use super::tree::{self, Form, Found, Step, Terms, Thing, Want};
 use super::undo::Intent;
+use crate::disk::Survives;
+use crate::kind::confine::ConfinedPath;
+use crate::kind::refreshes::await_records;
 
 /// A source directory and its entries.
 pub(super) struct Source {
@@ -111,8 +115,26 @@ impl Mirror<'_> {
         if let (Some(root), Some(source)) = (&mut root, &mut self.source) {
             record(self.path, root, source, (&steps, &terms), job)?;
         }
+        if job.apply && !steps.is_empty() && job.announce_change() {
+            await_records().map_err(Trouble::Failed)?;
+        }
+        let mut batch = Vec::new();
         for step in &steps {
             job.go_on()?;
+            let whole = self.path.join(step.path());
+            let is_write = matches!(step, Step::Write { .. });
+            // A new mode of a directory could keep the batch out of it.
+            let is_above = |staged: &Staged| staged.path().starts_with(&whole);
+            if batch.len() >= staged::BATCH || (!is_write && batch.iter().any(is_above)) {
+                put_batch(self.path, std::mem::take(&mut batch), job)?;
+            }
+            if let (true, Some(root), Some(source)) = (job.apply, &mut root, &mut self.source)
+                && let Some(staged) = stage(root, source, (step, &whole), job)
+                    .map_err(|error| explain(self.path, step, &error))?
+            {
+                batch.push(staged);
+                continue;
+            }
             let old = root.as_mut().and_then(|root| old_file(root, self.source.as_ref(), step));
             if let (true, Some(root)) = (job.apply, &mut root) {
                 perform(root, self.source.as_mut(), step, job)
@@ -125,6 +147,7 @@ impl Mirror<'_> {
                 job.outbox.replaced(old.finish(&self.path.join(path), job.apply));
             }
         }
+        put_batch(self.path, batch, job)?;
         Ok(tree::describe(&steps))
     }
 
@@ -247,7 +270,7 @@ fn list_there(
     while let Some(directory) = directories.pop() {
         job.go_on()?;
         let cannot = |path: &Path, error: io::Error| failed(&base.join(path), "read", &error);
-        for name in root.names(&directory).map_err(|error| cannot(&directory, error))? {
+        for name in root.managed_names(&directory).map_err(|error| cannot(&directory, error))? {
             let path = directory.join(name);
             let want = source.as_deref().and_then(|source| source.wants.get(&path)).cloned();
             if want.is_none() && !terms.purge {
@@ -351,6 +374,43 @@ fn old_file<'s>(
     Some((path, OldFile::new(file, vec![source?.path.join(path)])))
 }
 
+/// Writes the temporary file of a step that has to wait for the disk, if a batch can take it.
+fn stage(
+    root: &mut Root,
+    source: &mut Source,
+    (step, whole): (&Step, &Path),
+    job: &Job<'_>,
+) -> io::Result<Option<Staged>> {
+    let Step::Write { path, rights, new } = step else { return Ok(None) };
+    let place = root.at(path)?;
+    if (*new && job.recorder.is_none()) || !staged::fits(&place, whole) {
+        return Ok(None);
+    }
+    let mut original = source.root.at(path)?.open()?;
+    let bytes = original.metadata()?.len();
+    let filling = Filling::File { file: &mut original, bytes, cancel: job.cancel };
+    let at = ConfinedPath { path: whole, within: job.within };
+    let sources = (!new).then(|| vec![source.path.join(path)]);
+    Staged::write((&place, at), filling, *rights, sources, &MoveAnnouncer::default()).map(Some)
+}
+
+fn put_batch(base: &Path, batch: Vec<Staged>, job: &Job<'_>) -> Result<(), Trouble> {
+    if batch.is_empty() {
+        return Ok(());
+    }
+    let paths: Vec<PathBuf> = batch.iter().map(|staged| staged.path().to_owned()).collect();
+    let results = staged::put_all(batch).map_err(|error| failed(base, "sync", &error))?;
+    let mut outcome = Ok(());
+    for (path, result) in paths.iter().zip(results) {
+        match result {
+            Ok(Some(replaced)) => job.outbox.replaced(replaced),
+            Ok(None) => {}
+            Err(error) => outcome = outcome.and(Err(failed(path, "write", &error))),
+        }
+    }
+    outcome
+}
+
 fn perform(
     root: &mut Root,
     source: Option<&mut Source>,
@@ -366,7 +426,8 @@ fn perform(
             let mut original = source.root.at(path)?.open()?;
             let bytes = original.metadata()?.len();
             let filling = Filling::File { file: &mut original, bytes, cancel: job.cancel };
-            root.at(path)?.replace(filling, *rights, *new, |_| Ok(()), &MoveAnnouncer::default())
+            let new = (*new, Survives::Restart);
+            root.at(path)?.replace(filling, *rights, new, |_| Ok(()), &MoveAnnouncer::default())
         }
         Step::Link { path, target, ids, .. } => root.at(path)?.link(target, *ids, || Ok(())),
         Step::SetOwner(path, ids) => root.at(path)?.chown(*ids),

@@ -28,9 +28,10 @@ pub(super) mod root;
 mod route;
 pub(super) mod snapshot;
 mod spared;
+pub(crate) mod staged;
 pub(crate) mod template;
 mod tree;
-mod undo;
+pub(super) mod undo;
 mod warnings;
 
 use std::path::Path;

@@ -17,8 +17,9 @@ use nix::sys::stat::{Mode, fstat};
 use tokio_util::sync::CancellationToken;
 
 use super::entry::{DirEntry, EntryKind};
+use crate::disk::{TEMPORARY, is_leftover};
 use crate::kind::directory;
-use crate::kind::directory::{TEMPORARY, passage};
+use crate::kind::directory::{passage, removes_leftovers};
 
 /// The limit on the number of entries in a directory tree. Each entry needs memory during a run.
 pub(in crate::kind) const ENTRIES_MAX: usize = 1_000_000;
@@ -54,6 +55,17 @@ impl Root {
         let name = path.file_name().ok_or_else(|| io::Error::from(ErrorKind::InvalidInput))?;
         let parent = path.parent().unwrap_or(Path::new(""));
         Ok(DirEntry::within(self.directory(parent)?, Path::new(name)))
+    }
+
+    /// Like [`Root::names`], in a directory that the agent writes. Its leftovers are removed.
+    pub(in crate::kind) fn managed_names(&mut self, path: &Path) -> io::Result<Vec<OsString>> {
+        let mut names = self.all_names(path)?;
+        for name in names.extract_if(.., |it| it.as_bytes().starts_with(TEMPORARY.as_bytes())) {
+            if removes_leftovers() && is_leftover(&name) {
+                drop(self.at(&path.join(name))?.remove_file());
+            }
+        }
+        Ok(names)
     }
 
     /// The names in a directory, without the agent's own temporary files.

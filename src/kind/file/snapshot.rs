@@ -11,6 +11,7 @@ use sha2::{Digest, Sha256};
 use super::CONTENT_MAX;
 use super::entry::{DirEntry, EntryKind, Filling};
 use super::plan::{Attributes, Rights, kept};
+use crate::disk::Survives;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::undo::{Bytes, digest, hex};
@@ -114,15 +115,13 @@ impl Snapshot {
             }
             Snapshot::File { attributes, .. } => {
                 let last = |name: &Path| {
-                    // The saved content is dropped next, so this must be on the disk.
-                    DirEntry::within(directory.dir(), name).open()?.sync_all()?;
                     validation.map_or(Ok(()), |it| it.judge(at.path, name)).and_then(|()| room())
                 };
                 let is_new = now != Some(EntryKind::File);
                 place.replace(
                     Filling::Bytes(content),
                     rights(attributes),
-                    is_new,
+                    (is_new, Survives::PowerFailure),
                     last,
                     &MoveAnnouncer::default(),
                 )

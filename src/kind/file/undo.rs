@@ -11,14 +11,15 @@ use async_trait::async_trait;
 use super::entry::{DirEntry, EntryInfo, EntryKind};
 use super::plan::{Attributes, Ids, Rights};
 use super::snapshot::{DIRECTORY, MISSING, Snapshot};
+use crate::disk::RECORDS;
 use crate::ident::ResourceId;
 use crate::kind::account::access::{self, Loss};
 use crate::kind::atomic_write::{explain, reason};
 use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::fields::{flag, text};
 use crate::kind::undo::{
-    self, Claim, DELETE, Effect, Entry, Job, Ledger, Notes, PUT_BACK, Part, Patience, Profile,
-    Room, Undo, digest,
+    self, Claim, DELETE, Effect, Entry, Fate, Job, Ledger, Notes, PUT_BACK, Part, Patience,
+    Profile, Room, Undo, digest,
 };
 use crate::kind::{Recorder, VALIDATE, edit};
 use crate::spec::Fields;
@@ -71,48 +72,47 @@ impl Intent<'_> {
         if self.new.as_deref() == Some(DIRECTORY) {
             notes.creates_directory();
         }
-        let changes_rights = self.note_rights(&mut notes, seen);
+        self.note_rights(&mut notes, seen);
         let is_ours = is_first && seen.is_none()
             || notes.get(&Part::Existence).is_some_and(Entry::holds_content);
         // A new directory has no content, unless it takes the place of a file.
         if !self.has_content && (seen.is_none() || self.new.is_none()) {
-            return notes.save(changes_rights);
+            return notes.save();
         }
         let part = if is_ours { Part::Existence } else { Part::Content };
         let is_known = notes.get(&part).is_some_and(|entry| {
             let before = entry.before::<Snapshot>().ok();
-            let needs_copy = matches!(before, Some(Snapshot::File { .. }))
-                && self.new.is_some()
-                && !Ledger::original(state_dir, entry.n).exists();
+            let needs_copy = self.new.is_some()
+                && matches!(&before, Some(Snapshot::File { sha256, .. })
+                    if !has_original(state_dir, entry.n, sha256));
             self.new.as_ref().is_none_or(|new| {
                 before.is_some_and(|it| it.token() == *new)
                     || entry.written.contains(new) && !needs_copy
             })
         });
         if is_known {
-            return notes.save(changes_rights);
+            return notes.save();
         }
         let place = self.place.filter(|_| seen.is_some());
         let (now, content) = Snapshot::at(place).map_err(|error| self.unreadable(&error))?;
         notes.first(KIND, &part, &now);
-        let Some(new) = &self.new else { return notes.save(changes_rights) };
+        let Some(new) = &self.new else { return notes.save() };
         notes.writes(&part, Some(&now.token()), new);
-        notes.save(changes_rights || !is_ours)?;
+        notes.save()?;
         if let (false, Snapshot::File { sha256, .. }, Some(content)) = (is_ours, &now, content)
             && let Some(entry) = notes.get(&part)
             && entry.before::<Snapshot>()?.token() == *sha256
         {
             let copy = Ledger::original(state_dir, entry.n);
-            state_file::write(&copy, &content, Survives::PowerFailure)
+            state_file::write(&copy, &content, Survives::Restart)
                 .map_err(|it| explain(&copy, &it))?;
+            RECORDS.places().add_entry(&copy);
         }
         Ok(())
     }
 
-    /// Returns whether the owner, group or mode of an existing path changes.
-    fn note_rights(&self, notes: &mut Notes<'_>, seen: Option<EntryInfo>) -> bool {
+    fn note_rights(&self, notes: &mut Notes<'_>, seen: Option<EntryInfo>) {
         let Rights { ids, mode } = self.rights;
-        let mut changes = false;
         for (part, wanted) in [(Part::Mode, mode), (Part::Owner, ids.uid), (Part::Group, ids.gid)] {
             let Some(wanted) = wanted else { continue };
             let is_replaced = |it: &EntryInfo| {
@@ -121,14 +121,34 @@ impl Intent<'_> {
             let now = seen.filter(|it| !is_replaced(it)).map(|it| attribute(&part, it.attributes));
             notes.first(KIND, &part, now);
             notes.writes(&part, now.map(|now| now.to_string()).as_deref(), &wanted.to_string());
-            changes |= now.is_some_and(|now| now != wanted);
         }
-        changes
     }
 
     fn unreadable(&self, error: &io::Error) -> String {
         format!("cannot read {} for the ledger: {}", self.path.display(), reason(error))
     }
+}
+
+/// Whether entry `n` has its whole original. A power loss may have come before its sync, or the
+/// agent that has written it may have been killed.
+fn has_original(state_dir: &Path, n: u64, sha256: &str) -> bool {
+    let copy = Ledger::original(state_dir, n);
+    let is_whole = std::fs::read(&copy).is_ok_and(|content| digest(content) == sha256);
+    if is_whole {
+        RECORDS.places().add_entry(&copy);
+    }
+    is_whole
+}
+
+/// The original content of an entry, unless it has come back to its path.
+pub(crate) fn unrestored_original(entry: &Entry, state_dir: &Path) -> Option<Vec<u8>> {
+    let path = entry.claim.path().filter(|_| entry.claim.aspect == Part::Content)?;
+    if entry.fate == (Fate::Done { changed: true }) {
+        return None;
+    }
+    let content = std::fs::read(Ledger::original(state_dir, entry.n)).ok()?;
+    let is_there = Snapshot::of(path.into()).is_ok_and(|(now, _)| now.token() == digest(&content));
+    (!is_there && !content.is_empty()).then_some(content)
 }
 
 /// Records the missing directories above a path, which the run is about to create.
@@ -137,7 +157,7 @@ pub(super) fn record_parents(parents: &[&Path], recorder: &Recorder) -> Result<(
         let mut notes = recorder.notes(parent);
         notes.first(KIND, &Part::Existence, false);
         notes.creates_directory();
-        notes.save(false)
+        notes.save()
     })
 }
 

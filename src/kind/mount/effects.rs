@@ -29,6 +29,9 @@ pub(super) async fn converge(mount: &Mount, cx: &Context) -> Result<Outcome, Str
     if is_wrong && systemd::is_shutting_down().await {
         return Ok(Outcome::NotYet(systemd::SHUTS_DOWN.to_owned()));
     }
+    if cx.apply && (is_wrong || planned != Outcome::Unchanged) {
+        cx.prepare_change().await?;
+    }
     match (&mount.entry, active) {
         (None, None) => {}
         (None, Some(_)) => {

@@ -235,6 +235,9 @@ impl Resource for Pkg {
         if is_broken && !apply {
             cx.in_graph.warn("dpkg has unfinished work; see `dpkg --audit`");
         }
+        if apply {
+            cx.prepare_change().await?;
+        }
         let outcome = queue::submit(manager, &self.goal, apply, cx).await?;
         if outcome == Outcome::Unchanged {
             *self.newest_at.lock().unwrap_or_else(PoisonError::into_inner) = digest;

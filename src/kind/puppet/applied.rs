@@ -222,6 +222,10 @@ impl Resource for Applied {
         self.last().is_some_and(|last| last.state == State::Unsuitable)
     }
 
+    fn refresh_writes_anywhere(&self) -> bool {
+        self.name_as("svc").is_none()
+    }
+
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let is_package = self.name_as("pkg").is_some();
         let (start, round) = (Instant::now(), self.worker.round());

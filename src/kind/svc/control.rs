@@ -51,6 +51,9 @@ impl<'a> Control<'a> {
         if self.cx.apply && self.tracker.name.scope() == Scope::System {
             needs_root("change systemd units")?;
         }
+        if self.cx.apply {
+            self.cx.before_change()?;
+        }
         if !self.steps.iter().any(|earlier| earlier == step) {
             self.steps.push(step.to_owned());
         }

@@ -148,6 +148,7 @@ impl Sysctl {
             if folded(&old) != folded(value) {
                 if cx.apply {
                     needs_root("set kernel parameters")?;
+                    cx.before_change()?;
                     self.set_kernel(kernel, value, &old)?;
                 }
                 steps.push("kernel value changed".to_owned());

@@ -3,12 +3,12 @@
 //!
 //! Lines are appended. The file is written anew when entries end, so that no old value lingers.
 
-use std::collections::{BTreeMap, HashMap};
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Write};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -16,15 +16,14 @@ use thiserror::Error;
 
 use super::replacement::Asides;
 use super::{Basis, Claim, Entry, Fate, Report};
+use crate::disk::RECORDS;
 use crate::kind::atomic_write::reason;
-use crate::state_file::{self, Survives};
+use crate::state_file::{Log, is_torn};
 
 const VERSION: u32 = 1;
 const FOLDER: &str = "undo";
 const FILE: &str = "ledger.jsonl";
 const CONTENT: &str = "content";
-/// How many replaced lines the file may have, besides one for each entry.
-const SLACK: usize = 100;
 
 /// The entries by their numbers.
 pub(crate) type Entries = BTreeMap<u64, Entry>;
@@ -66,9 +65,9 @@ struct Book {
     open: HashMap<Claim, u64>,
     newest: u64,
     basis: Option<Basis>,
-    /// `None` if the file must be written anew: it is missing, or a write has failed.
-    file: Option<Arc<File>>,
-    lines: usize,
+    log: Log,
+    /// The entries that an earlier agent has undone.
+    done_before: BTreeSet<u64>,
 }
 
 #[derive(Serialize)]
@@ -91,20 +90,22 @@ fn lines_of<'a>(basis: Option<&Basis>, entries: impl IntoIterator<Item = &'a Ent
 }
 
 impl Book {
-    /// Returns `None` if the text is damaged. A crash can cut the last line short.
+    /// Returns `None` if the text is damaged. Its first line was synced, so that cannot be torn.
     fn parse(bytes: &[u8]) -> Option<Book> {
         let mut book = Book::default();
-        for line in bytes.split_inclusive(|byte| *byte == b'\n') {
-            if !line.ends_with(b"\n") {
-                return (book.lines > 0 && matches!(line[0], b'{' | 0)).then_some(book);
+        for (number, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
+            if is_torn(line) {
+                (number > 0).then_some(())?;
+                continue;
             }
             let json = serde_json::from_slice(line).ok().filter(|it: &Json| it["v"] == VERSION)?;
             match json.get("site") {
                 Some(_) => book.basis = Some(Basis::deserialize(json).ok()?),
                 None => book.put(Entry::deserialize(json).ok()?),
             }
-            book.lines += 1;
         }
+        let done = book.entries.values().filter(|entry| matches!(entry.fate, Fate::Done { .. }));
+        book.done_before = done.map(|entry| entry.n).collect();
         Some(book)
     }
 
@@ -125,23 +126,12 @@ impl Book {
         }
     }
 
-    /// Brings the file up to date. `lines` has the `count` changes since the last call.
-    fn write(&mut self, folder: &Path, lines: &[u8], count: usize) -> io::Result<Arc<File>> {
-        self.lines += count;
-        let file = match self.file.take() {
-            Some(file) if self.lines <= 2 * self.entries.len() + SLACK => {
-                (&*file).write_all(lines)?;
-                file
-            }
-            _ => {
-                DirBuilder::new().recursive(true).mode(0o700).create(folder.join(CONTENT))?;
-                let all = lines_of(self.basis.as_ref(), self.entries.values());
-                state_file::write(&folder.join(FILE), &all, Survives::PowerFailure)?;
-                self.lines = self.entries.len() + 1;
-                Arc::new(File::options().append(true).open(folder.join(FILE))?)
-            }
-        };
-        Ok(self.file.insert(file).clone())
+    /// Brings the file up to date. `lines` has the changes since the last call.
+    fn write(&mut self, folder: &Path, lines: &[u8]) -> io::Result<()> {
+        self.log.append(&folder.join(FILE), lines, self.entries.len(), || {
+            DirBuilder::new().recursive(true).mode(0o700).create(folder.join(CONTENT))?;
+            Ok(lines_of(self.basis.as_ref(), self.entries.values()))
+        })
     }
 }
 
@@ -172,9 +162,7 @@ impl Ledger {
             );
             return Ok(ledger);
         };
-        if bytes.is_some_and(|bytes| bytes.ends_with(b"\n")) {
-            book.file = File::options().append(true).open(path).ok().map(Arc::new);
-        }
+        book.log = Log::resume(&path, &bytes.unwrap_or_default());
         for found in fs::read_dir(ledger.folder.join(CONTENT)).into_iter().flatten().flatten() {
             let n = found.file_name().to_str().and_then(|name| name.parse().ok());
             if n.is_none_or(|n| !book.entries.contains_key(&n)) {
@@ -220,6 +208,11 @@ impl Ledger {
         self.lock().basis.clone()
     }
 
+    /// Whether an earlier agent has undone entry `n`.
+    pub(super) fn was_done_before(&self, n: u64) -> bool {
+        self.lock().done_before.contains(&n)
+    }
+
     /// The open entry of a part.
     pub(super) fn open(&self, claim: &Claim) -> Option<Entry> {
         let book = self.lock();
@@ -236,33 +229,28 @@ impl Ledger {
         let Revision { changed, ended, basis } = decide(&book.entries);
         let basis = basis.filter(|basis| book.basis.as_ref() != Some(basis));
         let lines = lines_of(basis.as_ref(), &changed);
-        let count = changed.len() + usize::from(basis.is_some());
         let needs_sync = !changed.is_empty();
         book.basis = basis.or(book.basis.take());
         changed.into_iter().for_each(|entry| book.put(entry));
         for n in &ended {
             book.take(*n);
-            book.file = None;
+            book.log = Log::default();
         }
         if book.newest == 0 {
-            book.file = None;
+            book.log = Log::default();
             return Ok(());
         }
-        let file = book.write(&self.folder, &lines, count).map_err(|it| self.unwritable(it))?;
+        book.write(&self.folder, &lines).map_err(|it| self.unwritable(it))?;
         drop(book);
         for n in ended {
             drop(fs::remove_file(self.folder.join(CONTENT).join(n.to_string())));
         }
-        if needs_sync { file.sync_data().map_err(|it| self.unwritable(it)) } else { Ok(()) }
+        if needs_sync { RECORDS.flush().map_err(|it| self.unwritable(it)) } else { Ok(()) }
     }
 
     /// Adds the entries of a run, and returns the numbers of the new ones. Of a part that has an
     /// open entry, only `written` changes.
-    pub(super) fn add(
-        &self,
-        entries: Vec<Entry>,
-        survives: Survives,
-    ) -> Result<Vec<u64>, Unwritable> {
+    pub(super) fn add(&self, entries: Vec<Entry>) -> Result<Vec<u64>, Unwritable> {
         let mut book = self.lock();
         let mut lines = Vec::with_capacity(1024);
         let mut replaced = Vec::new();
@@ -278,19 +266,13 @@ impl Ledger {
             replaced.push((entry.n, old));
             book.put(entry);
         }
-        let written = book.write(&self.folder, &lines, replaced.len());
+        let written = book.write(&self.folder, &lines);
         let new = replaced.iter().filter(|(_, old)| old.is_none()).map(|(n, _)| *n).collect();
         for (n, old) in replaced.into_iter().filter(|_| written.is_err()) {
             book.take(n);
             old.into_iter().for_each(|old| book.put(old));
         }
-        // Without the lock, parallel runs share one sync.
-        drop(book);
-        let sync = |file: Arc<File>| match survives {
-            Survives::PowerFailure => file.sync_data(),
-            Survives::Restart => Ok(()),
-        };
-        written.and_then(sync).map(|()| new).map_err(|error| self.unwritable(error))
+        written.map(|()| new).map_err(|error| self.unwritable(error))
     }
 
     /// Notes what a step has done. If the write fails, the next revision repeats it.
@@ -299,9 +281,11 @@ impl Ledger {
         let with_fate = |(n, fate)| Some(Entry { fate, ..book.entries.get(&n)?.clone() });
         let entries: Vec<Entry> = fates.into_iter().filter_map(with_fate).collect();
         let lines = lines_of(None, &entries);
-        let count = entries.len();
-        entries.into_iter().for_each(|entry| book.put(entry));
-        drop(book.write(&self.folder, &lines, count));
+        for entry in entries {
+            book.done_before.remove(&entry.n);
+            book.put(entry);
+        }
+        drop(book.write(&self.folder, &lines));
         self.reports.lock().unwrap_or_else(PoisonError::into_inner).extend(reports);
     }
 

@@ -10,9 +10,8 @@ use serde_json::Value as Json;
 
 use super::{Claim, Deploy, Entry, Fate, Ledger, Owner, Part, Revision};
 use crate::kind::Context;
-use crate::kind::atomic_write::blocking;
+use crate::kind::atomic_write::{await_changes, blocking};
 use crate::spec::Fields;
-use crate::state_file::Survives;
 
 /// The way of one run to the ledger. Only a resource that may have to be undone gets one.
 pub struct Recorder {
@@ -28,7 +27,7 @@ pub struct Recorder {
 
 impl Recorder {
     pub(in crate::kind) fn notes<'a>(&'a self, object: &'a str) -> Notes<'a> {
-        Notes { recorder: self, object, entries: Vec::new() }
+        Notes { recorder: self, object, entries: Vec::new(), forgets_a_value: false }
     }
 
     /// Ends the entries of a rejected change. Others may change the part before the next attempt.
@@ -62,6 +61,8 @@ pub(in crate::kind) struct Notes<'a> {
     recorder: &'a Recorder,
     object: &'a str,
     entries: Vec<(Entry, bool)>,
+    /// Whether an earlier value stops counting as the agent's. No power loss may bring it back.
+    forgets_a_value: bool,
 }
 
 impl Notes<'_> {
@@ -117,22 +118,25 @@ impl Notes<'_> {
         if let Some((entry, is_changed)) = self.find(part)
             && !entry.written.iter().any(|old| old == new)
         {
+            let forgets_a_value = entry.written.iter().any(|old| Some(&**old) != now);
             entry.written.retain(|old| Some(&**old) == now);
             entry.written.push(new.to_owned());
             *is_changed = true;
+            self.forgets_a_value |= forgets_a_value;
         }
     }
 
-    /// Writes the changed entries. It waits for the disk only if the run `destroys` an old state.
-    /// A creation whose entry is lost in a power failure just counts as there before.
-    pub(in crate::kind) fn save(&mut self, destroys: bool) -> Result<(), String> {
+    /// Writes the changed entries. They reach the disk with [`Context::before_change`].
+    pub(in crate::kind) fn save(&mut self) -> Result<(), String> {
         let changed = self.entries.drain(..).filter(|(_, is_changed)| *is_changed);
         let changed: Vec<Entry> = changed.map(|(entry, _)| entry).collect();
         if changed.is_empty() {
             return Ok(());
         }
-        let survives = if destroys { Survives::PowerFailure } else { Survives::Restart };
-        let new = self.recorder.ledger.add(changed, survives)?;
+        if std::mem::take(&mut self.forgets_a_value) {
+            await_changes()?;
+        }
+        let new = self.recorder.ledger.add(changed)?;
         self.recorder.made.lock().unwrap_or_else(PoisonError::into_inner).extend(new);
         Ok(())
     }
@@ -157,7 +161,7 @@ pub(in crate::kind) async fn record(
         for (before, claim) in new {
             notes.first(id.kind(), &claim.aspect, before);
         }
-        notes.save(true)
+        notes.save()
     })
     .await
 }

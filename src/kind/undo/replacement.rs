@@ -195,8 +195,12 @@ impl Replacement {
         // A directory comes before its files.
         done.sort_by(|left, right| left.claim.path().cmp(&right.claim.path()));
 
+        // After a power loss, an object that has come back must still have its undo.
+        let due = done.iter().map(|it| Entry { fate: Fate::Due(Reason::Gone), ..it.clone() });
+        ledger.revise(|_| Revision { changed: due.collect(), ..Revision::default() })?;
+
         let mut back = Vec::new();
-        for entry in done {
+        for entry in done.iter().cloned() {
             if let Some(path) = entry.claim.path() {
                 back.extend(ledger.asides.put_back(path).await?);
                 continue;
@@ -209,15 +213,10 @@ impl Replacement {
             job.run_with(kind, fields, PUT_BACK).await?;
         }
 
-        ledger.revise(|all| {
-            let mut revision = Revision::default();
-            for entry in back.iter().filter_map(|n| all.get(n)) {
-                let resource = entry.owner.resource.clone();
-                *locked(&ledger.asides.returns).entry(resource).or_default() += 1;
-                revision.changed.push(Entry { fate: Fate::Due(Reason::Gone), ..entry.clone() });
-            }
-            revision
-        })?;
+        for entry in done.extract_if(.., |entry| back.contains(&entry.n)) {
+            *locked(&ledger.asides.returns).entry(entry.owner.resource).or_default() += 1;
+        }
+        ledger.revise(|_| Revision { changed: done, ..Revision::default() })?;
         Ok(!back.is_empty())
     }
 

@@ -7,8 +7,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use async_trait::async_trait;
 
 use super::{Effect, Entry, Fate, Hold, Job, Ledger, Needs, Part, Reason, Verb, replacement};
+use crate::disk::{self, CHANGES};
+use crate::ident::ResourceId;
 use crate::kind::account::access::ONE_AT_A_TIME;
-use crate::kind::{Context, Outcome, Resource, Watch};
+use crate::kind::atomic_write::{await_changes, blocking};
+use crate::kind::{Context, InGraph, Outcome, Resource, Watch};
 
 /// The kind of a [`Step`]. No file can declare it.
 pub(crate) const UNDO: &str = "undo";
@@ -57,6 +60,10 @@ pub(super) struct Effects {
     verbs: Vec<Verb>,
     kept: Vec<String>,
     is_held: bool,
+    /// The paths that may have changed.
+    paths: Vec<PathBuf>,
+    /// Whether an object without a path may have changed, such as a package.
+    has_run_tools: bool,
     pub(super) error: Option<String>,
 }
 
@@ -81,7 +88,27 @@ impl Step {
         Ok(effect)
     }
 
+    /// Undoes the entries, and waits for the disk, because their fates are recorded next.
     pub(super) async fn undo_all(&self, entries: Vec<Entry>, cx: &Context) -> Effects {
+        let all = self.undo_each(entries, cx).await;
+        if !cx.apply || (all.paths.is_empty() && !all.has_run_tools) {
+            return all;
+        }
+        all.paths.iter().for_each(|path| CHANGES.places().add_entry(path));
+        let has_run_tools = all.has_run_tools;
+        let synced = blocking(move || {
+            if has_run_tools {
+                disk::sync_after_command();
+            }
+            await_changes()
+        });
+        match synced.await {
+            Ok(()) => all,
+            Err(why) => Effects { error: Some(why), ..Effects::default() },
+        }
+    }
+
+    async fn undo_each(&self, entries: Vec<Entry>, cx: &Context) -> Effects {
         let mut all = Effects::default();
         let kept = || self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let cx = Context { refresh: false, recorder: None, ..cx.clone() };
@@ -98,6 +125,13 @@ impl Step {
             } else {
                 self.undo(&job).await
             };
+            // What is undone already may be the work of a killed agent.
+            if matches!(effect, Ok(Effect::Nothing | Effect::Undone(_))) {
+                match claim.path() {
+                    Some(path) => all.paths.push(path.to_owned()),
+                    None => all.has_run_tools = true,
+                }
+            }
             let fate = match effect {
                 Err(why) => return Effects { error: Some(why), ..all },
                 Ok(Effect::Nothing) => Fate::Done { changed: false },
@@ -155,10 +189,19 @@ impl Resource for Step {
             return Ok(Outcome::WouldChange("reverted".to_owned()));
         }
         let mut entries = self.current();
-        // An agent that was killed has not refreshed the services.
-        let had_changed = entries.iter().any(|it| it.fate == Fate::Done { changed: true });
+        // A replacement or a failed run has not refreshed the services. The refreshes of an
+        // earlier agent are owed already, or have begun.
+        let had_changed = entries.iter().any(|entry| {
+            entry.fate == Fate::Done { changed: true } && !self.ledger.was_done_before(entry.n)
+        });
         entries.retain(|entry| matches!(entry.fate, Fate::Due(_)));
         let is_gone = entries.iter().any(|entry| entry.fate != Fate::Due(Reason::Rollback));
+        if !entries.is_empty() {
+            // The run may be that of a replacement.
+            let id = ResourceId::new(UNDO, self.resource.as_str());
+            let in_graph = InGraph { id, ..cx.in_graph.clone() };
+            Context { in_graph, ..cx.clone() }.prepare_change().await?;
+        }
         let all = self.undo_all(entries, cx).await;
         let done = all.verbs.iter().map(|[_, done]| *done).collect::<Vec<_>>().join(", ");
         let report = |verdict, text| Report { resource: self.resource.clone(), verdict, text };

@@ -29,7 +29,8 @@ use super::confine::ConfinedPath;
 use super::directory::OpenDirectory;
 use super::fields::{flag, mistake, text};
 use super::process::{self, Limits, Line};
-use super::{Context, FieldDef, FieldError, Hints, Outcome, Resource, TEMPORARY, VALIDATE, Watch};
+use super::{Context, FieldDef, FieldError, Hints, Outcome, Resource, VALIDATE, Watch};
+use crate::disk::TEMPORARY;
 use crate::spec::Fields;
 
 /// Stands for the file to judge.

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::disk::Places;
 use crate::ident::counted;
 use crate::kind::atomic_write::reason;
 use crate::kind::confine::ConfinedPath;
@@ -19,6 +20,7 @@ use crate::kind::file::entry::DirEntry;
 use crate::kind::file::snapshot::Snapshot;
 use crate::kind::undo::{Bytes, digest};
 use crate::kind::{COPY_BYTES_MAX, Replaced, edit};
+use crate::state_file;
 
 const FOLDER: &str = "undo/pending";
 const FILE: &str = "undo/pending/set.jsonl";
@@ -69,10 +71,21 @@ pub(super) fn stage(
     })
 }
 
-/// Lets the changes stay.
+/// The saved changes, the newest first. The change of an incomplete line has not begun.
+fn changes(state_dir: &Path) -> Vec<Change> {
+    let bytes = fs::read(state_dir.join(FILE)).unwrap_or_default();
+    let lines = bytes.rsplit(|byte| *byte == b'\n').flat_map(serde_json::from_slice::<Change>);
+    lines.filter(|change| change.v == VERSION).collect()
+}
+
+/// Lets the files stay as they are, once all of them are on the disk.
 pub(super) fn accept(state_dir: &Path) -> Result<(), String> {
+    let mut places = Places::default();
+    changes(state_dir).iter().for_each(|change| places.add_entry(&change.path));
+    places.sync().map_err(|it| format!("cannot sync the files of the set: {}", reason(&it)))?;
+
     let path = state_dir.join(FILE);
-    match fs::remove_file(&path) {
+    match state_file::remove(&path) {
         Err(error) if !missing(&error) => {
             Err(format!("cannot remove {}: {}", path.display(), reason(&error)))
         }
@@ -101,13 +114,10 @@ fn put_back_if(
     state_dir: &Path,
     is_ours: fn(&Change, &Snapshot) -> bool,
 ) -> Result<PutBack, String> {
-    let bytes = fs::read(state_dir.join(FILE)).unwrap_or_default();
-    // The change of an incomplete line has not begun.
-    let changes = bytes.rsplit(|byte| *byte == b'\n').flat_map(serde_json::from_slice::<Change>);
     let mut paths = BTreeSet::new();
     let mut result = Ok(());
     let mut foreign = Vec::new();
-    for change in changes.filter(|change| change.v == VERSION) {
+    for change in changes(state_dir) {
         let at = ConfinedPath { path: &change.path, within: change.within.as_deref() };
         let restored = edit::alone(at.path, || -> io::Result<()> {
             let (now, content) = Snapshot::of(at)?;

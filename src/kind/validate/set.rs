@@ -188,7 +188,8 @@ impl Resource for Judge {
             Err(why) => Err(why.clone()),
         };
         let Err(mut why) = verdict else {
-            pending::accept(&cx.state_dir)?;
+            let state_dir = cx.state_dir.clone();
+            blocking(move || pending::accept(&state_dir)).await?;
             waiting.clear();
             let callbacks = validation.callbacks.lock();
             callbacks.unwrap_or_else(PoisonError::into_inner).drain(..).for_each(|then| then());

@@ -59,7 +59,7 @@ pub fn and_note(path: &Path, host: &HostName, request: &str, wanted: &Recovery) 
     }
     let outcome = Outcome { request: request.into(), done, said };
     let text = serde_json::to_vec(&outcome).unwrap_or_default();
-    if let Err(why) = state_folder::write_atomically(&path.join(OUTCOME), &text) {
+    if let Err(why) = crate::state_file::write_durably(&path.join(OUTCOME), &text) {
         tracing::error!(
             "cannot write the result of the recovery to {}: {why}",
             path.join(OUTCOME).display()

@@ -22,6 +22,7 @@ use crate::cluster::topology::last_members;
 use crate::cluster::topology::last_members::KnownMember;
 use crate::cluster::{StartError, is_disk_full};
 use crate::ident::HostName;
+use crate::state_file::write_durably;
 
 /// How many automatic archives of etcd's data are kept.
 const ARCHIVES_KEPT: usize = 3;
@@ -30,7 +31,7 @@ const ARCHIVES_KEPT: usize = 3;
 pub(super) const BEFORE_RESTORE: &str = "before-restore";
 
 /// The entries that a state directory may contain: the agent's own files, and `lost+found`.
-const KNOWN: [&str; 30] = [
+const KNOWN: [&str; 31] = [
     "agent.sock",
     "archive",
     "collected.json",
@@ -53,6 +54,7 @@ const KNOWN: [&str; 30] = [
     "pause.json",
     "recovery.json",
     "refreshes.json",
+    "refreshes.jsonl",
     "removes.json",
     "seal.key",
     "secret-files",
@@ -181,7 +183,7 @@ impl StateFolder {
         let identity = self.guard();
         let (file, text) = (self.identity_file(), identity.render());
         if !known(&file, text.as_bytes()) {
-            write_atomically(&file, text.as_bytes()).map_err(io_error("cannot write", &file))?;
+            write_durably(&file, text.as_bytes()).map_err(io_error("cannot write", &file))?;
         }
         self.taken.kept.store(true, Ordering::Relaxed);
         Ok(())
@@ -254,7 +256,7 @@ impl StateFolder {
         change(&mut next);
         if next != *guard {
             if self.taken.kept.load(Ordering::Relaxed) {
-                write_atomically(&self.identity_file(), next.render().as_bytes())?;
+                write_durably(&self.identity_file(), next.render().as_bytes())?;
             }
             *guard = next;
         }
@@ -321,7 +323,7 @@ impl StateFolder {
     /// The file cannot be written.
     pub fn remember_endpoints(&self, urls: &[String]) -> io::Result<()> {
         let text = serde_json::to_vec(urls).map_err(io::Error::from)?;
-        write_atomically(&self.path().join("endpoints.json"), &text)
+        write_durably(&self.path().join("endpoints.json"), &text)
     }
 
     /// Returns the last known members, or `None` if they were never stored.
@@ -334,7 +336,7 @@ impl StateFolder {
     /// # Errors
     /// The file cannot be written.
     pub fn remember_members(&self, members: &[KnownMember]) -> io::Result<()> {
-        write_atomically(&self.path().join("members.json"), &last_members::render(members))
+        write_durably(&self.path().join("members.json"), &last_members::render(members))
     }
 
     /// Returns the last position in etcd's write-ahead log, or `None` if it cannot be read.
@@ -394,6 +396,7 @@ fn refuse_other_use(path: &Path) -> Result<(), StartError> {
         // Allow temporary files, which remain if an agent was killed during its first write.
         let text = name.to_string_lossy();
         let draft = text.starts_with(".tmp")
+            || text.starts_with(crate::disk::TEMPORARY)
             || text.strip_suffix(".new").is_some_and(|name| KNOWN.contains(&name));
         !draft && !KNOWN.iter().any(|known| name == *known) && !is_state(&entry.path())
     });
@@ -523,23 +526,6 @@ pub(super) fn machine() -> String {
 pub(super) fn boot() -> String {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     id.trim().to_owned()
-}
-
-/// Replaces a file atomically. The function writes and syncs a temporary file, renames it, and then
-/// syncs the directory.
-///
-/// # Errors
-/// A file system operation failed.
-pub fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("/"));
-    // Keep the random name of the file out of errors about a full disk. The callers retry, and log
-    // each error that differs from the last one.
-    let unnamed = |error: io::Error| if is_disk_full(&error) { error.kind().into() } else { error };
-    let mut file = tempfile::NamedTempFile::new_in(folder).map_err(unnamed)?;
-    file.as_file_mut().write_all(content)?;
-    file.as_file().sync_all()?;
-    file.persist(path).map_err(|e| e.error)?;
-    File::open(folder)?.sync_all()
 }
 
 fn now_seconds() -> u64 {

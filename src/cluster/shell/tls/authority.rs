@@ -9,7 +9,7 @@ use rcgen::{
 };
 
 use crate::cluster::etcd::users::ROOT;
-use crate::cluster::tls::lifetime::{AUTHORITY, Validity};
+use crate::cluster::tls::lifetime::Validity;
 use crate::cluster::tls::succession::CONFIRMED;
 use crate::cluster::tls::token::digest;
 use crate::cluster::tls::{Secret, names};
@@ -25,7 +25,7 @@ pub(super) struct Authority {
 pub(super) fn make(now: u64) -> Result<(String, Secret), String> {
     let key = KeyPair::generate().map_err(|why| why.to_string())?;
     let mut params = params(&key).map_err(|why| why.to_string())?;
-    limit(&mut params, Validity::new(now, AUTHORITY));
+    limit(&mut params, Validity::of_authority(now));
     let certificate = params.self_signed(&key).map_err(|why| why.to_string())?;
     Ok((certificate.pem(), Secret::new(key.serialize_pem())))
 }

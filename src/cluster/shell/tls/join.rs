@@ -22,6 +22,12 @@ impl Credentials {
     /// Asks each seed once for a certificate, unless this host already has a certificate. It is not
     /// an error if no seed answers.
     pub(in crate::cluster::shell) async fn admit(&self, seeds: &[Url]) -> Result<(), TlsError> {
+        if self.is_early() && self.asking.as_ref().is_some_and(|asking| asking.token.is_some()) {
+            // The token may be an old one, and the clock may be wrong.
+            if let Err(Failed::Refused(why)) = self.join(seeds).await {
+                tracing::warn!("{why}");
+            }
+        }
         if !self.by_authority() || self.material.borrow().is_some() || seeds.is_empty() {
             return Ok(());
         }

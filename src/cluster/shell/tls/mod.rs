@@ -14,10 +14,10 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::Context;
-use super::state_folder::write_atomically;
 use crate::cluster::address::{Addresses, Url};
 use crate::cluster::tls::token::{Token, digest};
 use crate::cluster::tls::{Files, Plan, Secret, TlsError, names};
+use crate::state_file::write_durably;
 use crate::store::etcd::Access;
 
 mod authority;
@@ -183,8 +183,8 @@ impl Credentials {
         });
         let (cert, key) =
             made.ok_or_else(|| io::Error::other("this host does not have the CA key"))?;
-        write_atomically(&files[1], key.expose().as_bytes())?;
-        write_atomically(&files[0], cert.as_bytes())?;
+        write_durably(&files[1], key.expose().as_bytes())?;
+        write_durably(&files[0], cert.as_bytes())?;
         Ok(files)
     }
 
@@ -198,7 +198,7 @@ impl Credentials {
 
     /// Stores the key of the CA that will replace the current CA.
     fn set_next(&self, key: Secret) -> io::Result<()> {
-        write_atomically(&self.folder.join(NEXT_KEY), key.expose().as_bytes())?;
+        write_durably(&self.folder.join(NEXT_KEY), key.expose().as_bytes())?;
         *self.next.lock().unwrap_or_else(PoisonError::into_inner) = Some(key);
         Ok(())
     }
@@ -241,7 +241,7 @@ impl Credentials {
             let path = self.folder.join(name);
             match std::fs::read(&path) {
                 Ok(old) if old == text.as_bytes() => Ok(()),
-                _ => write_atomically(&path, text.as_bytes()),
+                _ => write_durably(&path, text.as_bytes()),
             }
         };
         write(AUTHORITY_CERT, &material.authority)?;
@@ -266,10 +266,24 @@ impl Credentials {
         if self.by_authority() && self.material.borrow().is_none() {
             return Ok(());
         }
-        match any_answers.await {
-            true => Ok(()),
-            false => self.verdict(addresses).await.map_or(Ok(()), Err),
+        if any_answers.await {
+            return Ok(());
         }
+        // A clock can become right without a change of the configuration.
+        match self.verdict(addresses).await {
+            Some(_) if self.is_early() => Ok(()),
+            Some(error @ TlsError::SeedOutOfTime { .. }) if self.by_authority() => {
+                tracing::warn!("{error}");
+                Ok(())
+            }
+            verdict => verdict.map_or(Ok(()), Err),
+        }
+    }
+
+    /// Whether the certificate that the cluster has issued to this host is not valid yet.
+    fn is_early(&self) -> bool {
+        let validity = self.material().and_then(|material| material.validity());
+        self.by_authority() && validity.is_some_and(|it| it.from > super::now_seconds())
     }
 
     /// Tries a TLS handshake with each seed, and returns the first configuration error found.

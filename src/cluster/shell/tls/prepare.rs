@@ -121,8 +121,7 @@ fn of_authority(
     }
     *credentials.next.get_mut().unwrap_or_else(PoisonError::into_inner) =
         read(credentials, NEXT_KEY)?;
-    let may_ask = flags.token.is_some() || flags.token_file.is_some();
-    let mut issued = issued(credentials, may_ask, &names)?;
+    let mut issued = issued(credentials, flags, &names)?;
     let own = issued.as_ref().and_then(|material| material.own.as_ref());
     // Reuse the host's existing key, since the cluster identifies members by their keys.
     let key = match own {
@@ -136,11 +135,14 @@ fn of_authority(
     }
     // Read the join token only if this host has no certificate. Once the host has a certificate,
     // the token is not needed, and the token file may have been deleted.
-    let token = if issued.is_none() { token(flags)? } else { None };
-    credentials.asking = Some(Asking { key, names, token, port: flags.join_port });
+    let mut join_token = if issued.is_none() { token(flags)? } else { None };
     if let Some(material) = issued {
         credentials.take(material);
     }
+    if credentials.is_early() {
+        join_token = token(flags).unwrap_or_default();
+    }
+    credentials.asking = Some(Asking { key, names, token: join_token, port: flags.join_port });
     Ok(())
 }
 
@@ -180,11 +182,11 @@ fn read(credentials: &Credentials, name: &str) -> Result<Option<Secret>, TlsErro
     }
 }
 
-/// Returns the certificate that was issued to this host, if it is still valid. If the certificate
-/// has expired and this host has the CA's key, the function issues and returns a new certificate.
+/// Returns the certificate that was issued to this host, unless it has to ask for a new one. If the
+/// certificate is out of date and this host has the CA's key, it issues itself a new one.
 fn issued(
     credentials: &Credentials,
-    may_ask: bool,
+    flags: &TlsFlags,
     names: &[String],
 ) -> Result<Option<Material>, TlsError> {
     let (Some(authority), Some(cert), Some(key)) =
@@ -198,7 +200,7 @@ fn issued(
     let file = credentials.folder.join(CERT);
     match material.check(&names::identity(&credentials.host), now) {
         Ok(()) => Ok(Some(material)),
-        Err(Fault::Ended(_)) if credentials.key().is_some() => {
+        Err(Fault::Ended(_) | Fault::NotYet(_)) if credentials.key().is_some() => {
             let own = credentials.key().unwrap_or_else(|| Secret::from(""));
             let renewed = Authority::load(material.authority.clone(), &own).and_then(|authority| {
                 let validity = Validity::new(now, credentials.lifetime);
@@ -209,9 +211,17 @@ fn issued(
             let cert = renewed.map_err(|why| failed(credentials, why))?;
             Ok(Some(Material { own: Some((cert, key)), ..material }))
         }
-        Err(Fault::Ended(_)) if may_ask => Ok(None),
+        Err(Fault::Ended(_)) if flags.token.is_some() || flags.token_file.is_some() => Ok(None),
         Err(Fault::Ended(at)) => Err(TlsError::Ended { cert: file, at }),
-        Err(Fault::NotYet(at)) => Err(TlsError::NotYet { cert: file, at }),
+        // The clock may be right in a moment. Until then, the host runs as if it were cut off.
+        Err(Fault::NotYet(at)) => {
+            tracing::warn!(
+                "{}. If the clock is right, run `quorate cluster token` on a host in the cluster, \
+                 and pass the token with --token",
+                TlsError::NotYet { cert: file, at }
+            );
+            Ok(Some(material))
+        }
         Err(Fault::Issuer) => {
             let authority = credentials.folder.join(AUTHORITY_CERT);
             Err(TlsError::NotIssued { cert: file, authority })

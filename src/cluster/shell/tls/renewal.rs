@@ -2,10 +2,15 @@
 //! Existing connections stay open. New connections use the new certificate. That includes etcd's
 //! connections, because etcd reads its certificate files at each handshake.
 
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use nix::sys::time::TimeSpec;
+use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
 
 use super::files::{self, Material};
@@ -17,7 +22,7 @@ use crate::cluster::records::keys::{HostRecord, PerHost};
 use crate::cluster::shell::{Context, now_seconds, topology};
 use crate::cluster::time::date_to_minute;
 use crate::cluster::tls::join::{self, Grant, Request};
-use crate::cluster::tls::lifetime::Validity;
+use crate::cluster::tls::lifetime::{self, Validity};
 use crate::cluster::tls::{Plan, TlsError};
 use crate::cluster::topology::status::Role;
 use crate::store::{Entry, Store};
@@ -76,7 +81,10 @@ pub(super) async fn renew(agent: &Context) {
         let due = validity.is_none_or(|one| one.renewal() <= now) || !tls.names_all(&material, now);
         if !due {
             let wait = validity.map_or(1, |one| one.look_again(now));
-            tokio::time::sleep(Duration::from_secs(wait)).await;
+            tokio::select! {
+                () = tokio::time::sleep(Duration::from_secs(wait)) => {}
+                Some(()) = clock_is_set() => {}
+            }
             continue;
         }
         match renewed(agent).await.and_then(|()| tls.save().map_err(|why| why.to_string())) {
@@ -94,6 +102,22 @@ pub(super) async fn renew(agent: &Context) {
             }
         }
     }
+}
+
+/// Waits until the clock jumps. Returns `None` if the kernel cannot tell.
+#[expect(
+    deprecated,
+    reason = "the new API is an unsafe function, since a type may lie about its descriptor; \
+              `BorrowedFd` cannot outlive its own"
+)]
+async fn clock_is_set() -> Option<()> {
+    let flags = TimerFlags::TFD_CLOEXEC | TimerFlags::TFD_NONBLOCK;
+    let timer = TimerFd::new(ClockId::CLOCK_REALTIME, flags).ok()?;
+    let far = TimeSpec::from(Duration::from_secs(now_seconds() + lifetime::AUTHORITY));
+    let flags = TimerSetTimeFlags::TFD_TIMER_ABSTIME | TimerSetTimeFlags::TFD_TIMER_CANCEL_ON_SET;
+    timer.set(Expiration::OneShot(far), flags).ok()?;
+    let timer = AsyncFd::with_interest(timer.as_fd(), Interest::READABLE).ok()?;
+    timer.readable().await.ok().map(drop)
 }
 
 /// Gets a new certificate.

@@ -51,7 +51,7 @@ impl Credentials {
             None => authority::key().map_err(io::Error::other)?,
         };
         let list = list(&own, keys, now_seconds()).map_err(io::Error::other)?;
-        super::write_atomically(&file, &list)
+        crate::state_file::write_durably(&file, &list)
     }
 }
 

@@ -14,12 +14,12 @@ use crate::cluster::records::keys;
 use crate::cluster::records::keys::{HostRecord, PerHost};
 use crate::cluster::shell::etcd::users;
 use crate::cluster::shell::requests::expel;
-use crate::cluster::shell::state_folder::write_atomically;
 use crate::cluster::shell::{Context, now_seconds, topology};
 use crate::cluster::tls::Secret;
 use crate::cluster::tls::lifetime::{AUTHORITY, Validity};
 use crate::cluster::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, Step, Trust, View};
 use crate::cluster::tls::token::digest;
+use crate::state_file::write_durably;
 use crate::store::{Op, Store, Txn};
 
 /// The minimum and maximum pause before retrying a step of a CA replacement. The pause doubles
@@ -233,9 +233,7 @@ impl Credentials {
             authorities.iter().filter(is_new).map(|one| format!("{}\n", one.0)).collect();
         match new.is_empty() {
             true => Ok(()),
-            false => {
-                write_atomically(&file, (noted + &new).as_bytes()).map_err(|why| why.to_string())
-            }
+            false => write_durably(&file, (noted + &new).as_bytes()).map_err(|why| why.to_string()),
         }
     }
 

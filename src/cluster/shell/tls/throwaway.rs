@@ -44,7 +44,7 @@ pub(in crate::cluster::shell) fn make(folder: &Path) -> Result<Throwaway, String
         (&files.authority, certificate.as_str()),
     ];
     for (file, text) in texts {
-        super::write_atomically(file, text.as_bytes()).map_err(|why| why.to_string())?;
+        crate::state_file::write_durably(file, text.as_bytes()).map_err(|why| why.to_string())?;
     }
     let access = Access::new(None);
     access.set_tls(&certificate, Some((acting.as_str(), client.expose())));

@@ -1,0 +1,25 @@
+//! The one writer of files, and the order in which its writes reach the disk.
+//!
+//! - A [`Temporary`] takes the place of a file only when its content is on the disk. So a power
+//!   loss leaves the old content or the new one.
+//! - A record that is needed to undo or finish a change is noted in [`RECORDS`]. That is flushed
+//!   before the change.
+//! - A change is noted in [`CHANGES`]. That is flushed before a record says that it is done.
+//! - [`remove_leftovers`] removes the temporary files of a process that has ended.
+
+mod names;
+mod sync;
+mod temporary;
+
+pub(crate) use self::names::{TEMPORARY, is_leftover, remove_leftovers};
+pub(crate) use self::sync::{CHANGES, Places, RECORDS, nearest_directory, sync_after_command};
+pub(crate) use self::temporary::{Temporary, unnamed};
+
+/// What a write must survive. After less than that, the file has its old content.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Survives {
+    /// A restart of the agent. After a power loss, a new file may be empty.
+    Restart,
+    /// A power loss too. The write waits for the disk.
+    PowerFailure,
+}
