@@ -85,7 +85,7 @@ fn is_right(file: &Path) -> bool {
 }
 
 /// Measures the fastest possible repair: a thread wakes up, compares the content, writes a
-/// temporary file and renames it.
+/// temporary file and renames it. It syncs that file before it replaces one.
 fn measure_floor(folder: &Path, rounds: u32) -> anyhow::Result<Measured> {
     const END: &str = "end";
     fs::create_dir(folder).context("cannot make a folder")?;
@@ -99,6 +99,9 @@ fn measure_floor(folder: &Path, rounds: u32) -> anyhow::Result<Measured> {
                 if !is_right(&file) {
                     let beside = folder.join(".motd.new");
                     fs::write(&beside, CONTENT)?;
+                    if file.exists() {
+                        fs::File::open(&beside)?.sync_all()?;
+                    }
                     fs::rename(&beside, &file)?;
                 }
             }

@@ -181,9 +181,15 @@ fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
         for host in (first..hosts).step_by(threads) {
             let folder = folder.join(host.to_string());
             fs::create_dir_all(&folder)?;
-            for n in 0..SMALL.0 {
-                fs::write(folder.join("draft"), [b'x'; SMALL.1])?;
-                fs::rename(folder.join("draft"), folder.join(format!("f{n}")))?;
+            let drafts = Vec::from_iter((0..SMALL.0).map(|n| folder.join(format!("f{n}.new"))));
+            for draft in &drafts {
+                fs::write(draft, [b'x'; SMALL.1])?;
+            }
+            for draft in &drafts {
+                fs::File::open(draft)?.sync_all()?;
+            }
+            for draft in &drafts {
+                fs::rename(draft, draft.with_extension(""))?;
             }
         }
         Ok(())

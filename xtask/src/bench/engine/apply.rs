@@ -26,6 +26,7 @@ const FIRST: Duration = Duration::from_secs(60);
 /// Measures how fast files are applied. The flag `--only` selects among these scenarios:
 ///
 /// - `apply`: the first run, which creates the files.
+/// - `replace`: a run that gives all files new content.
 /// - `no-op`: a second run, which has nothing to change.
 /// - `chain`, `fan` and `random`: files that depend on each other.
 /// - `start`: the time from start-up until the files exist.
@@ -52,6 +53,12 @@ pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
             ));
         }
         calls(plan)?;
+    }
+    if plan.wants("replace") {
+        for n in plan.sizes.clone() {
+            let row = replace(plan, n)?;
+            plan.add(vec![row]);
+        }
     }
     for (scenario, shape, names) in [
         ("chain", Shape::Chain, ["chain", "chain again", "chain/flat"]),
@@ -162,6 +169,28 @@ fn durable(plan: &Plan, n: usize) -> anyhow::Result<Row> {
     let ours = timed::median(&figures).context("there were no rounds")?;
     let limit = timed::middle(limits).map(ms);
     Ok(Row { limit, ..Row::of("apply durable", n, &ours) })
+}
+
+/// Measures how long the agent takes to replace `n` files, beside a program that is equally safe.
+fn replace(plan: &Plan, n: usize) -> anyhow::Result<Row> {
+    let (mut figures, mut limits) = (Vec::new(), Vec::new());
+    for _ in 0..plan.times(n) {
+        let folder = plan.fresh("limit")?;
+        machine_limit::outdate(&folder, n)?;
+        settle();
+        limits.push(machine_limit::replace(&folder, n)?);
+
+        let folder = plan.fresh("replace")?;
+        let target = folder.join("target");
+        fs::create_dir(&target)?;
+        let command = plan.ours.prepare(Shape::Flat, n, &folder, &target)?;
+        machine_limit::outdate(&target, n)?;
+        settle();
+        figures.push(timed::timed(&command, &folder.join("log"))?);
+        machine_limit::verify(&target, n)?;
+    }
+    let ours = timed::median(&figures).context("there were no rounds")?;
+    Ok(Row { limit: timed::middle(limits).map(ms), ..Row::of("replace", n, &ours) })
 }
 
 /// Measures what dependencies cost. First applies `n` files whose dependencies

@@ -249,7 +249,7 @@ pub(super) fn serve(folder: &Path) -> anyhow::Result<()> {
             let Some(at) = name.strip_prefix('f').and_then(|at| at.parse().ok()) else { continue };
             let content = workload::content(at);
             if !machine_limit::is_right(&folder.join(&name), content.as_bytes()) {
-                machine_limit::put(folder, &name, content.as_bytes())?;
+                machine_limit::repair(folder, &name, content.as_bytes())?;
             }
         }
     }

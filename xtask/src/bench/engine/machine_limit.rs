@@ -5,7 +5,7 @@
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -36,14 +36,55 @@ pub(super) fn write_durably(folder: &Path, n: usize) -> anyhow::Result<Duration>
     Ok(written + started.elapsed())
 }
 
-/// Writes one file under a temporary name and renames it.
-pub(super) fn put(folder: &Path, name: &str, content: &[u8]) -> anyhow::Result<()> {
+/// Gives the `n` files of a folder other content.
+pub(super) fn outdate(folder: &Path, n: usize) -> anyhow::Result<()> {
+    (0..n).try_for_each(|at| put(folder, &workload::name(at), format!("old {at}\n").as_bytes()))
+}
+
+/// Replaces `n` files so that a power loss leaves each one old or new. It compares each, writes
+/// all under temporary names, syncs them with one call, and renames them.
+pub(super) fn replace(folder: &Path, n: usize) -> anyhow::Result<Duration> {
+    let files = files(n);
+    let started = Instant::now();
+    let mut drafts = Vec::new();
+    for (name, content) in &files {
+        if !is_right(&folder.join(name), content.as_bytes()) {
+            drafts.push((draft(folder, name, content.as_bytes())?.0, name));
+        }
+    }
+    nix::unistd::syncfs(File::open(folder)?).context("cannot sync the files to disk")?;
+    for (beside, name) in drafts {
+        fs::rename(beside, folder.join(name))?;
+    }
+    Ok(started.elapsed())
+}
+
+fn draft(folder: &Path, name: &str, content: &[u8]) -> anyhow::Result<(PathBuf, File)> {
     let beside = folder.join(format!(".{name}.tmp"));
     let mut options = OpenOptions::new();
     let mut file = options.write(true).create_new(true).mode(0o644).open(&beside)?;
     file.write_all(content)?;
+    Ok((beside, file))
+}
+
+/// Writes one file under a temporary name and renames it.
+pub(super) fn put(folder: &Path, name: &str, content: &[u8]) -> anyhow::Result<()> {
+    let (beside, _) = draft(folder, name, content)?;
+    fs::rename(beside, folder.join(name)).context("cannot rename")
+}
+
+/// Like [`put`], but syncs the content before it replaces a file.
+pub(super) fn repair(folder: &Path, name: &str, content: &[u8]) -> anyhow::Result<()> {
+    let path = folder.join(name);
+    if fs::read(&path).is_ok_and(|found| found == content) {
+        return Ok(fs::set_permissions(path, Permissions::from_mode(0o644))?);
+    }
+    let (beside, file) = draft(folder, name, content)?;
+    if path.exists() {
+        file.sync_all()?;
+    }
     drop(file);
-    fs::rename(&beside, folder.join(name)).context("cannot rename")
+    fs::rename(beside, path).context("cannot rename")
 }
 
 /// Measures how long it takes to check the content and mode of the `n` files in a folder.

@@ -34,6 +34,7 @@ pub(super) struct Options {
     ///
     /// Rows:
     ///   apply         first apply
+    ///   replace       a run that replaces the content of all files
     ///   no-op         a run that has nothing to change
     ///   instructions  the instructions of such a run on 5,000 files (needs valgrind)
     ///   chain         chain of dependencies
@@ -65,8 +66,19 @@ pub(super) struct Options {
 }
 
 /// The names that `--only` accepts.
-const ROWS: [&str; 10] =
-    ["apply", "no-op", "instructions", "chain", "fan", "random", "start", "repair", "busy", "idle"];
+const ROWS: [&str; 11] = [
+    "apply",
+    "replace",
+    "no-op",
+    "instructions",
+    "chain",
+    "fan",
+    "random",
+    "start",
+    "repair",
+    "busy",
+    "idle",
+];
 /// The maximum number of rounds for the benchmarks in the module [`receive`]. Each round sends one
 /// new value to the agent.
 const ARRIVALS: u32 = 40;
