@@ -20,6 +20,7 @@ mod kinds;
 mod life;
 mod machine;
 mod membership;
+mod power;
 mod schema;
 mod seeing;
 mod simulation;

@@ -53,6 +53,11 @@ pub fn scaled<T>(usual: T, long: T) -> T {
 #[track_caller]
 pub fn skip(reason: &str) {
     assert!(std::env::var_os("CI").is_none(), "CI must run every test, but {reason}");
+    skip_even_in_ci(reason);
+}
+
+/// Like [`skip`], for what CI cannot install, such as a feature of the kernel.
+pub fn skip_even_in_ci(reason: &str) {
     eprintln!("{reason}");
     if std::env::var_os("XTASK_TEST_PROGRAM").is_some() {
         std::process::exit(77);

@@ -197,6 +197,8 @@ pub(super) const SCALED: &[&str] = &[
     "life::pairs::join_completes_after_both_sides_were_killed",
     "life::stopping::agent_restarted_right_after_a_kill_is_accepted",
     "life::stopping::killed_agents_leave_no_etcd_and_lose_no_write",
+    "power::cuts::no_cut_on_ext4_loses_anything",
+    "power::cuts::no_cut_on_xfs_loses_anything",
 ];
 
 /// Required tests with random cases. `--long` runs them again with this variable and this value.

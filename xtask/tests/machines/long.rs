@@ -1,5 +1,7 @@
 //! Tests that take minutes, or need the whole machine.
 
+use lab::paths::is_installed;
+
 use crate::machines::support::{Machine, Registry};
 
 /// Keeps a plain `cargo test` from running these tests beside each other.
@@ -53,7 +55,7 @@ fn engine_readme_works_for_an_ordinary_user_of_debian_13() {
     if is_unwanted() {
         return;
     }
-    if !["docker", "mmdebstrap"].into_iter().all(lab::paths::is_installed) {
+    if !["docker", "mmdebstrap"].into_iter().all(is_installed) {
         return lab::skip::unless_ci("one test needs docker and mmdebstrap");
     }
     let output = Machine::new("readme").sh(r#"
@@ -88,4 +90,22 @@ fn engine_portable_package_runs_on_debian_12() {
     assert_eq!(output.matches(" or later: Debian 12, ").count(), 2, "{output}");
     assert!(output.ends_with("the package works on: bookworm\n"), "{output}");
     assert_eq!(machine.sh("ls files | grep -cE '\\.(deb|tar\\.gz)$'"), "4\n");
+}
+
+#[test]
+fn guest_with_its_own_kernel_survives_a_power_loss() {
+    if is_unwanted() {
+        return;
+    }
+    let has_tools = ["qemu-system-x86_64", "mmdebstrap", "ssh"].into_iter().all(is_installed);
+    if !has_tools || !nix::unistd::Uid::effective().is_root() || !cfg!(target_arch = "x86_64") {
+        return lab::skip::always("one test needs root, x86-64, QEMU, mmdebstrap and ssh");
+    }
+    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let output = Machine::new("guest").sh(&format!(
+        r#"AGENT={:?} ETCD=${{QUORATE_ETCD:-$(command -v etcd)}} PORT={port} \
+            sh "$CLONE/xtask/tests/machines/guest.sh""#,
+        lab::agent_program().unwrap()
+    ));
+    assert!(output.ends_with("the deploy is finished after a power loss\n"), "{output}");
 }

@@ -26,6 +26,7 @@ echo "checkout=$(cat checkout/app.conf)"
 echo "data=$(cat /srv/db/data)"
 echo "edits=$(cat /etc/sudoers /home/guest/.ssh/authorized_keys /srv/releases/notes /etc/ssh/sshd_config | grep -c '# by hand')"
 
+# shellcheck disable=SC2094 # The first `status` is no file.
 quorate status >status
 echo "converged=$(grep -q 'times in a row' status || sed -n 's/^converged *//p' status)"
 echo "failed=$(grep -E ' failed: | waits for ' status | tr '\n' ' ')"
