@@ -27,6 +27,16 @@ struct Saved {
     v: u32,
     #[serde(flatten)]
     pause: Pause,
+    /// The length of the pause in seconds. Version 0.4 has not saved it.
+    #[serde(default)]
+    lasts: Option<u64>,
+}
+
+impl Saved {
+    fn of(pause: &Pause) -> Saved {
+        let lasts = Some(pause.until.saturating_sub(since_1970().as_secs()));
+        Saved { v: 1, pause: pause.clone(), lasts }
+    }
 }
 
 /// The pause of this agent, if it has one.
@@ -41,7 +51,13 @@ impl Pausing {
     pub(super) fn recall(state_dir: &Path) -> Pausing {
         let bytes = std::fs::read(state_dir.join(FILE)).unwrap_or_default();
         let saved = serde_json::from_slice::<Saved>(&bytes).ok().filter(|saved| saved.v == 1);
-        let pause = saved.map(|it| it.pause).filter(|it| it.until > since_1970().as_secs());
+        let now = since_1970().as_secs();
+        let pause = saved.map(|Saved { pause, lasts, .. }| {
+            // The clock may have been ahead when the pause began.
+            let latest = lasts.map_or(u64::MAX, |lasts| now.saturating_add(lasts));
+            Pause { until: pause.until.min(latest), ..pause }
+        });
+        let pause = pause.filter(|it| it.until > now);
         pause.iter().for_each(|pause| tracing::warn!("{}", sentence(pause)));
         Pausing { ends: pause.as_ref().map(end), current: watch::Sender::new(pause) }
     }
@@ -61,7 +77,7 @@ impl Agent {
         let path = self.state_dir.join(FILE);
         let (action, text, saved) = match &pause {
             Some(pause) => {
-                let bytes = serde_json::to_vec(&Saved { v: 1, pause: pause.clone() });
+                let bytes = serde_json::to_vec(&Saved::of(pause));
                 let saved =
                     write_from_task(&path, bytes.unwrap_or_default(), Survives::PowerFailure);
                 (Action::Paused, sentence(pause), saved.await)

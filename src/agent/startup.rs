@@ -249,9 +249,10 @@ fn ledger(settings: &Settings, state_dir: &Path) -> Result<Ledger, Refusal> {
     if settings.noop {
         return Ok(Ledger::empty(state_dir));
     }
-    crate::state_file::remove_leftovers(state_dir);
     crate::kind::remove_leftovers_from_now_on();
+    // This comes first, because its notes are named like the temporary files that they point to.
     crate::kind::validate::recover(state_dir);
+    crate::state_file::remove_leftovers(state_dir);
     Ledger::read(state_dir).map_err(|why| {
         let folder = state_dir.display();
         Refusal::failed(format!("cannot archive the damaged ledger: {why}; remove {folder}/undo"))

@@ -32,7 +32,7 @@ impl Host {
             disks.push(Disk::new(&site, "root", kind)?);
         } else {
             put(&site, "state/root/other", "");
-            std::os::unix::fs::symlink("state/root", site.path("root")).unwrap();
+            std::os::unix::fs::symlink("state/root", site.path("root")).expect("a link");
         }
         for (path, content) in originals() {
             put(&site, &format!("root/etc/{path}"), &content);
@@ -80,12 +80,12 @@ impl Host {
 
     /// Runs the agent until it has touched the disks so many times, or has ended.
     fn cut(&mut self, plan: &Plan) {
-        let mut inotify = Inotify::init().unwrap();
+        let mut inotify = Inotify::init().expect("an inotify instance");
         let mask = WatchMask::CREATE | WatchMask::MODIFY | WatchMask::MOVED_TO | WatchMask::DELETE;
         for folder in ["root", "root/etc", "root/etc/tree", "state/quorate/undo"] {
             drop(inotify.watches().add(self.site.path(folder), mask));
         }
-        let limit = [10, 40, 250][usize::try_from(self.below(3)).unwrap()];
+        let limit = [10, 40, 250][usize::try_from(self.below(3)).expect("an index")];
         let mut left = self.below(limit) + 1;
         self.story += &format!("cut after {left} events of {plan:?}\n");
 
@@ -151,7 +151,7 @@ impl Host {
             assert!(is_whole, "{path} has {:?}: {}", now.get(&path), self.story);
         }
         let password = self.site.read("root/password").unwrap_or_default();
-        let begun = self.site.read("runs").unwrap();
+        let begun = self.site.read("runs").expect("the runs");
 
         let mut next = match self.below(4) {
             0 => old.clone(),
@@ -166,7 +166,7 @@ impl Host {
         let is_compiled = self.site.read("root/compiled") == self.site.read("root/etc/aliases");
         let is_reported = log.contains("exec[compile]: its refresh was interrupted");
         assert!(is_compiled || is_reported, "a refresh is lost: {}", self.story);
-        let is_repeated = !begun.is_empty() && self.site.read("runs").unwrap() != begun;
+        let is_repeated = !begun.is_empty() && self.site.read("runs").expect("the runs") != begun;
         assert!(!is_repeated, "a refresh has run twice: {}", self.story);
         let is_kept = password.is_empty() || self.site.read("root/password") == Some(password);
         assert!(is_kept, "the password is lost: {}", self.story);
@@ -175,7 +175,8 @@ impl Host {
 }
 
 fn cut_at_seeded_moments(kind: &'static str) {
-    let first: u64 = std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let first: u64 =
+        std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let (hosts, rounds) = scaled((2, 4), (20, 10));
     for seed in first..first + hosts {
         let Some(mut host) = Host::new(kind, seed) else { return };
@@ -186,7 +187,7 @@ fn cut_at_seeded_moments(kind: &'static str) {
         host.drop_all();
         host.finish(&Plan::default());
         let originals = fs::read_dir(host.site.path("state/quorate/undo/content"));
-        assert_eq!(originals.unwrap().count(), 0, "{}", host.story);
+        assert_eq!(originals.expect("the originals").count(), 0, "{}", host.story);
     }
     println!("{} cuts on {kind}", hosts * rounds);
 }

@@ -46,7 +46,7 @@ impl Disk {
 
     #[track_caller]
     fn run(&self, text: &str) {
-        script(text, &self.point, self.kind).unwrap();
+        script(text, &self.point, self.kind).expect("a command on the disk");
     }
 
     pub(super) fn sync(&self) {
@@ -65,7 +65,7 @@ impl Disk {
             r#"xfs_io -x -c shutdown "$1"
             cp --sparse=always "$1.img" "$1.copy"; umount -l "$1"; mv "$1.copy" "$1.img""#,
         );
-        self.mount().unwrap();
+        self.mount().expect("the image");
     }
 }
 

@@ -101,7 +101,7 @@ impl Plan {
                     Part::Tree => Ok(()),
                     _ => write!(files, "{{name: {name}, content: \"v{version}\\n\"{more}}}, "),
                 }
-                .unwrap();
+                .expect("text takes all");
             }
             if *part == Part::Tree {
                 files += &format!("{{name: {to}/tree/, source: DIR/v{version}/, recurse: true}}, ");

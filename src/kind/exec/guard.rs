@@ -46,9 +46,11 @@ fn code(line: &Line, ended: &Ended) -> Result<i32, String> {
 }
 
 /// Whether any file was modified after the last run. `last` holds the modification times from that
-/// run. A file without an entry in `last` counts as modified.
-pub(super) fn is_newer(now: &Times, last: &Times) -> bool {
-    now.iter().any(|(path, time)| last.get(path).is_none_or(|before| time > before))
+/// run. A file without an entry in `last` counts as modified. So does any other time than one that
+/// is ahead of the `clock`, because no edit could exceed that.
+pub(super) fn is_newer(now: &Times, last: &Times, clock: i128) -> bool {
+    let is_modified = |time, before| time > before || (before > clock && time != before);
+    now.iter().any(|(path, time)| last.get(path).is_none_or(|before| is_modified(*time, *before)))
 }
 
 #[cfg(test)]
@@ -103,9 +105,10 @@ mod tests {
             (times(&[("/a", 6), ("/b", 7)]), true),
             (times(&[("/a", 4)]), false),
             (times(&[("/a", 5), ("/c", 1)]), true),
+            (times(&[("/b", 4)]), true),
             (times(&[]), false),
         ] {
-            assert_eq!(is_newer(&now, &last), newer, "{now:?}");
+            assert_eq!(is_newer(&now, &last, 6), newer, "{now:?}");
         }
     }
 }

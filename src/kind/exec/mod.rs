@@ -98,7 +98,7 @@ impl Settings {
         }
         if !self.mtimes.is_empty() {
             let last = on_note(cx, &self.id, |note| stamp::load(&note)).await?;
-            if is_newer(times, &last) {
+            if is_newer(times, &last, stamp::clock()) {
                 return Ok(true);
             }
             // No file in `mtimes` has changed. If `creates`, `ifcmd` or `nifcmd` is set, those

@@ -10,6 +10,12 @@ use std::path::{Path, PathBuf};
 use super::guard::Times;
 use crate::kind::atomic_write::{reason, write_state};
 
+/// The present time, in the unit of [`Times`].
+pub(super) fn clock() -> i128 {
+    let since_1970 = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    since_1970.as_nanos().try_into().unwrap_or(i128::MAX)
+}
+
 /// The current modification times of the files. Fails if a file is missing.
 pub(super) fn look(paths: &[PathBuf]) -> Result<Times, String> {
     let time = |path: &PathBuf| match std::fs::metadata(path) {

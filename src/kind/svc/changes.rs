@@ -47,9 +47,10 @@ pub(super) fn of_configuration(paths: &[PathBuf], configuration: &[PathBuf]) -> 
     }))
 }
 
-/// Reads the time of the last successful refresh. A damaged note counts as missing.
+/// Reads the time of the last successful refresh. A damaged note counts as missing, and so does
+/// one from a clock that was ahead.
 pub(super) fn last_refresh(note: &Path) -> Option<SystemTime> {
-    serde_json::from_slice(&fs::read(note).ok()?).ok()
+    latest(serde_json::from_slice(&fs::read(note).ok()?).into_iter())
 }
 
 /// Saves the time of a successful refresh.

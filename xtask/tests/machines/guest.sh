@@ -82,7 +82,7 @@ trap lose_power EXIT
 boot
 guest 'mkfs.xfs -q /dev/vdb && mkdir /data && quorate init'
 site 1 key
-guest 'quorate deploy site/ --wait 10m'
+guest 'quorate deploy site/ --wait 600'
 check 1
 echo "the site is applied"
 
