@@ -56,7 +56,7 @@ SITE
 # Checks that the guest is as version $1 of the site says.
 check() {
     await "quorate status --json | grep -q '\"converged\": *true' && quorate status && grep -qx v$1 /etc/aliases.db"
-    guest "set -ex; findmnt /data; systemctl is-active tick.timer; [ \$(sysctl -n vm.swappiness) = 1$1 ]
+    guest "set -e; findmnt /data; systemctl is-active tick.timer; [ \$(sysctl -n vm.swappiness) = 1$1 ]
         [ \$(grep -lx v$1 /data/f* | wc -l) = 200 ]; [ -z \"\$(find /etc /data /var/lib/quorate -name '.quorate-*')\" ]"
 }
 
