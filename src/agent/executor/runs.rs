@@ -204,7 +204,11 @@ impl Runs {
                     }
                     break ended;
                 }
-                ended = self.batches.finished() => break ended,
+                ended = self.batches.finished() => {
+                    // The disk works on the next batch while the loop handles these results.
+                    self.batches.start(!self.queue.is_empty());
+                    break ended;
+                }
                 // An aborted task has no result.
                 one = self.tasks.join_next(), if !self.tasks.is_empty() => {
                     if let Some(Ok(one)) = one {
