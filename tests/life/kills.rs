@@ -6,9 +6,9 @@
 //! 500 kills, and `QUORATE_KILLS=17` runs only kill 17. To resume a long run, start at a later
 //! number.
 
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use dice::Dice;
 use nix::sys::signal::Signal;
 use support::host::{Host, healthy, insist, kill, numbers};
 use support::{Agent, StatusExt};
@@ -30,22 +30,22 @@ struct Moment {
     after: Duration,
 }
 
-/// For test case `n`, chooses which agent to kill and when. The delay is pseudo-random
-/// (splitmix64), but depends only on `n`.
+/// For test case `n`, chooses which agent to kill and when. The delay is pseudo-random, but
+/// depends only on `n`.
 fn moment(n: usize) -> Moment {
-    let dice = |within: Range<u64>| {
-        let mut mixed = (n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        within.start + (mixed ^ (mixed >> 31)) % (within.end - within.start)
-    };
     // The list below pairs each operation with a maximum delay in milliseconds. The test kills the
     // agent after a random delay up to that maximum. The maximum is slightly longer than the
     // operation usually takes on a machine with two cores.
     let (during, most) =
         [(During::Founding, 1_400), (During::Joining, 1_600), (During::Leaving, 400)][n % 3];
     let decider = during != During::Founding && n / 3 % 3 == 2;
-    Moment { during, decider, after: Duration::from_millis(dice(0..most)) }
+
+    // Each earlier case has used one number of the sequence.
+    let mut dice = Dice::new(0);
+    for _ in 0..n {
+        dice.roll();
+    }
+    Moment { during, decider, after: Duration::from_millis(dice.below(most)) }
 }
 
 /// Starts an agent on a new host, and kills the agent while it is creating a cluster.

@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 
+use dice::Dice;
 use quorate::cluster::etcd::flags;
 use quorate::cluster::etcd::flags::Mode;
 use quorate::cluster::etcd::log::Class;
@@ -31,22 +32,6 @@ pub(crate) const CLUSTER: u64 = 7;
 /// 5,000 entries behind. If the log had at most 5,000 entries, even a learner without data would
 /// count as ready.
 const LOG: u64 = 10_000;
-
-/// A small random number generator (splitmix64). A seed gives the same numbers on every machine.
-pub(crate) struct Dice(u64);
-
-impl Dice {
-    pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (z ^ (z >> 31)) % end
-    }
-
-    pub(crate) fn one_in(&mut self, n: u64) -> bool {
-        self.below(n) == 0
-    }
-}
 
 /// The content of a host's state directory.
 pub(crate) struct Folder {
@@ -140,7 +125,7 @@ pub(crate) struct World {
 impl World {
     /// Runs the simulation for a seed. Returns the final state and the result.
     pub(crate) fn live(seed: u64) -> (World, Result<(), String>) {
-        let mut dice = Dice(seed);
+        let mut dice = Dice::new(seed);
         let hosts = (1..=2 + dice.below(5)).map(|n| host(&format!("h{n}"))).collect();
         let mut world = World {
             dice,

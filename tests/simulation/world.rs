@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::fmt::Write as _;
 
+use dice::Dice;
 use quorate::engine::{Event, RunId, VertexId};
 use quorate::exchange::records::keys;
 use quorate::graph::Vertex;
@@ -20,22 +21,6 @@ const TROUBLE: u64 = 120_000;
 /// The time at which the simulation ends. It is late enough for all leases and timers to expire
 /// after the last fault.
 const END: u64 = 300_000;
-
-/// A small random number generator (splitmix64). A seed gives the same numbers on every machine.
-pub(crate) struct Dice(pub(crate) u64);
-
-impl Dice {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (z ^ (z >> 31)) % end
-    }
-
-    fn one_in(&mut self, n: u64) -> bool {
-        self.below(n) == 0
-    }
-}
 
 /// A host. It continues to exist when its agent ends.
 struct Host {
@@ -97,7 +82,7 @@ pub(crate) struct World {
 impl World {
     /// Runs the simulation for a seed.
     pub(crate) fn live(seed: u64) -> Result<World, String> {
-        let mut dice = Dice(seed);
+        let mut dice = Dice::new(seed);
         let hosts = 2 + dice.below(3) as usize;
         let mut world = World {
             dice,

@@ -19,7 +19,6 @@ mod chaos;
 mod examples;
 mod package;
 mod processes;
-mod random;
 mod test;
 mod tidy;
 mod view;

@@ -4,21 +4,22 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::time::{Duration, Instant};
 
+use dice::Dice;
+
 /// Packets sorted by the time at which they are released. A packet with a shorter delay overtakes
 /// others, as in a real network.
 #[derive(Debug)]
 pub(crate) struct DelayQueue {
     delay: Duration,
     jitter: Duration,
-    /// The state of the random number generator.
-    random_state: u64,
+    dice: Dice,
     held: BinaryHeap<Reverse<(Instant, u32)>>,
 }
 
 impl DelayQueue {
     /// Holds each packet for `delay`, plus or minus `jitter`.
-    pub(crate) fn new(delay: Duration, jitter: Duration, random_state: u64) -> DelayQueue {
-        DelayQueue { delay, jitter, random_state, held: BinaryHeap::new() }
+    pub(crate) fn new(delay: Duration, jitter: Duration, seed: u64) -> DelayQueue {
+        DelayQueue { delay, jitter, dice: Dice::new(seed), held: BinaryHeap::new() }
     }
 
     /// Adds a packet that arrived at the given time.
@@ -45,13 +46,9 @@ impl DelayQueue {
         std::iter::from_fn(|| self.held.pop().map(|Reverse((_, packet))| packet)).collect()
     }
 
-    /// Returns a random number between 0 and 1 (splitmix64).
+    /// Returns a random number between 0 and 1.
     fn random_share(&mut self) -> f64 {
-        self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random_state;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        let high = u32::try_from((mixed ^ (mixed >> 31)) >> 32).unwrap_or(u32::MAX);
+        let high = u32::try_from(self.dice.roll() >> 32).unwrap_or(u32::MAX);
         f64::from(high) / f64::from(u32::MAX)
     }
 }

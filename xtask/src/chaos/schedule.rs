@@ -8,9 +8,8 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use dice::Dice;
 use serde::{Deserialize, Serialize};
-
-use crate::random::Dice;
 
 /// The shortest and the longest time between two events, in milliseconds.
 const GAP_MS: (u64, u64) = (700, 3500);

@@ -10,6 +10,7 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use dice::Dice;
 use lab::skip;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -540,12 +541,8 @@ fn closed_output_does_not_stop_commands() {
 /// different timings.
 fn delays(count: u64, most: u64) -> Vec<Duration> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
-    let mut seed = now.subsec_nanos().into();
-    let mut next = || {
-        seed = u64::wrapping_add(u64::wrapping_mul(seed, 6_364_136_223_846_793_005), 1);
-        (seed >> 33) % (most / count)
-    };
-    (0..count).map(|n| Duration::from_millis(n * most / count + next())).collect()
+    let mut dice = Dice::new(now.subsec_nanos().into());
+    (0..count).map(|n| Duration::from_millis(n * most / count + dice.below(most / count))).collect()
 }
 
 mod timing {

@@ -3,10 +3,11 @@
 
 use std::time::{Duration, Instant};
 
+use dice::Dice;
+
 use super::{Bench, FAILED, SIZES, pair, row};
 use crate::processes::hosts::{Host, form, script, serving};
 use crate::processes::until;
-use crate::random::Dice;
 
 /// The number of hosts and the number of voters for the benchmark [`crowd`].
 const CROWD: (usize, usize) = (20, 5);

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use dice::Dice;
 use nix::sys::signal::Signal;
 
 use super::disk::Disk;
@@ -11,7 +12,6 @@ use super::{Bench, FAILED, forming, gateways, leader, pair, resizing};
 use crate::processes::gateway::Gateway;
 use crate::processes::hosts::{self, Host};
 use crate::processes::until;
-use crate::random::Dice;
 
 /// Number of voters in the clusters.
 const SIZE: usize = 3;

@@ -1,15 +1,17 @@
-//! Reproducible pseudo-random numbers.
+//! Pseudo-random numbers for tests and the toolkit. A seed gives the same numbers on every machine.
 
 /// A pseudo-random number generator (splitmix64).
-pub(crate) struct Dice(u64);
+#[derive(Debug)]
+pub struct Dice(u64);
 
 impl Dice {
     /// Creates a generator from a seed.
-    pub(crate) fn new(seed: u64) -> Dice {
+    pub fn new(seed: u64) -> Dice {
         Dice(seed)
     }
 
-    fn next(&mut self) -> u64 {
+    /// The next number of the sequence.
+    pub fn roll(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -17,24 +19,29 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A random number below `most`.
-    pub(crate) fn below(&mut self, most: u64) -> u64 {
-        self.next() % most.max(1)
+    /// A random number below `most`, or 0 if `most` is 0.
+    pub fn below(&mut self, most: u64) -> u64 {
+        self.roll() % most.max(1)
+    }
+
+    /// Returns true in one of `count` cases.
+    pub fn one_in(&mut self, count: u64) -> bool {
+        self.below(count) == 0
     }
 
     /// A random index into a list of this length.
-    pub(crate) fn index(&mut self, length: usize) -> usize {
+    pub fn index(&mut self, length: usize) -> usize {
         usize::try_from(self.below(length as u64)).unwrap_or_default()
     }
 
     /// Picks a random element.
-    pub(crate) fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
+    pub fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
         let index = self.index(from.len());
         from.get(index)
     }
 
     /// Picks a random subset that is neither empty nor the whole list. The result is sorted.
-    pub(crate) fn some(&mut self, from: &[u8]) -> Vec<u8> {
+    pub fn some(&mut self, from: &[u8]) -> Vec<u8> {
         let count = 1 + self.below(from.len().saturating_sub(1) as u64);
         let mut left = from.to_vec();
         let mut some = Vec::new();
@@ -49,7 +56,7 @@ impl Dice {
     }
 
     /// The numbers below `count` in random order.
-    pub(crate) fn order(&mut self, count: usize) -> Vec<usize> {
+    pub fn order(&mut self, count: usize) -> Vec<usize> {
         let mut left: Vec<usize> = (0..count).collect();
         (0..count).map(|_| left.swap_remove(self.index(left.len()))).collect()
     }
@@ -58,6 +65,12 @@ impl Dice {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn numbers_are_those_of_splitmix64() {
+        let mut dice = Dice::new(0);
+        assert_eq!([dice.roll(), dice.roll()], [0xe220_a839_7b1d_cdaf, 0x6e78_9e6a_a1b9_65f4]);
+    }
 
     #[test]
     fn order_is_complete_and_follows_from_the_seed() {
