@@ -103,7 +103,7 @@ impl Sample {
         for line in sums.lines() {
             let (sum, name) = line.split_once("  ").expect("a sum and a name");
             let bytes = fs::read(Path::new(FILES).join(name)).expect(name);
-            let found: String = Sha256::digest(bytes).iter().map(|b| format!("{b:02x}")).collect();
+            let found = hex::encode(Sha256::digest(bytes));
             assert_eq!(found, sum, "{name}");
         }
     }

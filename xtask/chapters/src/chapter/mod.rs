@@ -688,5 +688,5 @@ pub(crate) fn digest(lines: &[String]) -> String {
 
 /// SHA-256 in hex, as `sha256sum` prints it.
 pub(crate) fn sum(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(bytes))
 }

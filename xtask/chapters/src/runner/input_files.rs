@@ -61,7 +61,7 @@ pub(crate) fn digests(chapter: &Chapter, root: &Path) -> BTreeMap<String, String
     let there = |path: String| {
         let mut digest = Sha256::new();
         add(&root.join(&path), &mut digest).ok()?;
-        let digest = digest.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
+        let digest = hex::encode(digest.finalize());
         Some((path, digest))
     };
     named(chapter).into_iter().filter_map(there).collect()

@@ -119,7 +119,7 @@ fn of(given: &Given) -> Result<Endpoint, String> {
     if name.is_empty() || name == DEFAULT {
         return Ok(Endpoint { host: None, context: None });
     }
-    let key: String = Sha256::digest(&name).iter().map(|byte| format!("{byte:02x}")).collect();
+    let key = hex::encode(Sha256::digest(&name));
     let path = folder.join("contexts/meta").join(&key).join("meta.json");
     let next = "See docker context ls, or set DOCKER_HOST";
     let text = std::fs::read_to_string(&path)

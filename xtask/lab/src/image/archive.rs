@@ -44,7 +44,7 @@ pub(crate) struct Built {
 /// Fails if a path does not fit into a tar archive.
 pub(crate) fn build(contents: &Contents, arch: &str) -> anyhow::Result<Built> {
     let layers = [tar(&contents.base)?, tar(&contents.agent)?];
-    let digests = layers.each_ref().map(|layer| hex(Sha256::digest(layer)));
+    let digests = layers.each_ref().map(|layer| hex::encode(Sha256::digest(layer)));
     let key = key(format!("{}{}{arch}", digests[0], digests[1]).as_bytes());
     let tags = [format!("{NODE_IMAGE}:{key}"), format!("{NODE_IMAGE}:latest")];
     let bytes = pack(contents, arch, &key, &tags)?;
@@ -77,7 +77,7 @@ pub(crate) fn pack_layers(
     key: &str,
     tags: &[String],
 ) -> anyhow::Result<Vec<u8>> {
-    let digests: Vec<String> = layers.iter().map(|layer| hex(Sha256::digest(layer))).collect();
+    let digests: Vec<String> = layers.iter().map(|layer| hex::encode(Sha256::digest(layer))).collect();
     let ids: Vec<String> = digests.iter().map(|digest| format!("sha256:{digest}")).collect();
     let paths: Vec<String> = digests.iter().map(|digest| format!("{digest}/layer.tar")).collect();
     let mut labels: serde_json::Map<String, serde_json::Value> =
@@ -101,7 +101,7 @@ pub(crate) fn pack_layers(
         "history": vec![json!({"created": "1970-01-01T00:00:00Z"}); layers.len()],
     });
     let config = serde_json::to_vec(&config)?;
-    let config_name = format!("{}.json", hex(Sha256::digest(&config)));
+    let config_name = format!("{}.json", hex::encode(Sha256::digest(&config)));
     let manifest = json!([{
         "Config": config_name,
         "RepoTags": tags,
@@ -119,11 +119,7 @@ pub(crate) fn pack_layers(
 
 /// A digest of `bytes`, as twelve hex digits.
 pub(crate) fn key(bytes: &[u8]) -> String {
-    hex(&Sha256::digest(bytes)[..6])
-}
-
-fn hex(bytes: impl AsRef<[u8]>) -> String {
-    bytes.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(bytes)[..6])
 }
 
 #[cfg(test)]
@@ -168,7 +164,7 @@ mod tests {
         let layers = manifest[0]["Layers"].as_array().unwrap();
         assert_eq!(layers.len(), 2);
         for (layer, id) in layers.iter().zip(config["rootfs"]["diff_ids"].as_array().unwrap()) {
-            let digest = hex(Sha256::digest(&parts[layer.as_str().unwrap()]));
+            let digest = hex::encode(Sha256::digest(&parts[layer.as_str().unwrap()]));
             assert_eq!(id.as_str().unwrap(), format!("sha256:{digest}"));
         }
         assert_eq!(config["config"]["Labels"]["dev.quorate.image-key"], built.key.as_str());

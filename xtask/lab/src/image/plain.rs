@@ -53,7 +53,7 @@ fn digest(given: &Given) -> anyhow::Result<String> {
         digest.update(name);
         digest.update(std::fs::read(&path).with_context(|| path.display().to_string())?);
     }
-    Ok(digest.finalize()[..6].iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(&digest.finalize()[..6]))
 }
 
 /// Copies the binaries of the agent and etcd into a folder. The folder serves as the image when

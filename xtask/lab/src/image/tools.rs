@@ -44,7 +44,7 @@ pub async fn tools(engine: &Engine, late: bool) -> anyhow::Result<String> {
     }
     let seen: Vec<_> = programs.iter().filter_map(|(path, _)| stamp::look(path)).collect();
     let digest = Sha256::digest(serde_json::to_vec(&(&arch, seen))?);
-    let key: String = digest[..6].iter().map(|byte| format!("{byte:02x}")).collect();
+    let key = hex::encode(&digest[..6]);
     let tag = format!("{TOOLS_IMAGE}:{key}");
     if engine.image_size(&tag).await?.is_some() {
         return Ok(tag);

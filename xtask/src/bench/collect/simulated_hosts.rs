@@ -13,13 +13,9 @@ pub(super) struct Simulated {
     pub(super) files: Vec<(String, String)>,
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn digest(content: &str) -> String {
     let fields = json!({"content": content}).to_string();
-    format!("sha256:{}", hex(&Sha256::digest(fields)))
+    format!("sha256:{}", hex::encode(Sha256::digest(fields)))
 }
 
 fn sum(files: &[(String, String)]) -> String {

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use super::addresses::{Place, Site};
 use super::labels::{Lease, Owner};
 use super::limits;
-use super::objects::{Agent, Wanted, hex};
+use super::objects::{Agent, Wanted};
 use crate::image::LABELS;
 use crate::paths::{self, Exit};
 use crate::project;
@@ -238,7 +238,7 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
     // quotes, because YAML merges maps only if the key is unquoted.
     let text = serde_yaml::to_string_with_options(&file, options)?;
     let text = text.replace("\"<<\": ", "<<: ").replace("'<<': ", "<<: ");
-    let digest = hex(&Sha256::digest(text.as_bytes())[..6]);
+    let digest = hex::encode(&Sha256::digest(text.as_bytes())[..6]);
     let more = match preset.faults {
         true => format!(
             "# Nodes are allowed to change their network settings. To drop packets from h3 to h1 \

@@ -287,12 +287,7 @@ impl Agent {
 /// A digest of a value, with sixteen hex digits.
 fn digest(value: &impl serde::Serialize) -> String {
     let text = serde_json::to_vec(value).unwrap_or_default();
-    hex(&Sha256::digest(&text)[..8])
-}
-
-/// Bytes as lower-case hex digits.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(&text)[..8])
 }
 
 #[cfg(test)]
