@@ -6,8 +6,6 @@
 //! directory, and fail if it is missing.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -92,12 +90,9 @@ impl Etcd {
     /// Compacts etcd's history: removes all revisions that are older than `revision`.
     fn compact(&self, revision: i64) {
         let body = format!("{{\"revision\":{revision},\"physical\":true}}");
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("etcd listens");
-        let head = "POST /v3/kv/compaction HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n";
-        write!(stream, "{head}Content-Length: {}\r\n\r\n{body}", body.len()).expect("a request");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("an answer");
-        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        let request = support::http::client().post(format!("{}/v3/kv/compaction", self.url()));
+        let mut answer = request.send(body).expect("an answer");
+        assert_eq!(answer.status(), 200, "{:?}", answer.body_mut().read_to_string());
     }
 }
 

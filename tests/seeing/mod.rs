@@ -277,6 +277,7 @@ fn text_log_omits_run_fields() {
 }
 
 /// Finds the metrics address in the log, sends a request to that address, and returns the response.
+/// The request is raw bytes, because tests send malformed ones.
 fn ask_metrics(log: &str, request: &[u8]) -> String {
     let at = log.split_once("metrics on http://").and_then(|(_, rest)| rest.split_once('/'));
     let mut stream = TcpStream::connect(at.expect("an address").0).expect("it listens");

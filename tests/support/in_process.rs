@@ -8,6 +8,8 @@ use quorate::cluster::shell::{ClusterHandle, ClusterSettings, Config, StopMode, 
 use quorate::cluster::{ClusterStatus, Role, StartError};
 use quorate::ident::HostName;
 use quorate::store::{Op, Store, Txn};
+use tokio::task::spawn_blocking;
+use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 use crate::authority::Authority;
 use crate::etcd::etcd;
@@ -144,49 +146,42 @@ impl Authority {
 /// Requests the member list from a peer port, and returns whether the request succeeded. Uses the
 /// certificate from the state directory `state`.
 pub async fn listed(port: u16, state: &Path) -> bool {
-    let answer = exchange(port, "GET /members HTTP/1.0\r\n\r\n", state, true).await;
-    answer.contains("peerURLs")
-}
-
-/// Sends a POST request to the port on which an agent issues certificates, and returns the
-/// response. If `own` is true, the client presents the host's certificate.
-pub async fn post(port: u16, path: &str, body: &str, state: &Path, own: bool) -> String {
-    let length = body.len();
-    let request = format!("POST {path} HTTP/1.0\r\nContent-Length: {length}\r\n\r\n{body}");
-    exchange(port, &request, state, own).await
-}
-
-/// Sends a request to a port over TLS, and returns the response.
-async fn exchange(port: u16, request: &str, state: &Path, own: bool) -> String {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio_rustls::rustls::crypto::ring;
-    use tokio_rustls::rustls::pki_types::pem::PemObject;
-    use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-    use tokio_rustls::rustls::{ClientConfig, RootCertStore};
-    let file = |name: &str| state.join("tls").join(name);
-    let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(file("authority.crt")).expect("a file")).expect("one");
-    #[expect(deprecated, reason = "the other provider, AWS-LC, is much larger and slower to build")]
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("versions")
-        .with_root_certificates(roots);
-    let config = match own {
-        true => {
-            let cert = CertificateDer::from_pem_file(file("host.crt")).expect("a file");
-            let key = PrivateKeyDer::from_pem_file(file("host.key")).expect("a file");
-            builder.with_client_auth_cert(vec![cert], key).expect("a certificate")
-        }
-        false => builder.with_no_client_auth(),
+    let client = tls_client(state, true);
+    let ask = move || {
+        client.get(format!("https://127.0.0.1:{port}/members")).call()?.body_mut().read_to_string()
     };
-    let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.expect("a connection");
-    let name = "127.0.0.1".try_into().expect("an address");
-    let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-    let mut stream = connector.connect(name, stream).await.expect("a handshake");
-    // A server that rejects the certificate may have closed the connection already.
-    stream.write_all(request.as_bytes()).await.ok();
-    let mut answer = Vec::new();
-    // The connection can end without a TLS close notification.
-    stream.read_to_end(&mut answer).await.ok();
-    String::from_utf8_lossy(&answer).into_owned()
+    // etcd closes the connection if it rejects the certificate.
+    let answer = spawn_blocking(ask).await.expect("no panic");
+    answer.is_ok_and(|members| members.contains("peerURLs"))
+}
+
+/// Sends a POST request to the port on which an agent issues certificates. Returns the status and
+/// the body of the response. If `own` is true, the client presents the host's certificate.
+pub async fn post(port: u16, path: &str, body: &str, state: &Path, own: bool) -> String {
+    let request = tls_client(state, own).post(format!("https://127.0.0.1:{port}{path}"));
+    let body = body.to_owned();
+    let ask = move || {
+        let mut response = request.send(body).expect("a response");
+        let text = response.body_mut().read_to_string().expect("a body");
+        format!("{}\n{text}", response.status())
+    };
+    spawn_blocking(ask).await.expect("no panic")
+}
+
+/// A client that trusts the CA in a state directory. With `own`, it presents the host's
+/// certificate.
+fn tls_client(state: &Path, own: bool) -> ureq::Agent {
+    let read = |name: &str| std::fs::read(state.join("tls").join(name)).expect("a file");
+    let certificate = |name: &str| Certificate::from_pem(&read(name)).expect("a certificate");
+    #[expect(deprecated, reason = "the other provider, AWS-LC, is much larger and slower to build")]
+    let provider = Arc::new(tokio_rustls::rustls::crypto::ring::default_provider());
+
+    let mut tls = TlsConfig::builder()
+        .root_certs(RootCerts::new_with_certs(&[certificate("authority.crt")]))
+        .unversioned_rustls_crypto_provider(provider);
+    if own {
+        let key = PrivateKey::from_pem(&read("host.key")).expect("a key");
+        tls = tls.client_cert(Some(ClientCert::new_with_certs(&[certificate("host.crt")], key)));
+    }
+    crate::http::client_with(tls.build())
 }

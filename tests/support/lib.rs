@@ -10,6 +10,7 @@ mod agent;
 pub mod authority;
 pub mod etcd;
 pub mod host;
+pub mod http;
 pub mod in_process;
 pub mod process;
 mod program;

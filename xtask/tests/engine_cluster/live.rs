@@ -1,7 +1,6 @@
 //! Tests `book serve` while a chapter is being edited.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -79,11 +78,8 @@ impl Served {
     }
 
     fn page(&self, name: &str) -> String {
-        let mut stream = TcpStream::connect(&self.address).unwrap();
-        write!(stream, "GET /{name} HTTP/1.0\r\n\r\n").unwrap();
-        let mut text = String::new();
-        stream.read_to_string(&mut text).unwrap();
-        text
+        let request = ureq::get(format!("http://{}/{name}", self.address));
+        request.config().proxy(None).build().call().unwrap().body_mut().read_to_string().unwrap()
     }
 
     fn end(&mut self) {
