@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use lab::http::{self, Response};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::{Value, json};
@@ -127,27 +128,14 @@ impl Gateway {
         within: Option<Duration>,
     ) -> anyhow::Result<BufReader<Box<dyn Connection>>> {
         let mut connection = self.connect(within)?;
-        let text = format!(
-            "{request} HTTP/1.0\r\nHost: etcd\r\nContent-Type: application/json\r\n\
-             Content-Length: {}\r\n\r\n{body}",
-            body.len()
-        );
-        connection.write_all(text.as_bytes())?;
-        connection.flush()?;
-        let mut reader = BufReader::new(connection);
-        let mut line = String::new();
-        reader.read_line(&mut line)?;
-        let is_good = line.split(' ').nth(1) == Some("200");
-        while !line.trim().is_empty() {
-            line.clear();
-            reader.read_line(&mut line)?;
+        let headers = ["Host: etcd", "Content-Type: application/json"];
+        http::send(&mut connection, request, &headers, body)?;
+
+        let response = Response::read(connection)?;
+        if response.status() != Some(200) {
+            bail!("etcd rejected {request}: {}", io::read_to_string(response.body)?);
         }
-        if !is_good {
-            let mut why = String::new();
-            reader.read_to_string(&mut why)?;
-            bail!("etcd rejected {request}: {why}");
-        }
-        Ok(reader)
+        Ok(response.body)
     }
 
     fn connect(&self, within: Option<Duration>) -> anyhow::Result<Box<dyn Connection>> {

@@ -4,13 +4,14 @@
 //! toolkit. The name of a test that needs an engine starts with `engine_`. Without an engine,
 //! `cargo xtask test` reports these tests as skipped, and `cargo test` fails them.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use dice::Dice;
+use lab::http::{self, Response};
 use lab::skip;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -45,11 +46,8 @@ fn ask(method: &str, path: &str, body: &Value) -> std::io::Result<(u16, Value)> 
 
 /// Like `ask`, but returns the response body as text.
 fn ask_text(method: &str, path: &str, body: &Value) -> std::io::Result<(u16, String)> {
-    let mut text = String::new();
-    send(method, path, body)?.read_to_string(&mut text)?;
-    let status = text.split(' ').nth(1).and_then(|s| s.parse().ok()).unwrap_or(0);
-    let body = text.split_once("\r\n\r\n").map_or("", |(_, body)| body);
-    Ok((status, body.to_owned()))
+    let response = Response::read(send(method, path, body)?)?;
+    Ok((response.status().unwrap_or(0), std::io::read_to_string(response.body)?))
 }
 
 /// Sends one request to the container engine. Returns the connection, which delivers the response.
@@ -58,12 +56,8 @@ fn send(method: &str, path: &str, body: &Value) -> std::io::Result<UnixStream> {
     let socket = socket.strip_prefix("unix://").unwrap_or("/var/run/docker.sock").to_owned();
     let mut stream = UnixStream::connect(socket)?;
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    write!(
-        stream,
-        "{method} {path} HTTP/1.0\r\nHost: engine\r\nContent-Type: application/json\r\n\
-         Content-Length: {}\r\n\r\n{body}",
-        body.len()
-    )?;
+    let headers = ["Host: engine", "Content-Type: application/json"];
+    http::send(&mut stream, &format!("{method} {path}"), &headers, &body)?;
     Ok(stream)
 }
 

@@ -1,6 +1,6 @@
 //! Tests the page with real nodes.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::TcpStream;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
@@ -53,9 +53,7 @@ impl Viewer {
     /// Sends a request with these header lines.
     fn send(&self, request: &str, headers: [&str; 2], body: &str) -> TcpStream {
         let mut stream = TcpStream::connect(self.url.split('/').nth(2).unwrap()).unwrap();
-        let (headers, length) = (headers.join("\r\n"), body.len());
-        write!(stream, "{request} HTTP/1.0\r\n{headers}\r\nContent-Length: {length}\r\n\r\n{body}")
-            .unwrap();
+        lab::http::send(&mut stream, request, &headers, body).unwrap();
         stream
     }
 
