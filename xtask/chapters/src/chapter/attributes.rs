@@ -49,6 +49,16 @@ pub(crate) struct Attribute {
     pub value: Option<String>,
 }
 
+impl Attribute {
+    /// Reads a word like `node=h1` or `hide`.
+    pub(super) fn of_word(word: String) -> Attribute {
+        match word.split_once('=') {
+            Some((key, value)) => Attribute { key: key.to_owned(), value: Some(value.to_owned()) },
+            None => Attribute { key: word, value: None },
+        }
+    }
+}
+
 /// Parses the attributes in a code block's info string (the text after the opening backticks).
 /// Returns `None` if the string has no braces.
 pub(crate) fn parse(info: &str, at: &At) -> Result<Option<Vec<Attribute>>, Vec<Problem>> {
@@ -57,28 +67,29 @@ pub(crate) fn parse(info: &str, at: &At) -> Result<Option<Vec<Attribute>>, Vec<P
     let Some(inner) = info[open + 1..].trim_end().strip_suffix('}') else {
         return Err(one("the attributes do not end with `}`"));
     };
-    of_words(inner, "attribute", &KNOWN, at).map(Some)
+    let found = words(inner, at)?.into_iter().map(Attribute::of_word);
+    checked(found, "attribute", &KNOWN, at).map(Some)
 }
 
-/// Parses words like `node=h1 hide`. `what` is their name in messages.
-pub(super) fn of_words(
-    inner: &str,
+/// Like [`split`], but reports control characters and open quotes.
+pub(super) fn words(text: &str, at: &At) -> Result<Vec<String>, Vec<Problem>> {
+    let one = |message: &str| vec![Problem::new(at.clone(), message)];
+    if text.contains(|c: char| c.is_control() && !matches!(c, '\t' | '\n')) {
+        return Err(one("the attributes contain a control character"));
+    }
+    split(text).ok_or_else(|| one("a quote is not closed"))
+}
+
+/// Reports attributes that are unknown or appear twice. `what` is their name in messages.
+pub(super) fn checked(
+    found: impl Iterator<Item = Attribute>,
     what: &str,
     known: &[&str],
     at: &At,
 ) -> Result<Vec<Attribute>, Vec<Problem>> {
-    let one = |message: &str| vec![Problem::new(at.clone(), message)];
-    if inner.contains(|c: char| c.is_control() && !matches!(c, '\t' | '\n')) {
-        return Err(one("the attributes contain a control character"));
-    }
-    let words = split(inner).ok_or_else(|| one("a quote is not closed"))?;
     let mut attributes: Vec<Attribute> = Vec::new();
     let mut problems = Vec::new();
-    for word in words {
-        let (key, value) = match word.split_once('=') {
-            Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
-            None => (word, None),
-        };
+    for Attribute { key, value } in found {
         if !known.contains(&key.as_str()) {
             problems.push(Problem::unknown(at.clone(), what, &key, known));
         } else if attributes.iter().any(|known| known.key == key) {

@@ -88,7 +88,23 @@ struct Words {
 
 impl Words {
     fn parse(text: &str, known: &str, at: &At) -> Result<Words, Vec<Problem>> {
-        let found = attributes::of_words(text, "word", &Vec::from_iter(known.split(' ')), at)?;
+        Words::new(attributes::words(text, at)?.into_iter().map(Attribute::of_word), known, at)
+    }
+
+    /// Parses the words of the mark `stop`. The first one names the background command.
+    fn parse_stop(text: &str, known: &str, at: &At) -> Result<Words, Vec<Problem>> {
+        let mut words = attributes::words(text, at)?.into_iter();
+        let name = words.next().unwrap_or_default();
+        let stop = Attribute { key: "stop".to_owned(), value: Some(name) };
+        Words::new(std::iter::once(stop).chain(words.map(Attribute::of_word)), known, at)
+    }
+
+    fn new(
+        found: impl Iterator<Item = Attribute>,
+        known: &str,
+        at: &At,
+    ) -> Result<Words, Vec<Problem>> {
+        let found = attributes::checked(found, "word", &Vec::from_iter(known.split(' ')), at)?;
         Ok(Words {
             at: at.clone(),
             values: found.into_iter().map(|it| (it.key, it.value)).collect(),
@@ -237,7 +253,7 @@ impl Page<'_> {
             "stop" => {
                 let step = Step { is_checked: false, ..Step::new(String::new(), comment.span.0) };
                 let commands = Some((vec![step], InPage::default()));
-                return self.add(words(&format!("stop={}", rest.trim()))?, comment, commands);
+                return self.add(Words::parse_stop(rest.trim(), known, &at)?, comment, commands);
             }
             _ => {}
         }
