@@ -1,8 +1,9 @@
 //! Starts Debian nodes with `cargo xtask cluster`, and runs commands in them.
 
-use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
+
+use crate::engine_cluster::Named;
 
 /// How long a test waits for a command or a condition. It only ends a test that would hang.
 const DEADLINE: Duration = Duration::from_secs(240);
@@ -22,7 +23,7 @@ pub(crate) struct Output {
 
 /// Booted Debian nodes. Dropping this value removes them. Scripts and files go to h1.
 pub(crate) struct Nodes {
-    name: String,
+    cluster: Named,
 }
 
 impl Nodes {
@@ -47,7 +48,8 @@ impl Nodes {
     pub(crate) fn up(flags: &[&str]) -> Nodes {
         static STARTED: AtomicU32 = AtomicU32::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
-        let nodes = Nodes { name: format!("t-deb-{:x}-{number}", std::process::id()) };
+        let name = format!("t-deb-{:x}-{number}", std::process::id());
+        let nodes = Nodes { cluster: Named::docker(name) };
         nodes.cluster(&[&["up", "--os", "debian", "--wait", &deadline()], flags].concat());
         nodes
     }
@@ -62,9 +64,7 @@ impl Nodes {
 
     /// Runs a `cluster` command.
     pub(crate) fn try_cluster(&self, arguments: &[&str]) -> Output {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
-        command.args(["cluster", "--engine", "docker", "--name", &self.name]).args(arguments);
-        let done = command.output().unwrap();
+        let done = self.cluster.run(arguments);
         let text = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
         let output = text.strip_suffix('\n').unwrap_or(&text).to_owned();
         Output { status: done.status.code().unwrap_or(-1), output }
@@ -156,12 +156,9 @@ impl Nodes {
 
 impl Drop for Nodes {
     fn drop(&mut self) {
-        let has_failed = std::thread::panicking();
-        if has_failed {
+        if std::thread::panicking() {
             eprintln!("The log of quorate.service:\n{}", self.log());
         }
-        let down = self.try_cluster(&["down", "--volumes"]);
-        assert!(down.status == 0 || has_failed, "down failed: {}", down.output);
     }
 }
 

@@ -4,7 +4,7 @@
 use std::process::Child;
 use std::time::{Duration, Instant};
 
-use super::faults::{PUT, meddle, routes, until};
+use super::faults::{PUT, meddle, routes};
 use super::{Named, need_engine, rounds};
 
 /// The packet filter rules and queues of each node.
@@ -38,7 +38,7 @@ fn engine_repeated_cuts_leave_nothing_behind() {
         }
         demo.expect(0, &["heal"]);
         let healed = Instant::now();
-        until(&demo, 0, &["status"]);
+        demo.until(&["status"]);
         eprintln!("round {round}: whole again after {:.1} s", healed.elapsed().as_secs_f64());
     }
     assert_eq!((routes(&demo), rules(&demo)), before);

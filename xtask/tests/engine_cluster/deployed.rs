@@ -3,7 +3,6 @@
 
 use std::fs;
 
-use super::faults::until;
 use super::{Named, need_engine};
 
 #[test]
@@ -18,7 +17,7 @@ fn engine_directory_of_this_machine_is_deployed_to_all_nodes() {
     let up = ["up", "--nodes", "2", "--wait", "60s", "--deploy", directory];
     let text = demo.expect(0, &up);
     let end =
-        format!("h1 h2     converged\nwatch     cargo xtask cluster --name {} view\n", demo.0);
+        format!("h1 h2     converged\nwatch     cargo xtask cluster --name {} view\n", demo.name);
     assert!(text.ends_with(&end), "{text}");
 
     demo.expect(0, &["node", "rm", "h2", "--wait", "60s"]);
@@ -43,7 +42,7 @@ fn engine_host_that_a_deploy_cuts_off_returns_by_itself() {
     let (demo, home) = (Named::new("return"), tempfile::tempdir().unwrap());
     let directory = home.path().to_str().unwrap();
     let shows = |node: &str, command: &str, text: &str| {
-        until(&demo, 0, &["exec", node, "--", &format!("{command} | grep '{text}'")]);
+        demo.until(&["exec", node, "--", &format!("{command} | grep '{text}'")]);
     };
     let site = "graph: site\nresources:\n  file:\n  - {name: /tmp/firewall, content: open}\n";
     fs::write(home.path().join("site.yaml"), site).unwrap();

@@ -12,17 +12,6 @@ use super::{Named, ask, ask_text, delays, eventually, need_engine, wait_for};
 pub(super) const PUT: &str = "ETCDCTL_API=3 etcdctl --endpoints http://$(hostname):2379 \
                    --command-timeout=2s put";
 
-/// Repeats a command until it exits with this code, and returns its output.
-#[track_caller]
-pub(super) fn until(demo: &Named, code: i32, arguments: &[&str]) -> String {
-    eventually(|| {
-        let output = demo.run(arguments);
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let why = format!("{arguments:?}: {} {text}", output.status);
-        (output.status.code() == Some(code)).then_some(text).ok_or(why)
-    })
-}
-
 pub(super) fn routes(demo: &Named) -> String {
     demo.expect(0, &["exec", "--all", "--", "ip route"])
 }
@@ -41,7 +30,7 @@ fn engine_cut_survives_a_restart_and_heals() {
         "{text}"
     );
 
-    until(&demo, 0, &["exec", "h1", "--", &format!("{PUT} a 1")]);
+    demo.until(&["exec", "h1", "--", &format!("{PUT} a 1")]);
     demo.expect(1, &["exec", "h3", "--", &format!("{PUT} a 2")]);
     let status = demo.expect(1, &["status"]);
     assert!(status.contains("cut from h3") && status.contains("cut from h1, h2"), "{status}");
@@ -61,7 +50,7 @@ fn engine_cut_survives_a_restart_and_heals() {
 
     let healed = demo.expect(0, &["heal"]);
     assert_eq!(healed, "healed    h1 and h3\nhealed    h2 and h3\n");
-    until(&demo, 0, &["status"]);
+    demo.until(&["status"]);
     assert_eq!(routes(&demo), before);
     assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
     assert_eq!(demo.expect(0, &["heal"]).trim(), "nothing to heal");
@@ -90,7 +79,7 @@ fn engine_unplugged_node_returns_at_its_old_address() {
     let text = demo.expect(0, &["isolate", "h3", "--mode", "unplug"]);
     assert!(text.contains("cut       h3 from h1, h2, unplugged\nchecked   4 of 4 "), "{text}");
     TcpStream::connect(&client).unwrap_err();
-    until(&demo, 0, &["exec", "h1", "--", &format!("{PUT} a 1")]);
+    demo.until(&["exec", "h1", "--", &format!("{PUT} a 1")]);
     assert!(demo.expect(1, &["status"]).contains("  unplugged\n"));
     assert_eq!(status()["nodes"][2]["unreached"], serde_json::json!(["h1", "h2"]));
     assert_eq!(status()["nodes"][1]["unreached"], serde_json::json!(["h3"]));
@@ -105,7 +94,7 @@ fn engine_unplugged_node_returns_at_its_old_address() {
 
     let healed = demo.expect(0, &["heal"]);
     assert_eq!(healed, "healed    h3 is connected to the network again\nhealed    h1 and h3\n");
-    until(&demo, 0, &["status"]);
+    demo.until(&["status"]);
     TcpStream::connect(&client).unwrap();
     assert_eq!(plain(routes(&demo)), before);
     assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
@@ -165,7 +154,7 @@ fn engine_timed_cut_ends_by_itself() {
 /// Runs a script in a helper container that shares a node's network namespace. The script can use
 /// the network tools and may change routes. Returns the script's output.
 pub(super) fn meddle(demo: &Named, node: &str, script: &str) -> String {
-    let name = format!("/quorate-{}-{node}", demo.0);
+    let name = format!("/quorate-{}-{node}", demo.name);
     let (_, seen) = ask("GET", "/containers/json", &Value::Null).unwrap();
     let all = seen.as_array().into_iter().flatten();
     let mut all = all.filter(|c| c["Names"][0] == name.as_str());

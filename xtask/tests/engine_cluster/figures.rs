@@ -87,7 +87,7 @@ fn engine_image_is_small_and_reproducible() {
     let demo = Named::new("image");
     demo.expect(0, &["up", "--no-wait", "--nodes", "1"]);
     let (_, seen) =
-        ask("GET", &format!("/containers/quorate-{}-h1/json", demo.0), &Value::Null).unwrap();
+        ask("GET", &format!("/containers/quorate-{}-h1/json", demo.name), &Value::Null).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let agent = folder.path().join("quorate");
     let back = folder.path().to_str().unwrap();

@@ -6,77 +6,30 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use serde_json::Value;
-use tempfile::TempDir;
 
-/// A cluster in its own folder. Dropping this value removes the cluster and the folder.
-pub(super) struct Local {
-    folder: TempDir,
-    name: &'static str,
+use super::Named;
+
+/// Runs a command that chooses the engine itself.
+fn run_auto(demo: &Named, arguments: &[&str]) -> Output {
+    demo.command(arguments).env("QUORATE_ENGINE", "auto").output().unwrap()
 }
 
-impl Local {
-    pub(super) fn new(name: &'static str) -> Local {
-        let folder = tempfile::Builder::new().prefix("q").tempdir_in("/tmp").unwrap();
-        Local { folder, name }
-    }
-
-    fn run(&self, engine: &str, arguments: &[&str]) -> Output {
-        self.command(engine, arguments).output().unwrap()
-    }
-
-    pub(super) fn command(&self, engine: &str, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
-        command.arg("cluster").args(arguments).env("QUORATE_CLUSTER", self.name);
-        command.env("QUORATE_LOCAL", self.folder.path()).env("QUORATE_ENGINE", engine);
-        // No engine listens at this socket, so `--engine auto` has to run the nodes as plain
-        // processes.
-        command.env("DOCKER_HOST", "unix:///nowhere/engine.sock");
-        command
-    }
-
-    pub(super) fn expect(&self, code: i32, arguments: &[&str]) -> String {
-        let output = self.run("local", arguments);
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(code), "{arguments:?}\n{text}\n{said}");
-        if code == 0 { text } else { format!("{text}{said}") }
-    }
-
-    /// Waits until a command succeeds.
-    fn until(&self, arguments: &[&str]) -> String {
-        super::eventually(|| {
-            let output = self.run("local", arguments);
-            let text = String::from_utf8_lossy(&output.stdout).into_owned();
-            if output.status.success() { Ok(text) } else { Err(format!("{arguments:?} {text}")) }
-        })
-    }
-
-    /// Number of processes whose `QUORATE_LAB_NODE` variable points into this cluster's folder.
-    fn processes(&self) -> usize {
-        let mark = format!("QUORATE_LAB_NODE={}", self.folder.path().display());
-        let all = std::fs::read_dir("/proc").unwrap().flatten();
-        let marked = |path: &Path| {
-            let text = std::fs::read(path.join("environ")).unwrap_or_default();
-            String::from_utf8_lossy(&text).contains(&mark)
-        };
-        all.filter(|entry| marked(&entry.path())).count()
-    }
-}
-
-impl Drop for Local {
-    fn drop(&mut self) {
-        let done = self.run("local", &["down", "--volumes"]);
-        if !done.status.success() && !std::thread::panicking() {
-            panic!("down failed: {}", String::from_utf8_lossy(&done.stderr));
-        }
-    }
+/// Number of processes whose `QUORATE_LAB_NODE` variable points into the cluster's folder.
+fn processes(demo: &Named) -> usize {
+    let mark = format!("QUORATE_LAB_NODE={}", demo.folder().display());
+    let all = std::fs::read_dir("/proc").unwrap().flatten();
+    let marked = |path: &Path| {
+        let text = std::fs::read(path.join("environ")).unwrap_or_default();
+        String::from_utf8_lossy(&text).contains(&mark)
+    };
+    all.filter(|entry| marked(&entry.path())).count()
 }
 
 #[test]
 fn a_plan_builds_nothing() {
-    let demo = Local::new("plan");
+    let demo = Named::local("plan");
     let target = tempfile::tempdir().unwrap();
-    let mut command = demo.command("local", &["up", "--nodes", "1", "--plan"]);
+    let mut command = demo.command(&["up", "--nodes", "1", "--plan"]);
     // The target folder contains no agent, and there is no cargo to build one.
     command.env("CARGO_TARGET_DIR", target.path()).env("CARGO", "/nowhere/cargo");
     let output = command.env_remove("QUORATE_AGENT").output().unwrap();
@@ -93,8 +46,8 @@ fn a_plan_builds_nothing() {
 
 #[test]
 fn engine_plain_processes_are_a_cluster_where_no_engine_answers() {
-    let demo = Local::new("plain");
-    let output = demo.run("auto", &["up", "--wait", "60s"]);
+    let demo = Named::local("plain");
+    let output = run_auto(&demo, &["up", "--wait", "60s"]);
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
     assert!(said.contains("notice: no container engine answered at unix:///nowhere"), "{said}");
@@ -104,7 +57,7 @@ fn engine_plain_processes_are_a_cluster_where_no_engine_answers() {
         assert!(text.contains(part), "{part} is not in\n{text}");
     }
     assert_eq!(demo.expect(0, &["up"]), "unchanged  3 nodes with the same image and options\n");
-    let ls = demo.run("auto", &["ls"]);
+    let ls = run_auto(&demo, &["ls"]);
     assert!(String::from_utf8_lossy(&ls.stdout).contains("plain  3/3"), "{ls:?}");
 
     commands_and_files(&demo);
@@ -126,14 +79,14 @@ fn engine_plain_processes_are_a_cluster_where_no_engine_answers() {
     demo.expect(0, &["node", "rm", "h4", "--wait", "60s"]);
 
     demo.expect(0, &["down"]);
-    assert_eq!(demo.processes(), 0, "processes are left");
-    assert_eq!(std::fs::read_dir(demo.folder.path().join("nodes")).unwrap().count(), 0);
+    assert_eq!(processes(&demo), 0, "processes are left");
+    assert_eq!(std::fs::read_dir(demo.folder().join("nodes")).unwrap().count(), 0);
     assert_eq!(demo.expect(0, &["down"]).trim(), "nothing to remove");
-    let text = demo.run("auto", &["status"]);
+    let text = run_auto(&demo, &["status"]);
     assert_eq!(text.status.code(), Some(3), "{text:?}");
 }
 
-fn commands_and_files(demo: &Local) {
+fn commands_and_files(demo: &Named) {
     let status = demo.expect(0, &["exec", "h2", "--", "quorate status"]);
     assert!(status.contains("h2"), "{status}");
     let both = demo.expect(3, &["exec", "h1", "--", "echo out; echo err >&2; exit 3"]);
@@ -141,8 +94,8 @@ fn commands_and_files(demo: &Local) {
     let text = demo.expect(6, &["exec", "h1", "--timeout", "1s", "--", "sleep 4343"]);
     assert!(text.contains("timed out after 1 s"), "{text}");
 
-    let here = demo.folder.path().join("site.yaml");
-    let made = demo.folder.path().join("made");
+    let here = demo.folder().join("site.yaml");
+    let made = demo.folder().join("made");
     let graph = format!(
         "graph: site\nresources:\n  file:\n  - name: made\n    path: {}\n    content: it is\n    \
          state: exists\n",
@@ -153,13 +106,13 @@ fn commands_and_files(demo: &Local) {
     super::wait_for("the graph is applied", || {
         std::fs::read_to_string(&made).is_ok_and(|text| text == "it is")
     });
-    let back = demo.folder.path().join("back");
+    let back = demo.folder().join("back");
     demo.expect(0, &["cp", "h1:/etc/quorate/site.yaml", back.to_str().unwrap()]);
     assert!(std::fs::read_to_string(back).unwrap().starts_with("graph: site\n"));
     assert!(demo.expect(0, &["logs", "--node", "h1", "--utc"]).contains("Z h1 | "));
 }
 
-fn power(demo: &Local) {
+fn power(demo: &Named) {
     demo.expect(0, &["pause", "h3"]);
     assert!(demo.expect(1, &["status"]).contains("paused"));
     demo.expect(0, &["unpause", "h3"]);

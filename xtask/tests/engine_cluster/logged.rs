@@ -93,7 +93,7 @@ fn started_again(demo: &Named) {
 fn colours(demo: &Named) {
     let xtask = env!("CARGO_BIN_EXE_xtask");
     let seen = |colour: &str| {
-        let line = format!("{colour} {xtask} cluster --name {} logs", demo.0);
+        let line = format!("{colour} {xtask} cluster --name {} logs", demo.name);
         let mut script = std::process::Command::new("script");
         let output = script.args(["-qec", &line, "/dev/null"]).output().unwrap();
         String::from_utf8_lossy(&output.stdout).into_owned()

@@ -6,8 +6,8 @@
 
 use std::io::Write;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Child, Command, Output, Stdio};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use dice::Dice;
@@ -16,6 +16,8 @@ use lab::skip;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
+
+pub(crate) use self::named::Named;
 
 mod apart;
 mod by_hand;
@@ -28,6 +30,7 @@ mod kept;
 mod live;
 mod local;
 mod logged;
+mod named;
 mod nodes;
 mod power;
 mod refused;
@@ -120,72 +123,6 @@ fn rounds(usual: u64) -> u64 {
     said.map_or(usual, |said: u64| said.max(usual))
 }
 
-/// A cluster with a name that no other test uses. Dropping this value removes the cluster. Commands
-/// for this cluster reach the engine through a proxy.
-struct Named(String, wire::Proxy);
-
-impl Named {
-    fn new(test: &str) -> Named {
-        Named(format!("t-{test}-{:04x}", std::process::id() & 0xffff), wire::Proxy::new())
-    }
-
-    fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
-        command.arg("cluster").args(arguments).env("QUORATE_CLUSTER", &self.0);
-        command.env("DOCKER_HOST", self.1.host());
-        command
-    }
-
-    fn run(&self, arguments: &[&str]) -> Output {
-        self.command(arguments).output().unwrap()
-    }
-
-    /// Runs a command that must exit with this code, and returns its output.
-    fn expect(&self, code: i32, arguments: &[&str]) -> String {
-        let output = self.run(arguments);
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(code), "{arguments:?}\n{text}\n{said}");
-        if code == 0 { text } else { format!("{text}{said}") }
-    }
-
-    fn spawn(&self, arguments: &[&str]) -> Child {
-        let mut command = self.command(arguments);
-        // Start the command in its own process group, as an interactive shell does.
-        command.process_group(0).stdout(Stdio::null()).stderr(Stdio::null());
-        command.spawn().unwrap()
-    }
-
-    /// The names of this cluster's containers, networks and volumes, as the container engine lists
-    /// them.
-    fn left(&self) -> Vec<String> {
-        let prefix = format!("quorate-{}", self.0);
-        let (_, containers) = ask("GET", "/containers/json?all=1", &Value::Null).unwrap();
-        let (_, networks) = ask("GET", "/networks", &Value::Null).unwrap();
-        let (_, volumes) = ask("GET", "/volumes", &Value::Null).unwrap();
-        let containers = containers.as_array().into_iter().flatten();
-        let names = containers.filter_map(|c| c["Names"][0].as_str());
-        let networks = networks.as_array().into_iter().flatten().filter_map(|n| n["Name"].as_str());
-        let volumes = volumes["Volumes"].as_array().into_iter().flatten();
-        let volumes = volumes.filter_map(|v| v["Name"].as_str());
-        names
-            .chain(networks)
-            .chain(volumes)
-            .map(|name| name.trim_start_matches('/').to_owned())
-            .filter(|name| name.starts_with(&prefix))
-            .collect()
-    }
-}
-
-impl Drop for Named {
-    fn drop(&mut self) {
-        let done = self.run(&["down", "--volumes"]);
-        if !done.status.success() && !std::thread::panicking() {
-            panic!("down failed: {}", String::from_utf8_lossy(&done.stderr));
-        }
-    }
-}
-
 #[test]
 fn engine_cluster_is_created_repaired_and_removed() {
     need_engine();
@@ -225,7 +162,7 @@ fn shells(demo: &Named) {
     let shell = format!(
         "stty rows 33 cols 101; {} cluster --name {} shell h2",
         env!("CARGO_BIN_EXE_xtask"),
-        demo.0
+        demo.name
     );
     let mut script = Command::new("script");
     script.args(["-qec", &shell, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -356,13 +293,13 @@ fn engine_gc_removes_only_leftovers_of_a_killed_up() {
     let demo = Named::new("kill");
     demo.expect(0, &["up", "--no-wait"]);
     let (_, seen) = ask("GET", "/containers/json", &Value::Null).unwrap();
-    let mine = format!("/quorate-{}-h1", demo.0);
+    let mine = format!("/quorate-{}-h1", demo.name);
     let all = seen.as_array().into_iter().flatten();
     let image = all.filter(|c| c["Names"][0] == mine.as_str()).find_map(|c| c["Image"].as_str());
     let body = serde_json::json!({"Image": image.unwrap(), "Cmd": ["true"]});
     demo.expect(0, &["down"]);
     // Create an unrelated container with a similar name. It must survive every clean-up.
-    let other = format!("quorate-{}x-h1", demo.0);
+    let other = format!("quorate-{}x-h1", demo.name);
     let path = format!("/containers/create?name={other}");
     assert_eq!(ask("POST", &path, &body).unwrap().0, 201);
     for delay in delays(rounds(crate::scaled(3, 10)), 2500) {
@@ -382,7 +319,7 @@ fn engine_gc_removes_only_leftovers_of_a_killed_up() {
 fn engine_foreign_objects_with_our_name_are_kept() {
     need_engine();
     let demo = Named::new("alien");
-    let name = format!("quorate-{}", demo.0);
+    let name = format!("quorate-{}", demo.name);
     let body = serde_json::json!({"Name": name});
     let (status, made) = ask("POST", "/networks/create", &body).unwrap();
     assert_eq!(status, 201);
@@ -403,12 +340,12 @@ fn engine_only_a_missing_node_is_created_again() {
     let demo = Named::new("hand");
     demo.expect(0, &["up", "--wait", "60s"]);
     let started = |node: &str| {
-        let path = format!("/containers/quorate-{}-{node}/json", demo.0);
+        let path = format!("/containers/quorate-{}-{node}/json", demo.name);
         let (_, seen) = ask("GET", &path, &Value::Null).unwrap();
         (seen["Id"].clone(), seen["State"]["StartedAt"].clone())
     };
     let before = ["h1", "h2", "h3"].map(started);
-    let path = format!("/containers/quorate-{}-h2?force=1", demo.0);
+    let path = format!("/containers/quorate-{}-h2?force=1", demo.name);
     assert_eq!(ask("DELETE", &path, &Value::Null).unwrap().0, 204);
     let plan = demo.expect(0, &["up", "--plan"]);
     assert_eq!(plan.lines().count(), 1, "{plan}");
@@ -430,7 +367,7 @@ fn engine_only_one_command_creates_a_cluster() {
     wait_for("the first command creates something", || !demo.left().is_empty());
     let text = demo.expect(5, &["up"]);
     let wanted = [
-        format!("error: another xtask (pid {}) has been working on cluster {}", first.id(), demo.0),
+        format!("error: another xtask (pid {}) has been working on cluster {}", first.id(), demo.name),
         " s. Wait, or use another --name.\n".to_owned(),
     ];
     let between = text.strip_prefix(&wanted[0]).and_then(|text| text.strip_suffix(&wanted[1]));
@@ -439,7 +376,7 @@ fn engine_only_one_command_creates_a_cluster() {
     assert!(first.wait().unwrap().success());
     demo.expect(0, &["status"]);
     let networks =
-        demo.left().iter().filter(|name| **name == format!("quorate-{}", demo.0)).count();
+        demo.left().iter().filter(|name| **name == format!("quorate-{}", demo.name)).count();
     assert_eq!(networks, 1);
 }
 

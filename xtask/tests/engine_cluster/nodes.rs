@@ -2,7 +2,6 @@
 
 use serde_json::Value;
 
-use super::faults::until;
 use super::{Named, need_engine, rounds};
 
 fn hosts(demo: &Named, role: &str) -> Vec<String> {
@@ -32,7 +31,7 @@ fn engine_added_node_replaces_a_leaving_voter() {
     let text = demo.expect(0, &["node", "rm", "h2", "--wait", "60s"]);
     assert!(text.starts_with("removed   h2\n"), "{text}");
     assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
-    until(&demo, 0, &["status"]);
+    demo.until(&["status"]);
     assert_eq!(hosts(&demo, "voter"), ["h1", "h3", "h4"]);
     assert_eq!(demo.expect(0, &["node", "rm", "h2"]), "unchanged  there is no h2\n");
 
@@ -41,15 +40,15 @@ fn engine_added_node_replaces_a_leaving_voter() {
     assert!(text.contains("h4 is not running, so it cannot leave"), "{text}");
     demo.expect(0, &["start", "h4"]);
     demo.expect(0, &["node", "add", "--wait", "60s"]);
-    until(&demo, 0, &["status"]);
+    demo.until(&["status"]);
     assert_eq!(hosts(&demo, "volunteer"), ["h2"]);
     demo.expect(0, &["node", "rm", "h4", "--wait", "60s"]);
-    until(&demo, 0, &["status"]);
+    demo.until(&["status"]);
     assert_eq!(hosts(&demo, "voter"), ["h1", "h2", "h3"]);
     for _ in 1..rounds(crate::scaled(1, 2)) {
         demo.expect(0, &["node", "add", "--wait", "60s"]);
         demo.expect(0, &["node", "rm", "h4", "--wait", "60s"]);
-        until(&demo, 0, &["status"]);
+        demo.until(&["status"]);
         assert_eq!(hosts(&demo, "voter"), ["h1", "h2", "h3"]);
     }
     assert_eq!(demo.expect(0, &["exec", "h3", "--", &format!("{ctl} get kept")]), "kept\nyes\n");
@@ -70,9 +69,9 @@ fn engine_status_reports_nodes_out_of_memory() {
     let text = demo.expect(137, &["exec", "h1", "--timeout", "120s", "--", much]);
     assert!(!text.contains("xxx"), "it was not killed");
     // The lack of memory may have stalled the node.
-    let status: Value = serde_json::from_str(&until(&demo, 0, &["status", "--json"])).unwrap();
+    let status: Value = serde_json::from_str(&demo.until(&["status", "--json"])).unwrap();
     assert_eq!(status["nodes"][0]["out_of_memory"], true, "{status:#}");
-    assert!(until(&demo, 0, &["status"]).contains("  ran out of memory\n"));
+    assert!(demo.until(&["status"]).contains("  ran out of memory\n"));
 }
 
 #[test]
@@ -84,7 +83,7 @@ fn engine_a_cluster_shrinks_to_one_node_that_can_not_be_removed() {
     let (last, others) = hosts_before.split_last().unwrap();
     for (index, host) in others.iter().enumerate() {
         demo.expect(0, &["node", "rm", host, "--wait", "60s"]);
-        until(&demo, 0, &["status"]);
+        demo.until(&["status"]);
         assert_eq!(hosts(&demo, "voter"), hosts_before[index + 1..]);
     }
     let text = demo.expect(5, &["node", "rm", last, "--force"]);

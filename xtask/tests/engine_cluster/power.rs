@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::faults::{PUT, until};
+use super::faults::{PUT};
 use super::{Named, eventually, need_engine, skip, wait_for, within};
 
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
@@ -37,7 +37,7 @@ fn comes_back(demo: &Named, outage: impl FnOnce()) {
     outage();
     demo.expect(1, &["status"]);
     demo.expect(0, &["start", "--all"]);
-    until(demo, 0, &["status"]);
+    demo.until(&["status"]);
     assert_eq!(who(demo), before);
     let get = "ETCDCTL_API=3 etcdctl --endpoints http://$(hostname):2379 get kept";
     for host in HOSTS {
@@ -84,9 +84,9 @@ mod timing {
         for (victim, other) in [("h1", "h2"), ("h2", "h3"), ("h3", "h1")] {
             demo.expect(0, &["kill", victim]);
             let put = format!("{PUT} without {victim}");
-            within("a write", 5.0, || until(&demo, 0, &["exec", other, "--", &put]));
+            within("a write", 5.0, || demo.until(&["exec", other, "--", &put]));
             demo.expect(0, &["start", victim]);
-            within("a healthy cluster", 10.0, || until(&demo, 0, &["status"]));
+            within("a healthy cluster", 10.0, || demo.until(&["status"]));
         }
     }
 }

@@ -106,7 +106,7 @@ fn engine_foreign_container_with_our_name_is_kept() {
     need_engine();
     let demo = Named::new("other");
     demo.expect(0, &["up", "--no-wait", "--nodes", "1"]);
-    let name = format!("quorate-{}-h1", demo.0);
+    let name = format!("quorate-{}-h1", demo.name);
     let (_, seen) = ask("GET", &format!("/containers/{name}/json"), &Value::Null).unwrap();
     demo.expect(0, &["down"]);
     let body = serde_json::json!({"Image": seen["Image"], "Cmd": ["true"]});

@@ -16,7 +16,7 @@ fn engine_watched_status_restores_the_terminal() {
             "stty rows 30 cols 120; stty -g; {} cluster --name {} status --watch; \
              echo \"code $?\"; stty -g",
             env!("CARGO_BIN_EXE_xtask"),
-            demo.0
+            demo.name
         );
         let mut script = Command::new("script");
         script.args(["-qec", &watch, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());

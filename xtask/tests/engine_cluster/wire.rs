@@ -192,11 +192,11 @@ fn engine_nothing_is_written_when_nothing_is_to_do() {
     let demo = Named::new("wire");
     let up = ["up", "--nodes", "2", "--voters", "1", "--wait", "60s"];
     demo.expect(0, &up);
-    let first = demo.1.taken();
+    let first = demo.proxy().taken();
     let asked = lines(&first);
     assert!(asked.iter().any(|line| line.starts_with("POST /containers/create")), "{asked:#?}");
     demo.expect(0, &up);
-    let second = lines(&demo.1.taken());
+    let second = lines(&demo.proxy().taken());
     assert!(!second.is_empty());
     assert!(second.iter().all(|line| line.starts_with("GET ")), "{second:#?}");
 }
@@ -236,7 +236,7 @@ fn engine_requests_suit_the_oldest_engine() {
     }
     two.expect(0, &["snapshot", "restore", saved, "--insecure", "--nodes", "1"]);
     demo.expect(0, &["down", "--volumes"]);
-    let all = [demo.1.taken(), two.1.taken()].concat();
+    let all = [demo.proxy().taken(), two.proxy().taken()].concat();
     let lines = lines(&all);
     for path in ["/exec/", "/containers/create", "/networks/create", "/volumes/create", "/archive"]
     {

@@ -7,7 +7,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::faults::{meddle, until};
+use super::faults::{meddle};
 use super::{Named, ask, need_engine};
 
 fn address(demo: &Named, node: &str) -> String {
@@ -44,7 +44,7 @@ fn engine_bad_network_survives_a_restart_and_heals() {
     assert_eq!(text.trim(), "healed    loss of h3");
     assert_eq!(demo.expect(0, &["heal"]).trim(), "healed    rate of h2");
     assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
-    until(&demo, 0, &["status"]);
+    demo.until(&["status"]);
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn engine_a_bad_network_ends_by_itself() {
     demo.expect(0, &["loss", "h2", "--pct", "100", "--for", "20s"]);
     let start = Instant::now();
     assert_ne!(demo.run(&reach).status.code(), Some(0), "nothing is lost");
-    until(&demo, 0, &reach);
+    demo.until(&reach);
     assert!(start.elapsed() > Duration::from_secs(2), "it ended after {:?}", start.elapsed());
 }
 
@@ -95,7 +95,7 @@ mod timing {
         let (_, seen) = ask("GET", "/containers/json", &Value::Null).unwrap();
         let own = |container: &&Value| {
             let labels = &container["Labels"];
-            labels["dev.quorate.cluster"] == demo.0.as_str()
+            labels["dev.quorate.cluster"] == demo.name.as_str()
                 && labels["dev.quorate.timer"] == "h1/wear"
         };
         let found = seen.as_array().unwrap().iter().find(own)?;

@@ -9,7 +9,6 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use super::Page;
-use crate::engine_cluster::local::Local;
 use crate::engine_cluster::{Named, eventually, need_engine, wait_for};
 
 /// The last sentence of a new cluster.
@@ -255,9 +254,9 @@ fn engine_node_thaws_although_it_froze_right_after_its_start() {
 #[test]
 fn plain_processes_cannot_be_cut_off() {
     let Some(mut page) = Page::blank() else { return };
-    let demo = Local::new("t-view");
+    let demo = Named::local("t-view");
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "120s"]);
-    let _viewer = Viewer::open(demo.command("local", &["view"]), &mut page);
+    let _viewer = Viewer::open(demo.command(&["view"]), &mut page);
     page.host_becomes("h1", "leader");
     assert_eq!(
         page.texts("[...document.querySelectorAll('[data-word]')].map((it) => it.dataset.word)"),
