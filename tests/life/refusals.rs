@@ -108,7 +108,7 @@ fn contradicting_and_incomplete_flags_are_rejected() {
             "0.0.0.0:9",
             3,
             "http://0.0.0.0:9/metrics would let anyone on the network read the metrics; pass \
-             `--insecure-network` to allow this",
+             `--public-metrics` to allow this",
         ),
     ] {
         host.refused(&with(host.words(&[]), flag, value), code, sentence);
