@@ -45,6 +45,7 @@ pub mod agent;
 pub mod cli;
 #[doc(hidden)]
 pub mod cluster;
+mod deadline;
 #[doc(hidden)]
 pub mod deploy;
 pub mod diag;

@@ -65,7 +65,7 @@ impl PublicKey {
 
 impl fmt::Display for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PUBLIC_PREFIX}{}", &*hex(&self.0))
+        write!(f, "{PUBLIC_PREFIX}{}", hex::encode(self.0))
     }
 }
 
@@ -90,7 +90,8 @@ impl PrivateKey {
 
     /// Returns the private key as text, in the format of the key file.
     pub fn expose(&self) -> Zeroizing<String> {
-        Zeroizing::new(format!("{PRIVATE_PREFIX}{}\n", &*hex(&*self.seed)))
+        let digits = Zeroizing::new(hex::encode(self.seed.as_slice()));
+        Zeroizing::new(format!("{PRIVATE_PREFIX}{}\n", *digits))
     }
 
     /// The matching public key.
@@ -201,24 +202,12 @@ impl fmt::Debug for PrivateKey {
     }
 }
 
-fn hex(bytes: &[u8]) -> Zeroizing<String> {
-    let digit = |four: u8| char::from_digit(u32::from(four), 16).unwrap_or_default();
-    let digits = bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]);
-    let mut text = Zeroizing::new(String::with_capacity(2 * bytes.len()));
-    text.extend(digits);
-    text
-}
-
 fn parse_hex(text: &str) -> Option<[u8; KEY_BYTES]> {
     let mut key = [0; KEY_BYTES];
-    if text.len() != 2 * KEY_BYTES {
+    if text.bytes().any(|digit| digit.is_ascii_uppercase()) {
         return None;
     }
-    for (byte, digits) in key.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-        let digits = std::str::from_utf8(digits).ok()?;
-        let plain = digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
-        *byte = u8::from_str_radix(digits, 16).ok().filter(|_| plain)?;
-    }
+    hex::decode_to_slice(text, &mut key).ok()?;
     Some(key)
 }
 

@@ -21,7 +21,6 @@ use sha2::{Digest as _, Sha256};
 
 use super::event_loop::Agent;
 use super::executor::runs::RunEnd;
-use crate::cluster::tls::token::hex;
 use crate::disk::RECORDS;
 use crate::exchange::Content;
 use crate::graph::Origin;
@@ -162,7 +161,7 @@ fn current(path: &str) -> io::Result<Vec<u8>> {
 /// The file that marks `path` as holding a secret.
 fn mark_of(state_dir: &Path, path: &Path) -> PathBuf {
     let path: PathBuf = path.components().collect();
-    state_dir.join(MARKS).join(hex(&Sha256::digest(path.as_os_str().as_encoded_bytes())))
+    state_dir.join(MARKS).join(hex::encode(Sha256::digest(path.as_os_str().as_encoded_bytes())))
 }
 
 /// Notes whether `path` holds a secret, and returns whether it held one before.

@@ -25,6 +25,7 @@ use super::shutdown::stages::ShutdownStage;
 use super::shutdown::{Shutdown, TimeLimit};
 use super::undo::Undos;
 use super::{EXIT_FAILED, systemd};
+use crate::deadline::until;
 use crate::cluster::ClusterStatus;
 use crate::cluster::shell::AgentOrder;
 use crate::engine::Event;
@@ -319,14 +320,6 @@ impl Agent {
 async fn next_deploy(deploys: &mut Option<DeployFollower>) -> DeployEvent {
     match deploys {
         Some(deploys) => deploys.next().await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Waits until `at`. Never returns if `at` is `None`.
-pub(super) async fn until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
         None => std::future::pending().await,
     }
 }

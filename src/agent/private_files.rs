@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use crate::template::Bindings;
 use crate::expand::SecretHolders;
 use crate::graph::{Graph, Origin, Program, Vertex};
 use crate::kind::str_field;
@@ -16,7 +17,7 @@ pub(super) fn of(graph: &Graph, program: &Program, holders: &SecretHolders) -> B
     let mut kinds = BTreeSet::new();
     for rule in program.collect.iter().filter(|_| holders.has_rule) {
         if let CollectRule::Full(rule) = rule
-            && rule.bindings().is_some_and(|it| it.is_hidden)
+            && Bindings::of(rule).is_some_and(|it| it.is_hidden)
         {
             match &rule.gather {
                 Some(gather) => kinds.extend([gather.id.kind()]),

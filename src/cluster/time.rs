@@ -1,5 +1,7 @@
 //! Times and durations as text for people.
 
+use jiff::Timestamp;
+
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
@@ -8,20 +10,23 @@ pub const LONGEST_ABSENCE: u64 = 7 * DAY;
 
 /// Formats a Unix timestamp as a time of day, such as `10:31 UTC`.
 pub fn clock(at: u64) -> String {
-    format!("{:02}:{:02} UTC", at % DAY / HOUR, at % HOUR / MINUTE)
+    in_utc(at, "%H:%M UTC")
 }
 
 /// Formats a Unix timestamp as date and time, such as `2026-11-22 10:31:07 UTC`.
 pub fn date(at: u64) -> String {
-    let (year, month, day) = civil(at / DAY);
-    let (hour, minute, second) = (at % DAY / HOUR, at % HOUR / MINUTE, at % MINUTE);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
+    in_utc(at, "%Y-%m-%d %H:%M:%S UTC")
 }
 
 /// The date and time without seconds: `2026-11-22 10:31 UTC`.
 pub fn date_to_minute(at: u64) -> String {
-    let (year, month, day) = civil(at / DAY);
-    format!("{year:04}-{month:02}-{day:02} {}", clock(at))
+    in_utc(at, "%Y-%m-%d %H:%M UTC")
+}
+
+/// A time beyond the end of the calendar is shown as that end, in the year 9999.
+fn in_utc(at: u64, format: &str) -> String {
+    let time = i64::try_from(at).ok().and_then(|at| Timestamp::from_second(at).ok());
+    time.unwrap_or(Timestamp::MAX).strftime(format).to_string()
 }
 
 /// A duration in its largest useful unit: `3 s`, `12 min`, `5 h`, `9 days`.
@@ -65,36 +70,6 @@ pub fn parse_span(text: &str) -> Result<u64, String> {
 /// the future. In that case, the result is `0 s`.
 pub fn ago(at: u64, now: u64) -> String {
     span(now.saturating_sub(at))
-}
-
-/// Converts days since 1 January 1970 to year, month and day.
-fn civil(days: u64) -> (u64, u64, u64) {
-    // The calendar repeats every 400 years (146,097 days). Skip whole cycles first, so that the
-    // loop stays short even for a distant date.
-    let (mut year, mut left) = (1970 + days / 146_097 * 400, days % 146_097);
-    loop {
-        let length = 365 + u64::from(leap(year));
-        if left < length {
-            break;
-        }
-        left -= length;
-        year += 1;
-    }
-    let february = 28 + u64::from(leap(year));
-    let months = [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-    let mut month = 1;
-    for length in months {
-        if left < length {
-            break;
-        }
-        left -= length;
-        month += 1;
-    }
-    (year, month, left + 1)
-}
-
-fn leap(year: u64) -> bool {
-    year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
 }
 
 #[cfg(test)]

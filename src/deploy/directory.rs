@@ -270,7 +270,7 @@ pub(super) fn parents(path: &str) -> impl Iterator<Item = &str> {
 }
 
 pub(super) fn digest(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(bytes))
 }
 
 /// Displays the number of files and their total size.

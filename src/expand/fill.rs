@@ -545,7 +545,7 @@ impl<'a> Filler<'a> {
         self.add_about_fields(read.found.into_iter(), open);
         let mut rule = found?;
         self.bindings.is_hidden = !self.taint.is_empty();
-        rule.bind(std::mem::take(&mut self.bindings));
+        std::mem::take(&mut self.bindings).attach_to(&mut rule);
         let (id, fields, scope) = match &rule.gather {
             Some(gather) => {
                 rule.last &= open.field("final").is_some();

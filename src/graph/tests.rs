@@ -396,6 +396,6 @@ mod timing {
         let started = std::time::Instant::now();
         let graph = compiled(&program(&names.collect::<Vec<_>>(), &edges), &[]).graph;
         assert_eq!(graph.edges.len(), 2 * count);
-        support::assert_within(30, "the graph", started.elapsed());
+        harness::assert_within(30, "the graph", started.elapsed());
     }
 }

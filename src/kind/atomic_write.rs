@@ -265,7 +265,7 @@ pub(super) async fn blocking<T: Send + 'static>(
 /// digest of the resource name, because resource names may be long and contain any character.
 pub(super) fn state_file(state_dir: &Path, id: &ResourceId) -> PathBuf {
     let digest = Sha256::digest(id.name().as_bytes());
-    let name: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let name = hex::encode(digest);
     state_dir.join("kinds").join(id.kind()).join(name)
 }
 

@@ -141,7 +141,7 @@ pub(super) mod tests {
     fn default_access_list_does_not_widen_a_rewritten_file() {
         let dir = tempfile::tempdir().unwrap();
         if !set(dir.path(), "system.posix_acl_default", &list()) {
-            return support::skip("some tests need a file system with ACLs");
+            return harness::skip("some tests need a file system with ACLs");
         }
         let (old, new) = (dir.path().join("old"), dir.path().join("new"));
         let access = "system.posix_acl_access";

@@ -492,7 +492,7 @@ mod tests {
     #[test]
     fn link_of_another_user_is_reported_with_its_owner() {
         if !Uid::effective().is_root() {
-            return support::skip("some tests need root");
+            return harness::skip("some tests need root");
         }
         let dir = tempfile::tempdir().unwrap();
         let (home, link) = (dir.path().join("ann"), dir.path().join("ann/link"));

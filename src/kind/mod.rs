@@ -539,11 +539,6 @@ impl SentValues {
         std::mem::take(&mut self.lock().0)
     }
 
-    /// Returns and removes everything that [`SentValues::withhold`] has recorded.
-    pub fn take_withheld(&self) -> Withheld {
-        std::mem::take(&mut self.lock().1)
-    }
-
     /// Notes a file whose content the run has replaced. Holds no more content than the agent could
     /// keep.
     fn replaced(&self, mut file: Replaced) {

@@ -374,7 +374,7 @@ mod tests {
     #[tokio::test]
     async fn input_behind_a_link_of_another_user_is_rejected() {
         if !nix::unistd::geteuid().is_root() {
-            return support::skip("some tests need root");
+            return harness::skip("some tests need root");
         }
         let dir = tempfile::tempdir().unwrap();
         let (ann, archive) = (dir.path().join("ann"), dir.path().join("a.tar"));

@@ -209,6 +209,15 @@ pub(super) enum Setting {
 pub(crate) enum Key {
     Field(Arc<str>),
     Meta(Arc<str>),
+    /// An edge, or a struct of `Meta`, whose value is not known yet. No text has this key.
+    Unknown,
+}
+
+impl Key {
+    /// Whether the key may affect how a resource runs.
+    pub(crate) fn is_meta(&self) -> bool {
+        !matches!(self, Key::Field(_))
+    }
 }
 
 impl fmt::Display for Key {
@@ -216,6 +225,7 @@ impl fmt::Display for Key {
         match self {
             Key::Field(name) => write!(f, "`{name}`"),
             Key::Meta(name) => write!(f, "`Meta:{name}`"),
+            Key::Unknown => write!(f, "`Meta`"),
         }
     }
 }

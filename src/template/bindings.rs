@@ -11,10 +11,6 @@ use super::{Texts, Value};
 use crate::diag::Span;
 use crate::spec::{FullRule, Value as Field};
 
-/// The key in [`FullRule::set`] that holds the bindings. No kind has such a field, so no file can
-/// set it. A field of `FullRule` would break the programs that build a rule with a struct literal.
-const KEY: &str = "(site)";
-
 /// The values of a site that the templates of one collect rule read. The rule compiles and
 /// evaluates its templates later, when the exports are known.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -138,52 +134,53 @@ fn unpack(field: &Field) -> Value {
     }
 }
 
-impl FullRule {
-    /// Makes this the rule of a site, whose templates read these values.
-    pub(crate) fn bind(&mut self, bindings: Bindings) {
-        let map =
-            |named: Named| Field::Map(named.into_iter().map(|(k, v)| (k, pack(&v))).collect());
-        let maps = [bindings.vars, bindings.params, bindings.outputs, bindings.me, bindings.files];
+impl Bindings {
+    /// Makes `rule` the rule of a site, whose templates read these values.
+    pub(crate) fn attach_to(self, rule: &mut FullRule) {
+        let map = |named: Named| {
+            Field::Map(named.into_iter().map(|(name, value)| (name, pack(&value))).collect())
+        };
         let parts = [
-            Field::Int(bindings.dialect.language().into()),
-            Field::Bool(bindings.is_hidden),
-            Field::Str(bindings.role),
-            Field::List(bindings.overruled.into_iter().map(Field::Str).collect()),
+            ("language", Field::Int(self.dialect.language().into())),
+            ("vars", map(self.vars)),
+            ("params", map(self.params)),
+            ("outputs", map(self.outputs)),
+            ("me", map(self.me)),
+            ("item", Field::List(self.item.iter().map(pack).collect())),
+            ("overruled", Field::List(self.overruled.into_iter().map(Field::Str).collect())),
+            ("role", Field::Str(self.role)),
+            ("files", map(self.files)),
+            ("is_hidden", Field::Bool(self.is_hidden)),
         ];
-        let parts = parts.into_iter().chain(maps.map(map)).chain(bindings.item.iter().map(pack));
-        self.set.insert(KEY.to_owned(), Field::List(parts.collect()));
+        let parts = parts.map(|(name, part)| (name.to_owned(), part));
+        rule.set.insert(FullRule::BINDINGS.to_owned(), Field::Map(parts.into()));
     }
 
-    /// The values that [`FullRule::bind`] has stored. `None` if the rule is not part of a site.
-    pub(crate) fn bindings(&self) -> Option<Arc<Bindings>> {
-        use Field::{Bool, Int, List, Str};
-        let List(parts) = self.set.get(KEY)? else { return None };
-        let [Int(language), Bool(is_hidden), Str(role), List(overruled), rest @ ..] = &parts[..]
-        else {
-            return None;
+    /// The values that [`Bindings::attach_to`] has stored. `None` if the rule is not part of a site.
+    pub(crate) fn of(rule: &FullRule) -> Option<Arc<Bindings>> {
+        let Field::Map(parts) = rule.set.get(FullRule::BINDINGS)? else { return None };
+        let list = |name: &str| match parts.get(name) {
+            Some(Field::List(items)) => items.iter().map(unpack).collect(),
+            _ => Vec::new(),
         };
-        let (maps, item) = rest.split_first_chunk()?;
-        let [vars, params, outputs, me, files] = maps.each_ref().map(|part| match part {
-            Field::Map(map) => map.iter().map(|(k, v)| (k.clone(), unpack(v).into())).collect(),
+        let map = |name: &str| match parts.get(name) {
+            Some(Field::Map(map)) => {
+                map.iter().map(|(name, value)| (name.clone(), unpack(value).into())).collect()
+            }
             _ => Named::new(),
-        });
+        };
+        let Field::Int(language) = parts.get("language")? else { return None };
         Some(Arc::new(Bindings {
             dialect: Dialect::of_site(*language)?,
-            vars,
-            params,
-            outputs,
-            me,
-            item: item.first().map(unpack),
-            overruled: overruled.iter().map(|name| unpack(name).into_text()).collect(),
-            role: role.clone(),
-            files,
-            is_hidden: *is_hidden,
+            vars: map("vars"),
+            params: map("params"),
+            outputs: map("outputs"),
+            me: map("me"),
+            item: list("item").pop(),
+            overruled: list("overruled").into_iter().map(Value::into_text).collect(),
+            role: unpack(parts.get("role")?).into_text(),
+            files: map("files"),
+            is_hidden: parts.get("is_hidden") == Some(&Field::Bool(true)),
         }))
-    }
-
-    /// The fields that the rule sets, without its bindings.
-    pub(crate) fn settings(&self) -> BTreeMap<String, Field> {
-        let fields = self.set.iter().filter(|(name, _)| *name != KEY);
-        fields.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 }

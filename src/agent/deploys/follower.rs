@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::reader::Reader;
 use super::{Activity, DeployEvent, InForce, Prepared, record, trial};
-use crate::agent::event_loop::until;
+use crate::deadline::until;
 use crate::cluster::shell::fault;
 use crate::cluster::{ClusterStatus, Role};
 use crate::deploy::{self, DeployRecord, Deploys, Next, RunningDeploy};

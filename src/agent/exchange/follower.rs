@@ -19,6 +19,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::body_fetcher::Fetching;
 use super::trust::{StoreVersion, Trust};
 use super::{ExportsView, StoreState, unix_now};
+use crate::deadline::until;
 use crate::exchange::publish::plan::{StoredExports, WantedExport};
 use crate::exchange::records::keys;
 use crate::exchange::records::keys::Key;
@@ -530,9 +531,3 @@ fn is_of(key: &str, host: &HostName) -> bool {
     }
 }
 
-async fn until(at: Option<Instant>) {
-    match at {
-        Some(at) => sleep_until(at).await,
-        None => std::future::pending().await,
-    }
-}

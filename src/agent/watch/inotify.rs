@@ -27,6 +27,7 @@ use super::paths::{Happened, PathRegistry, Scope, WatchCommand, Wd};
 use super::polling::{POLL, Polled};
 use super::queue::{Event, InotifyQueue, Moved};
 use super::unclosed::Unclosed;
+use crate::deadline::until;
 use crate::kind::{MoveAnnouncer, OwnMoves};
 
 /// The capacity of the event channel: large enough to deliver events in batches. Further events
@@ -512,14 +513,6 @@ fn refusal(error: &io::Error) -> Refusal {
         ErrorKind::PermissionDenied => Refusal::Denied,
         ErrorKind::StorageFull | ErrorKind::OutOfMemory => Refusal::Limit,
         _ => Refusal::Other(error.to_string()),
-    }
-}
-
-/// Waits until `at`. Never returns if `at` is `None`.
-async fn until(at: Option<Instant>) {
-    match at {
-        Some(at) => sleep_until(at).await,
-        None => std::future::pending().await,
     }
 }
 

@@ -98,12 +98,6 @@ pub fn make_room(sizes: &[(String, u64)], missing: u64, least: usize) -> Vec<Str
     gone
 }
 
-/// Returns the seconds until the next snapshot. Assumes that the agent has just started, and that
-/// the cluster has only this one voter.
-pub fn due_in(names: &[String], now: u64) -> u64 {
-    next_in(names, now, 0, (0, 1))
-}
-
 /// Returns the seconds until this voter's next snapshot.
 ///
 /// The voters take turns, so that they are not all busy or out of disk space at the same time. The

@@ -10,9 +10,10 @@ use tokio::sync::watch;
 
 use super::etcd::process::Exit;
 use super::etcd::rpc::{Member, MemberStatus};
-use super::membership::{outcome_of, until};
+use super::membership::outcome_of;
 use super::tasks::Tasks;
 use super::{Context, Serving, StopMode, leader, topology};
+use crate::deadline::until;
 use crate::cluster::etcd::log::Class;
 use crate::cluster::leader::{plan, writes};
 use crate::cluster::leave::{Command, Event, Leave, LeaveReport, RoleAtLeave};

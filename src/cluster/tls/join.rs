@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::names;
-use super::token::{JoinRefusal, Token, unhex};
+use super::token::{JoinRefusal, Token};
 use crate::cluster::StartError;
 use crate::cluster::address::{Addresses, Url};
 use crate::ident::HostName;
@@ -85,7 +85,7 @@ impl Request {
             token: token.map(|token| format!("{}.{}", token.id, token.secret.expose())),
             host: host.to_owned(),
             names: names.to_vec(),
-            key: super::token::hex(key),
+            key: hex::encode(key),
             member: false,
         }
     }
@@ -104,7 +104,7 @@ impl Request {
             return Err(JoinRefusal::Name { name: name.clone() });
         }
         // The key must be an uncompressed elliptic curve point, which starts with the byte 4.
-        let key = unhex(&self.key).filter(|key| key.len() == KEY && key.first() == Some(&4));
+        let key = hex::decode(&self.key).ok().filter(|key| key.len() == KEY && key.first() == Some(&4));
         key.ok_or(JoinRefusal::Form)
     }
 }

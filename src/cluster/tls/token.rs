@@ -46,8 +46,8 @@ impl Token {
 
     /// Creates a token from these random bytes.
     pub fn new(id: [u8; 6], secret: [u8; 16], authority: &[u8]) -> Token {
-        let secret = Secret::new(hex(&secret));
-        Token { id: hex(&id), secret, authority: digest(authority) }
+        let secret = Secret::new(hex::encode(secret));
+        Token { id: hex::encode(id), secret, authority: digest(authority) }
     }
 
     /// The text that [`Token::parse`] reads.
@@ -84,19 +84,7 @@ pub struct NewToken {
 
 /// The SHA-256 of `bytes`, as hex digits.
 pub fn digest(bytes: &[u8]) -> String {
-    hex(Sha256::digest(bytes).as_slice())
-}
-
-/// Formats bytes as hex digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Decodes hex digits into bytes. This is the inverse of [`hex`].
-pub fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.as_bytes();
-    let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    digits.len().is_multiple_of(2).then(|| digits.chunks(2).map(pair).collect())?
+    hex::encode(Sha256::digest(bytes))
 }
 
 /// The record under the key `token/ID`: a join token, without its secret.
@@ -405,12 +393,6 @@ mod tests {
         let usual = token.record("h1", 10, 1);
         let deployer = judge(Some(&usual), &token.secret, ("deployer:ann", "k"), now);
         assert_eq!(deployer, Judged::Refuse(JoinRefusal::OtherUse { deployer: false }));
-    }
-
-    #[test]
-    fn hex_digits_are_read_again() {
-        assert_eq!(unhex(&hex(&[0, 255, 16])), Some(vec![0, 255, 16]));
-        assert_eq!((unhex("0"), unhex("zz"), unhex("é")), (None, None, None));
     }
 
     #[test]

@@ -7,8 +7,9 @@
 
 use std::fmt::Write as _;
 
+use dice::Dice;
+
 use super::*;
-use crate::agent::graph_file::read;
 use crate::deploy::{Directory, SourceFile};
 use crate::exchange::publish::plan::{Session, plan};
 use crate::exchange::records::host::Presence;
@@ -25,40 +26,18 @@ const HOSTS: [&str; 4] = ["h1", "h2", "h3", "h4"];
 const CHANNELS: [&str; 2] = ["default", "other"];
 const LABELS: [&str; 2] = ["a", "b"];
 
-/// A seeded random number generator (splitmix64).
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % end as u64) as usize
-    }
-
-    fn one_in(&mut self, n: usize) -> bool {
-        self.below(n) == 0
-    }
-
-    fn pick<'a>(&mut self, all: &[&'a str]) -> &'a str {
-        all[self.below(all.len())]
-    }
-
-    /// Randomly returns either an empty string or the YAML fragment `, hosts: […]` with random
-    /// hosts.
-    fn hosts(&mut self) -> String {
-        let some: Vec<&str> = HOSTS.into_iter().filter(|_| self.one_in(2)).collect();
-        if self.one_in(2) { format!(", hosts: [{}]", some.join(", ")) } else { String::new() }
-    }
+/// Randomly returns either an empty string or the YAML fragment `, hosts: […]` with random hosts.
+fn limit_to_hosts(dice: &mut Dice) -> String {
+    let some: Vec<&str> = HOSTS.into_iter().filter(|_| dice.one_in(2)).collect();
+    if dice.one_in(2) { format!(", hosts: [{}]", some.join(", ")) } else { String::new() }
 }
 
 /// A directory with `site.yaml`, graph files for some hosts, and their input files.
 fn directory(dice: &mut Dice) -> Directory {
     let mut files: Vec<(String, String)> =
-        ["files/a", "files/b"].map(|path| (path.to_owned(), dice.below(3).to_string())).into();
-    files.push(("files/tree/c".into(), dice.below(3).to_string()));
-    files.push(("files/t".into(), format!("{}{{{{ me.host }}}}", dice.below(3))));
+        ["files/a", "files/b"].map(|path| (path.to_owned(), dice.index(3).to_string())).into();
+    files.push(("files/tree/c".into(), dice.index(3).to_string()));
+    files.push(("files/t".into(), format!("{}{{{{ me.host }}}}", dice.index(3))));
     files.push(("site.yaml".into(), graph_file(dice, "site")));
     for host in HOSTS {
         if dice.one_in(4) {
@@ -77,21 +56,21 @@ fn directory(dice: &mut Dice) -> Directory {
 /// outcome of a conflict, because the outcome depends on the host's earlier graph.
 fn graph_file(dice: &mut Dice, name: &str) -> String {
     let (mut files, mut rules) = (String::new(), String::new());
-    for n in 0..dice.below(5) {
-        let input = match dice.below(4) {
-            0 => format!("source: {}", dice.pick(&["files/a", "files/b"])),
+    for n in 0..dice.index(5) {
+        let input = match dice.index(4) {
+            0 => format!("source: {}", dice.pick(&["files/a", "files/b"]).unwrap()),
             1 => "template: files/t".to_owned(),
-            _ => format!("content: text{}", dice.below(3)),
+            _ => format!("content: text{}", dice.index(3)),
         };
-        let hosts = dice.hosts();
+        let hosts = limit_to_hosts(dice);
         writeln!(files, "  - {{name: /srv/{name}-{n}, {input}{hosts}}}").unwrap();
     }
     if dice.one_in(3) {
         writeln!(files, "  - {{name: /srv/{name}-tree/, source: files/tree/, recurse: true}}")
             .unwrap();
     }
-    for n in 0..dice.below(4) {
-        let (channel, label) = (dice.pick(&CHANNELS), dice.pick(&LABELS));
+    for n in 0..dice.index(4) {
+        let (channel, label) = (dice.pick(&CHANNELS).unwrap(), dice.pick(&LABELS).unwrap());
         let own = match dice.one_in(2) {
             true => format!(
                 ", as: \"{name}-{n}-{{{{ me.host }}}}\", set: {{path: \"/exported/{name}-{n}-{{{{ \
@@ -99,8 +78,8 @@ fn graph_file(dice: &mut Dice, name: &str) -> String {
             ),
             false => String::new(),
         };
-        let (hidden, hosts) = (dice.one_in(2), dice.hosts());
-        let text = dice.below(3);
+        let (hidden, hosts) = (dice.one_in(2), limit_to_hosts(dice));
+        let text = dice.index(3);
         writeln!(
             files,
             "  - {{name: \"{name}-{n}\", path: /exported/{name}-{n}, content: text{text}, hidden: \
@@ -108,19 +87,19 @@ fn graph_file(dice: &mut Dice, name: &str) -> String {
         )
         .unwrap();
     }
-    for n in 0..dice.below(4) {
-        let condition = match dice.below(5) {
-            0 => format!("labels: {{of: {}}}", dice.pick(&LABELS)),
-            1 => format!("host: {}", dice.pick(&HOSTS)),
-            2 => format!("host_labels: {{role: {}}}", dice.pick(&LABELS)),
+    for n in 0..dice.index(4) {
+        let condition = match dice.index(5) {
+            0 => format!("labels: {{of: {}}}", dice.pick(&LABELS).unwrap()),
+            1 => format!("host: {}", dice.pick(&HOSTS).unwrap()),
+            2 => format!("host_labels: {{role: {}}}", dice.pick(&LABELS).unwrap()),
             3 => "if: \"name != 'site-1'\"".to_owned(),
             _ => "name: \"site-*\"".to_owned(),
         };
-        let channel = dice.pick(&CHANNELS);
+        let channel = dice.pick(&CHANNELS).unwrap();
         let gone = if dice.one_in(2) { ", gone: remove, allow: [remove]" } else { "" };
         let wait = if dice.one_in(4) { ", wait: {quiet: 1s, max: 9s}" } else { "" };
         let take = if dice.one_in(4) { ", final: false" } else { "" };
-        let hosts = dice.hosts();
+        let hosts = limit_to_hosts(dice);
         writeln!(
             rules,
             "- {{rule: r{n}, kind: file, channel: {channel}, where: {{{condition}}}, into: \
@@ -145,8 +124,14 @@ fn program(directory: &Directory, host: &HostName) -> Arc<Program> {
         let end = if relative.ends_with('/') { "/" } else { "" };
         Ok(format!("/deployed/{}/{}{end}", input.address, input.name))
     };
-    let read = read::of_directory(Some(directory), host, &path_of, &[]);
-    read.unwrap_or_else(|refused| panic!("{}", refused.report)).0.program
+    let text = directory.graph_file(host).and_then(|name| directory.read(name));
+    let text = text.map_or("graph: empty".into(), String::from_utf8_lossy);
+    let (program, findings) = crate::yaml::parse(&text);
+    let mut program = program.unwrap_or_else(|| panic!("{findings:?}"));
+    for resource in &mut program.resources {
+        assert_eq!(resource.locate(&path_of), []);
+    }
+    Arc::new(program)
 }
 
 /// The parts of an agent that decide which exports to publish and which graph to run.
@@ -227,7 +212,7 @@ impl SimulatedHost {
 async fn site(store: &MemoryStore, dice: &mut Dice) -> Arc<Site> {
     for host in HOSTS {
         let mut record = HostRecord::default();
-        record.labels.insert("role".to_owned(), dice.pick(&LABELS).to_owned());
+        record.labels.insert("role".to_owned(), dice.pick(&LABELS).unwrap().to_string());
         let key = host_key(&HostName::parse(host).unwrap());
         let put = Op::Put { key, value: record.encode(), lease: None };
         store.txn(Txn { when: Vec::new(), then: vec![put] }).await.unwrap();
@@ -251,7 +236,7 @@ fn graphs(scene: &Scene) -> BTreeMap<HostName, Result<Arc<Graph>, Vec<Diagnostic
 /// Runs one case. Returns the number of collected resources, and whether all hosts accepted the
 /// directory.
 async fn play(seed: u64) -> (usize, bool) {
-    let (mut dice, store) = (Dice(seed), MemoryStore::new());
+    let (mut dice, store) = (Dice::new(seed), MemoryStore::new());
     let site = site(&store, &mut dice).await;
     let [before, after] = [directory(&mut dice), directory(&mut dice)];
     let names = HOSTS.map(|name| HostName::parse(name).unwrap());
@@ -264,8 +249,8 @@ async fn play(seed: u64) -> (usize, bool) {
     };
     let mut simulated: Vec<SimulatedHost> = hosts.iter().map(one).collect();
     for round in 0..24 {
-        let host = &mut simulated[dice.below(HOSTS.len())];
-        match dice.below(4) {
+        let host = &mut simulated[dice.index(HOSTS.len())];
+        match dice.index(4) {
             0 => host.publish(&store, &site).await,
             1 => host.read(&store).await,
             2 => host.compile(&site),

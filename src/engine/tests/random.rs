@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
+use dice::Dice;
+
 use super::super::{Event, RunId};
 use super::model::{Model, ensure};
 use super::test_engine::{edge, id, sent, vertex};
@@ -64,24 +66,8 @@ enum Op {
     Hurry,
 }
 
-/// A small random number generator (splitmix64). A seed gives the same schedule on every machine.
-struct Dice(u64);
-
-impl Dice {
-    fn roll(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
-    fn below(&mut self, end: usize) -> usize {
-        (self.roll() % end as u64) as usize
-    }
-}
-
 fn op(dice: &mut Dice) -> Op {
-    let (kind, seed) = (dice.below(100), dice.roll());
+    let (kind, seed) = (dice.index(100), dice.roll());
     let pick = seed as usize & 0xFFFF;
     match kind {
         0..2 => Op::Graph(seed),
@@ -123,29 +109,29 @@ enum Link {
 
 impl Link {
     fn of(dice: &mut Dice) -> Link {
-        [Link::Order, Link::Order, Link::Notify, Link::Notify, Link::Receive][dice.below(5)]
+        [Link::Order, Link::Order, Link::Notify, Link::Notify, Link::Receive][dice.index(5)]
     }
 }
 
 /// Derives random meta parameters from a vertex's index and version number. The vertex at index
 /// [`NOOP`] always gets `noop`. In half of the cases, all other parameters keep their defaults.
 fn meta(at: usize, version: i64) -> Meta {
-    let mut dice = Dice(at as u64 * 1_000 + version as u64);
+    let mut dice = Dice::new(at as u64 * 1_000 + version as u64);
     let mut meta = Meta { noop: at == NOOP, ..Meta::default() };
-    if dice.below(2) == 0 {
+    if dice.index(2) == 0 {
         return meta;
     }
     let millis = |n: usize| Duration::from_millis(n as u64);
-    meta.retry = [Retry::Times(0), Retry::Times(1), Retry::Times(3), Retry::Forever][dice.below(4)];
-    meta.delay = [Duration::ZERO, millis(400), millis(2_500)][dice.below(3)];
-    meta.retryreset = dice.below(3) > 0;
-    meta.rewatch = dice.below(3) == 0;
-    meta.timeout = (dice.below(3) == 0).then(|| millis(700));
-    meta.poll = (dice.below(4) == 0).then(|| millis(1_300));
-    let burst = 1 + dice.below(3) as u32;
-    meta.limit = (dice.below(3) == 0).then(|| Limit { every: millis(900), burst });
+    meta.retry = [Retry::Times(0), Retry::Times(1), Retry::Times(3), Retry::Forever][dice.index(4)];
+    meta.delay = [Duration::ZERO, millis(400), millis(2_500)][dice.index(3)];
+    meta.retryreset = dice.index(3) > 0;
+    meta.rewatch = dice.index(3) == 0;
+    meta.timeout = (dice.index(3) == 0).then(|| millis(700));
+    meta.poll = (dice.index(4) == 0).then(|| millis(1_300));
+    let burst = 1 + dice.index(3) as u32;
+    meta.limit = (dice.index(3) == 0).then(|| Limit { every: millis(900), burst });
     for lock in ["x", "y", "z:2"] {
-        if dice.below(3) == 0 {
+        if dice.index(3) == 0 {
             meta.hold(Semaphore::parse(lock).unwrap());
         }
     }
@@ -154,14 +140,14 @@ fn meta(at: usize, version: i64) -> Meta {
 
 impl Plan {
     fn random(seed: u64) -> Plan {
-        let mut dice = Dice(seed);
+        let mut dice = Dice::new(seed);
         let mut plan = Plan::default();
         for version in &mut plan.versions {
-            *version = (dice.below(4) > 0).then(|| dice.below(VERSIONS) as i64);
+            *version = (dice.index(4) > 0).then(|| dice.index(VERSIONS) as i64);
         }
         for to in 1..NAMES.len() {
             for from in 0..to {
-                if dice.below(4) == 0 {
+                if dice.index(4) == 0 {
                     plan.edges.insert((from, to), Link::of(&mut dice));
                 }
             }
@@ -171,15 +157,15 @@ impl Plan {
 
     /// Adds, removes or changes one vertex or one edge.
     fn change(&mut self, seed: u64) {
-        let mut dice = Dice(seed);
-        let to = dice.below(NAMES.len());
+        let mut dice = Dice::new(seed);
+        let to = dice.index(NAMES.len());
         let version = &mut self.versions[to];
-        if dice.below(2) == 0 || to == 0 {
-            *version = if dice.below(3) == 0 { None } else { Some(dice.below(VERSIONS) as i64) };
+        if dice.index(2) == 0 || to == 0 {
+            *version = if dice.index(3) == 0 { None } else { Some(dice.index(VERSIONS) as i64) };
             return;
         }
-        let pair = (dice.below(to), to);
-        match dice.below(3) {
+        let pair = (dice.index(to), to);
+        match dice.index(3) {
             0 => drop(self.edges.remove(&pair)),
             _ => drop(self.edges.insert(pair, Link::of(&mut dice))),
         }
@@ -409,13 +395,13 @@ fn play(ops: &[Op]) -> Result<(), String> {
 /// Generates the steps of a test case from a seed. A quarter of the cases stop the engine at a
 /// random step. Half of those cases also send `Hurry`, which cancels all runs.
 fn schedule(seed: u64) -> Vec<Op> {
-    let mut dice = Dice(seed);
+    let mut dice = Dice::new(seed);
     let mut ops = vec![Op::Graph(dice.roll())];
     ops.extend((0..STEPS).map(|_| op(&mut dice)));
-    if dice.below(4) == 0 {
-        ops.insert(dice.below(STEPS) + 1, Op::Stop);
-        if dice.below(2) == 0 {
-            ops.insert(dice.below(STEPS) + 1, Op::Hurry);
+    if dice.index(4) == 0 {
+        ops.insert(dice.index(STEPS) + 1, Op::Stop);
+        if dice.index(2) == 0 {
+            ops.insert(dice.index(STEPS) + 1, Op::Hurry);
         }
     }
     ops
@@ -459,7 +445,7 @@ fn random_schedules_match_the_model() {
 
 fn any_op() -> impl Strategy<Value = Op> {
     let rare = prop_oneof![20 => Just(None), 1 => Just(Some(Op::Stop)), 1 => Just(Some(Op::Hurry))];
-    (any::<u64>(), rare).prop_map(|(seed, rare)| rare.unwrap_or_else(|| op(&mut Dice(seed))))
+    (any::<u64>(), rare).prop_map(|(seed, rare)| rare.unwrap_or_else(|| op(&mut Dice::new(seed))))
 }
 
 proptest! {

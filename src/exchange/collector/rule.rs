@@ -58,7 +58,7 @@ impl CompiledRule {
     pub(super) fn new(rule: &Arc<FullRule>) -> Result<Self, String> {
         #[cfg(test)]
         super::tests::COMPILED.with(|count| count.set(count.get() + 1));
-        let bindings = rule.bindings();
+        let bindings = Bindings::of(rule);
         let bindings = bindings.as_ref();
         let settings = |all: &BTreeMap<String, Value>, scope| {
             let one = |(name, value): (&String, &Value)| {

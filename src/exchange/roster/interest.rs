@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Wanting;
+use crate::template::Bindings;
 use crate::exchange::{DEFAULT_CHANNEL, Export, ExportTopic};
 use crate::matching::{Filter, Subject, ThisHost, is_among};
 use crate::spec::rule::Own;
@@ -55,7 +56,7 @@ impl Interest {
             CollectRule::Legacy { .. } => None,
             CollectRule::Full(rule) => Some((
                 Arc::clone(rule),
-                Filter::of_rule(&rule.filter, rule.bindings().as_ref()).ok()?,
+                Filter::of_rule(&rule.filter, Bindings::of(rule).as_ref()).ok()?,
             )),
         };
         let full: Vec<(Arc<FullRule>, Filter)> = self.rules.iter().filter_map(full).collect();

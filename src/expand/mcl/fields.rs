@@ -19,7 +19,7 @@ use crate::yaml::tree::node::{self as tree, Node};
 pub(super) fn fields(resource: &Resource) -> impl Iterator<Item = (&str, &Entry)> {
     resource.entries.iter().filter_map(|entry| match &entry.key {
         Key::Field(name) => Some((field_name(resource.end.kind, name), entry)),
-        Key::Meta(_) => None,
+        Key::Meta(_) | Key::Unknown => None,
     })
 }
 
@@ -130,7 +130,7 @@ impl Maker<'_, '_> {
 
     /// The key `meta`, if the statement needs it.
     pub(super) fn known_meta(&mut self, resource: &Resource) -> Option<(&'static str, Node)> {
-        let first = resource.entries.iter().find(|entry| matches!(entry.key, Key::Meta(_)))?;
+        let first = resource.entries.iter().find(|entry| entry.key.is_meta())?;
         if let Some(reverse) = set_meta(resource, "reverse") {
             self.error(
                 reverse.span,
@@ -158,8 +158,10 @@ impl Maker<'_, '_> {
             .entries
             .iter()
             .find(|it| it.span == found.span && !it.value.origins.is_empty());
-        let Some(Entry { key: Key::Field(name) | Key::Meta(name), value, .. }) = entry else {
-            return self.report(found);
+        let (name, value) = match entry {
+            None => return self.report(found),
+            Some(Entry { key: Key::Unknown, .. }) => return,
+            Some(Entry { key: Key::Field(name) | Key::Meta(name), value, .. }) => (name, value),
         };
         if found.is_error() && !value.is_unknown() {
             let taint = self.world.taint(&value.origins);

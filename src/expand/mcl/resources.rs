@@ -151,7 +151,7 @@ impl Maker<'_, '_> {
         let unknown = resource.entries.iter().filter(|entry| entry.value.is_unknown());
         let is_known = unknown.clone().next().is_none();
         if !is_known {
-            self.hides_a_change |= unknown.clone().any(|entry| matches!(entry.key, Key::Meta(_)));
+            self.hides_a_change |= unknown.clone().any(|entry| entry.key.is_meta());
             let live = unknown.flat_map(|entry| entry.value.origins.live()).map(str::to_owned);
             let outputs = taint
                 .is_unknown

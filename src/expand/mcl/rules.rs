@@ -63,7 +63,7 @@ impl Maker<'_, '_> {
         self.hides_a_change |= unknown.peek().is_some();
         let shapes_the_rule = |key: &Key| match key {
             Key::Field(name) => end.kind.places().contains(&&**name),
-            Key::Meta(_) => true,
+            Key::Meta(_) | Key::Unknown => true,
         };
         if unknown.any(|entry| shapes_the_rule(&entry.key)) {
             return self.result.is_partial = true;
@@ -175,7 +175,7 @@ impl Maker<'_, '_> {
         let Some(mut rule) = rule else { return };
         let mut bindings = Bindings::new(self.world.context.scope.dialect);
         bindings.is_hidden = !taint.is_empty();
-        rule.bind(bindings);
+        bindings.attach_to(&mut rule);
         if !taint.secrets.is_empty() {
             self.result
                 .holders

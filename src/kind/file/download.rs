@@ -78,7 +78,7 @@ impl Download {
         loop {
             go_on(cancel)?;
             match file.read(&mut buffer)? {
-                0 => return Ok(hex(hasher) == self.sha256),
+                0 => return Ok(hex::encode(hasher.finalize()) == self.sha256),
                 length => hasher.update(&buffer[..length]),
             }
         }
@@ -109,7 +109,7 @@ impl Download {
             file.write_all(&chunk)?;
         }
         go_on(cancel)?;
-        let found = hex(hasher);
+        let found = hex::encode(hasher.finalize());
         if found != self.sha256 {
             return Err(io::Error::other(format!(
                 "the download from {server} has the digest {found}; check `url` and `sha256`"
@@ -133,10 +133,6 @@ pub(super) fn parse_digest(text: &str) -> Option<String> {
     let digits = word.strip_prefix("sha256:").unwrap_or(&word);
     (digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
         .then(|| digits.to_owned())
-}
-
-fn hex(hasher: Sha256) -> String {
-    hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Passes the body to `take` in chunks, until `take` returns false.

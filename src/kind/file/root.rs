@@ -307,7 +307,7 @@ mod tests {
         }
         let trial = std::process::Command::new("unshare").args(["--mount", "true"]).output();
         if !trial.is_ok_and(|trial| trial.status.success()) {
-            return support::skip("one test needs the right to mount");
+            return harness::skip("one test needs the right to mount");
         }
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("d/bound")).unwrap();

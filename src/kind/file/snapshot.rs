@@ -14,7 +14,7 @@ use super::plan::{Attributes, Rights, kept};
 use crate::disk::Survives;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, missing};
-use crate::kind::undo::{Bytes, digest, hex};
+use crate::kind::undo::{Bytes, digest};
 use crate::kind::{MoveAnnouncer, Validation};
 
 /// The tokens of a missing path and of a directory, and the start of the token of a link.
@@ -44,7 +44,7 @@ pub(super) fn digest_of(mut source: impl Read) -> io::Result<String> {
     while let count @ 1.. = source.read(&mut chunk)? {
         hasher.update(&chunk[..count]);
     }
-    Ok(hex(&hasher.finalize()))
+    Ok(hex::encode(hasher.finalize()))
 }
 
 impl Snapshot {

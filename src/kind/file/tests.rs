@@ -195,7 +195,7 @@ async fn new_content_keeps_the_access_list_and_the_notes_of_a_file() {
     let (path, access) = (scene.path("f"), "system.posix_acl_access");
     fs::write(&path, "old").unwrap();
     if !set(&path, access, &list()) {
-        return support::skip("some tests need a file system with ACLs");
+        return harness::skip("some tests need a file system with ACLs");
     }
     assert!(set(&path, "user.note", b"n"));
     scene.run("f", &[("content", "new")]).await.unwrap();
@@ -214,7 +214,7 @@ async fn new_file_ignores_the_default_acl_of_its_directory() {
     for gives in [false, true] {
         let scene = Scene::new();
         if gives && !set(scene.dir.path(), "system.posix_acl_default", &list()) {
-            return support::skip("some tests need a file system with ACLs");
+            return harness::skip("some tests need a file system with ACLs");
         }
         for bits in [0o600, 0o640, 0o644, 0o664, 0o755, 0o2755] {
             let text = format!("{bits:04o}");

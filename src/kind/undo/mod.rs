@@ -237,14 +237,7 @@ pub(crate) fn removes(fields: &Fields) -> bool {
 /// The SHA-256 in hexadecimal digits. The ledger has only digests of what the agent writes into
 /// files, because that may be secret.
 pub(crate) fn digest(bytes: impl AsRef<[u8]>) -> String {
-    hex(&Sha256::digest(bytes))
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    let mut text = String::with_capacity(2 * bytes.len());
-    text.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
-    text
+    hex::encode(Sha256::digest(bytes))
 }
 
 /// Bytes that are base64 in JSON.

@@ -131,6 +131,7 @@ impl<'a> Checker<'a> {
                     let wanted = self.of_key((frame, *span), || match key {
                         Key::Field(name) => Some(keys::field(kind?, name, *span)),
                         Key::Meta(name) => Some(keys::meta(name, collects, *span)),
+                        Key::Unknown => None,
                     });
                     self.expect(frame, key, value, wanted);
                 }

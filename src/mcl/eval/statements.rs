@@ -273,7 +273,7 @@ impl<'a> Evaluator<'a> {
         match &entry.setting {
             Setting::Value(key, expr) => {
                 let value = match key {
-                    Key::Meta(_) => self.structural(frame, "`Meta`", expr, true),
+                    Key::Meta(_) | Key::Unknown => self.structural(frame, "`Meta`", expr, true),
                     Key::Field(_) => self.expr(frame, expr).and_then(|value| self.whole(&value)),
                 };
                 let value = value.map_err(|fault| self.placed(frame, expr.span, fault))?;
@@ -302,12 +302,12 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// An unknown edge, or an unknown struct of `Meta`, counts as a meta parameter without a name.
+/// The entry for a setting whose value is not known yet.
 fn unknown_entry(entry: &syntax::Entry, value: Value) -> Entry {
     let key = if let Setting::Value(key, _) = &entry.setting {
         key.clone()
     } else {
-        Key::Meta("".into())
+        Key::Unknown
     };
     Entry { key, value, span: entry.span }
 }

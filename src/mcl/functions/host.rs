@@ -78,6 +78,13 @@ pub(super) const LIVE: &[Row] = &[
         call.live(Query::Load, None)
     }),
     ("sys.uptime", "() int", |call, _| call.live(Query::Uptime, None)),
+    ("value.get_str", "(str) struct{value str; ready bool}", |call, args| {
+        about(call, args, Query::Sent)
+    }),
+];
+
+/// The live functions whose results come from other hosts.
+pub(super) const WORLD: &[Row] = &[
     ("world.getval", "(str) struct{value str; exists bool}", |call, args| {
         about(call, args, Query::Key)
     }),
@@ -86,9 +93,6 @@ pub(super) const LIVE: &[Row] = &[
         let unknown = || call.misused(&format!("the kind {} is not supported", args[0].quoted()));
         let kind = kind::find(args[0].text()?).ok_or_else(unknown)?;
         call.live(Query::Exports(kind.name()), args.first())
-    }),
-    ("value.get_str", "(str) struct{value str; ready bool}", |call, args| {
-        about(call, args, Query::Sent)
     }),
 ];
 

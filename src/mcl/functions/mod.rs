@@ -54,6 +54,8 @@ enum Reads {
     Surface,
     /// Like `All`, and the arguments choose what is read on the host.
     Query,
+    /// Like `Query`, and the result comes from other hosts.
+    OtherHosts,
 }
 
 pub(super) struct Function {
@@ -71,7 +73,7 @@ pub(super) struct Function {
 }
 
 static ALL: LazyLock<Vec<Function>> = LazyLock::new(|| {
-    let tables: [(&[Row], Typing, Reads, bool); 10] = [
+    let tables: [(&[Row], Typing, Reads, bool); 11] = [
         (collections::ROWS, Typing::Plain, Reads::Surface, true),
         (collections::CONCAT, Typing::Repeated, Reads::Surface, true),
         (texts::ROWS, Typing::Plain, Reads::All, true),
@@ -82,6 +84,7 @@ static ALL: LazyLock<Vec<Function>> = LazyLock::new(|| {
         (time::ROWS, Typing::Plain, Reads::All, true),
         (host::FIXED, Typing::Plain, Reads::Query, true),
         (host::LIVE, Typing::Plain, Reads::Query, false),
+        (host::WORLD, Typing::Plain, Reads::OtherHosts, false),
     ];
     let mut all = Vec::new();
     for (rows, typing, reads, is_in_templates) in tables {
@@ -177,7 +180,7 @@ impl<'a> Call<'_, 'a> {
 
     fn run(&mut self, arguments: &[Value]) -> Outcome {
         let Function { name, reads, code, .. } = self.function;
-        if *reads == Reads::Query {
+        if matches!(reads, Reads::Query | Reads::OtherHosts) {
             self.evaluator.public(name, &self.origins)?;
             if self.origins.has_other_hosts() {
                 let found = Diagnostic::warning(
@@ -188,7 +191,7 @@ impl<'a> Call<'_, 'a> {
                     .warn(found.with_help("use a variable or a label, unless you trust all hosts"));
             }
         }
-        if self.function.module.starts_with("world") {
+        if *reads == Reads::OtherHosts {
             self.origins.add(&Origins::of(Origin::OtherHosts));
         }
         if let [.., function @ Value { data: Data::Function(id, _), .. }] = arguments

@@ -46,13 +46,7 @@ fn hash<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> 
         _ => return Err(wrong("`hash` takes sha1, sha256, sha384 or sha512")),
     };
     run.pay(32 * STEP)?;
-    retext(run, of, |text| {
-        digest(algorithm, text.as_bytes())
-            .as_ref()
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect()
-    })
+    retext(run, of, |text| hex::encode(digest(algorithm, text.as_bytes())))
 }
 
 fn to_uuid<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::template::Bindings;
 use crate::deploy::preview::Scene;
 use crate::diag::Diagnostic;
 use crate::exchange::ReasonCode;
@@ -33,7 +34,7 @@ pub(super) fn error(
         let id = &rule.gather.as_ref()?.id;
         let rest = problem.strip_prefix(&format!("{} {id} is ", ReasonCode::Xc05))?;
         let (_, cause) = rest.split_once("template error: ")?;
-        let is_exact = !rule.bindings()?.is_hidden
+        let is_exact = !Bindings::of(rule)?.is_hidden
             && !rule.kinds.iter().any(|kind| with_placeholders.contains(kind.as_str()));
         let is_unset = cause.starts_with("vars.") || cause.starts_with("params.");
         let message = format!("the `gather` template of {id} fails: {cause}");

@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use super::Context;
 use super::etcd::process::Exit;
 use super::etcd::rpc::MemberStatus;
+use crate::deadline::until;
 use crate::cluster::etcd::log::Class;
 use crate::cluster::leader::writes::NameClaim;
 use crate::cluster::membership::after_exit::Cause;
@@ -298,14 +299,6 @@ pub(super) async fn outcome_of<T>(of: &mut Option<BoxFuture<'_, T>>) -> T {
     let value = future.await;
     *of = None;
     value
-}
-
-/// Waits until `due`. Never returns if `due` is `None`.
-pub(super) async fn until(due: Option<Instant>) {
-    match due {
-        Some(due) => tokio::time::sleep_until(due.into()).await,
-        None => std::future::pending().await,
-    }
 }
 
 /// Turns the result of a write to the state directory into an event.

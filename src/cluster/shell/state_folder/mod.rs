@@ -519,7 +519,7 @@ pub(super) fn machine() -> String {
         return String::new();
     };
     let hash = Sha256::digest(format!("quorate {}", id.trim()).as_bytes());
-    hash.iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&hash[..8])
 }
 
 /// Returns the kernel's boot ID, or an empty string if it is not available.

@@ -16,7 +16,6 @@ use crate::cluster::records::keys;
 use crate::cluster::shell::{Context, now_seconds, topology};
 use crate::cluster::tls::Secret;
 use crate::cluster::tls::lifetime::AUTHORITY;
-use crate::cluster::tls::token::unhex;
 use crate::store::Store;
 
 /// The file name of the revocation list in `STATE/tls`.
@@ -117,7 +116,7 @@ fn list(signer: &Secret, keys: &[String], now: u64) -> Result<Vec<u8>, String> {
 /// Computes a certificate's serial number from the SHA-256 of its public key, as `rcgen` does. All
 /// certificates for the same key therefore have the same number.
 fn serial(key: &str) -> Option<SerialNumber> {
-    let mut bytes = unhex(key).filter(|bytes| bytes.len() >= SERIAL)?;
+    let mut bytes = hex::decode(key).ok().filter(|bytes| bytes.len() >= SERIAL)?;
     bytes.truncate(SERIAL);
     if let Some(first) = bytes.first_mut() {
         // Clear the sign bit, because a serial number must not be negative.

@@ -396,11 +396,7 @@ pub(super) fn broken(text: impl Into<String>) -> Content {
 }
 
 pub(crate) fn sha256(bytes: &[u8]) -> String {
-    let mut text = String::from("sha256:");
-    for byte in Sha256::digest(bytes) {
-        text.push_str(&format!("{byte:02x}"));
-    }
-    text
+    format!("sha256:{}", hex::encode(Sha256::digest(bytes)))
 }
 
 /// Hashes the canonical JSON of these fields. The result has the form `sha256:HEX`.

@@ -436,7 +436,7 @@ async fn tree_changed_by_others_meanwhile_ends_right() {
 #[tokio::test]
 async fn planted_link_on_the_way_does_not_redirect_writes() {
     if !nix::unistd::geteuid().is_root() {
-        return support::skip("some tests need root");
+        return harness::skip("some tests need root");
     }
     let scene = Scene::new();
     scene.write("root/authorized_keys", "root's");

@@ -5,6 +5,8 @@
 //! `QUORATE_SCHEDULES=N` tests N histories. `QUORATE_SCHEDULE=S` repeats the history with seed S. A
 //! failed test prints its seed.
 
+use dice::Dice;
+
 use super::super::Action;
 use super::model::{
     Health, Host, Model, PLAIN, Policy, check_allowed, check_removed, check_step, host_of, leaders,
@@ -15,18 +17,6 @@ use crate::cluster::records::keys::ChangeKind;
 
 /// How many random steps the test simulates for each seed.
 const STEPS: u64 = 40;
-
-/// A small random number generator (splitmix64). A seed gives the same numbers on every platform.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        ((z ^ (z >> 31)) % end as u64) as usize
-    }
-}
 
 /// Prints the seed when an invariant is broken.
 struct Named(u64);
@@ -42,28 +32,28 @@ impl Drop for Named {
 /// A cluster with one voter and some spares.
 fn begin(dice: &mut Dice) -> Model {
     let mut hosts = vec![Host::Voter(Health::Up, false)];
-    hosts.resize(2 + dice.below(8), Host::Spare);
-    let zones = dice.below(4) as u8;
+    hosts.resize(2 + dice.index(8), Host::Spare);
+    let zones = dice.index(4) as u8;
     let policy = Policy {
-        desired: 1 + dice.below(7) as u16,
-        floor: 1 + dice.below(8).saturating_sub(5) as u16,
-        allow_even: dice.below(4) == 0,
-        strict: dice.below(4) == 0,
+        desired: 1 + dice.index(7) as u16,
+        floor: 1 + dice.index(8).saturating_sub(5) as u16,
+        allow_even: dice.index(4) == 0,
+        strict: dice.index(4) == 0,
     };
     let mut begun = model(&hosts, policy);
     for zone in &mut begun.zones {
-        *zone = if zones == 0 { 0 } else { 1 + dice.below(usize::from(zones)) as u8 };
+        *zone = if zones == 0 { 0 } else { 1 + dice.index(usize::from(zones)) as u8 };
     }
     begun
 }
 
 /// Applies a random outside event, such as a failure, to a host.
 fn misfortune(model: &mut Model, dice: &mut Dice) {
-    if dice.below(12) == 0 {
-        model.policy.desired = 1 + dice.below(7) as u16;
+    if dice.index(12) == 0 {
+        model.policy.desired = 1 + dice.index(7) as u16;
     }
-    let n = dice.below(model.hosts.len());
-    let lucky = dice.below(3) > 0;
+    let n = dice.index(model.hosts.len());
+    let lucky = dice.index(3) > 0;
     model.hosts[n] = match model.hosts[n] {
         Host::Voter(Health::Up, _) if !lucky => Host::Voter(Health::Down, false),
         Host::Voter(Health::Up, _) => Host::Voter(Health::Up, true),
@@ -73,7 +63,7 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
         Host::Stranger(_) => Host::Stranger(Health::Up),
         Host::Learner { lost: true, .. } => return,
         Host::Learner { ready: false, .. } if lucky => {
-            Host::Learner { ready: true, stable: dice.below(2) == 0, lost: false }
+            Host::Learner { ready: true, stable: dice.index(2) == 0, lost: false }
         }
         Host::Learner { ready, stable, .. } => {
             Host::Learner { ready: ready && lucky, stable: stable && lucky, lost: !lucky }
@@ -82,7 +72,7 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
         // Simulate an operator who manually adds a voter that is down. The extra voter can raise
         // the quorum by one, but cannot vote. So the test adds the voter only if the cluster can
         // tolerate a failure.
-        Host::Absent if dice.below(6) == 0 && model.observe().votes().tolerance() > 0 => {
+        Host::Absent if dice.index(6) == 0 && model.observe().votes().tolerance() > 0 => {
             Host::Stranger(Health::Down)
         }
         Host::Barred | Host::Absent => Host::Spare,
@@ -94,7 +84,7 @@ fn misfortune(model: &mut Model, dice: &mut Dice) {
 fn elect(model: &mut Model, dice: &mut Dice) {
     let able = leaders(&model.hosts);
     if !able.contains(&model.leader) && !able.is_empty() {
-        model.leader = able[dice.below(able.len())];
+        model.leader = able[dice.index(able.len())];
     }
 }
 
@@ -145,7 +135,7 @@ fn turn(model: &mut Model, dice: &mut Dice) {
         model.ticket = None;
         return;
     }
-    match dice.below(4) {
+    match dice.index(4) {
         // The request gets lost.
         0 => {}
         luck => {
@@ -169,10 +159,10 @@ fn turn(model: &mut Model, dice: &mut Dice) {
 
 fn live(seed: u64) {
     let _named = Named(seed);
-    let dice = &mut Dice(seed);
+    let dice = &mut Dice::new(seed);
     let mut model = begin(dice);
     for _ in 0..STEPS {
-        match dice.below(3) {
+        match dice.index(3) {
             0 => misfortune(&mut model, dice),
             1 => drop(model.learner_goes_on()),
             _ => turn(&mut model, dice),

@@ -1,0 +1,31 @@
+//! What tests share with `cargo xtask test`: skips, sizes and time limits. This crate does not use
+//! the agent, so the unit tests of its libraries can use it.
+
+mod wait;
+
+pub use self::wait::{
+    DEADLINE, assert_before_lease_ends, assert_within, timed, wait_for, wait_with,
+};
+
+/// A number of rounds or the size of an input: `usual`, or `long` if `QUORATE_LONG` is set.
+/// `xtask/src/test/long.rs` lists the tests that `--long` runs with that variable.
+pub fn scaled<T>(usual: T, long: T) -> T {
+    if std::env::var_os("QUORATE_LONG").is_some() { long } else { usual }
+}
+
+/// Ends a test that this machine cannot run. `cargo xtask test` reports the test as skipped.
+/// `cargo test` has no such result, so there the function returns, and the test must return too.
+/// With the variable `CI`, the test fails.
+#[track_caller]
+pub fn skip(reason: &str) {
+    assert!(std::env::var_os("CI").is_none(), "CI must run every test, but {reason}");
+    skip_even_in_ci(reason);
+}
+
+/// Like [`skip`], for what CI cannot install, such as a feature of the kernel.
+pub fn skip_even_in_ci(reason: &str) {
+    eprintln!("{reason}");
+    if std::env::var_os("XTASK_TEST_PROGRAM").is_some() {
+        std::process::exit(77);
+    }
+}
