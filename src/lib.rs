@@ -48,6 +48,7 @@ pub mod cluster;
 mod deadline;
 #[doc(hidden)]
 pub mod deploy;
+mod desired;
 pub mod diag;
 mod disk;
 #[doc(hidden)]
@@ -61,10 +62,12 @@ pub mod expand;
 pub mod facts;
 mod fleet;
 pub mod graph;
+#[cfg(test)]
+mod graph_tests;
 pub mod ident;
+mod installation;
 #[doc(hidden)]
 pub mod jobs;
-mod journal;
 #[doc(hidden)]
 pub mod kind;
 #[doc(hidden)]
@@ -73,8 +76,8 @@ mod mcl;
 #[doc(hidden)]
 pub mod metrics;
 pub mod picture;
-mod planner;
-mod puppet;
+#[doc(hidden)]
+pub mod protocol;
 #[doc(hidden)]
 pub mod questions;
 #[doc(hidden)]
@@ -82,6 +85,7 @@ pub mod seal;
 mod secrets;
 pub mod spec;
 mod state_file;
+mod stderr;
 #[doc(hidden)]
 pub mod store;
 mod template;

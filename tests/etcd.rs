@@ -7,14 +7,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate::cluster::shell::{ClusterHandle, Config, StopMode, start};
+use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
+use quorate::cluster::runtime::{ClusterHandle, Config, StopMode, start};
 use quorate::cluster::{ClusterStatus, Role, StartError};
 use quorate::store::Store;
-use quorate::store::contract::store_contract;
-use quorate::store::etcd::{Endpoints, EtcdStore};
 use support::host::{Host, etcds};
 use support::in_process::{healthy, put, started, stop, stop_all, until};
 use support::{DEADLINE, wait_for};
+
+use crate::store::store_contract;
 
 /// The settings of an agent in a cluster of three.
 fn settings(site: &Host, seeds: &[&Host]) -> Config {

@@ -13,7 +13,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use quorate::agent::exchange::{ExchangeTasks, ExportsView, StoreState, start};
+use quorate::agent::exchange::{ExchangeTasks, ExportsView, start};
+use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
 use quorate::exchange::ExportTopic;
 use quorate::exchange::publish::plan::{Session, StoredExports, WantedExport, plan};
 use quorate::exchange::records::host::Presence;
@@ -21,8 +22,8 @@ use quorate::exchange::records::keys;
 use quorate::exchange::roster::interest::Interest;
 use quorate::ident::HostName;
 use quorate::matching::ThisHost;
+use quorate::protocol::status::StoreState;
 use quorate::spec::{CollectRule, Fields, Value};
-use quorate::store::etcd::{Endpoints, EtcdStore};
 use quorate::store::{
     Committed, LeaseId, Op, Snapshot, Store, StoreError, Txn, WATCH_QUEUE, WatchReceiver,
 };

@@ -25,6 +25,7 @@ mod schema;
 mod seeing;
 mod simulation;
 mod sites;
+mod store;
 mod surface;
 mod templates;
 mod undo;

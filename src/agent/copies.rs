@@ -19,7 +19,6 @@ use nix::fcntl::OFlag;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::event_loop::Agent;
 use super::executor::runs::RunEnd;
 use crate::disk::RECORDS;
 use crate::exchange::Content;
@@ -49,7 +48,7 @@ pub(super) struct Copies {
     /// A hash of the newest copy. A program that writes the same again and again gets one copy.
     newest: u64,
     /// The hosts that have a sealed export, and the number of the graph for which that was found.
-    sealing: (u64, BTreeSet<HostName>),
+    pub(super) sealing: (u64, BTreeSet<HostName>),
 }
 
 impl Copies {
@@ -159,13 +158,13 @@ fn current(path: &str) -> io::Result<Vec<u8>> {
 }
 
 /// The file that marks `path` as holding a secret.
-fn mark_of(state_dir: &Path, path: &Path) -> PathBuf {
+pub(super) fn mark_of(state_dir: &Path, path: &Path) -> PathBuf {
     let path: PathBuf = path.components().collect();
     state_dir.join(MARKS).join(hex::encode(Sha256::digest(path.as_os_str().as_encoded_bytes())))
 }
 
 /// Notes whether `path` holds a secret, and returns whether it held one before.
-fn set_mark(state_dir: &Path, path: &Path, is_secret: bool) -> bool {
+pub(super) fn set_mark(state_dir: &Path, path: &Path, is_secret: bool) -> bool {
     let mark = mark_of(state_dir, path);
     if !is_secret {
         return fs::remove_file(mark).is_ok();
@@ -176,56 +175,6 @@ fn set_mark(state_dir: &Path, path: &Path, is_secret: bool) -> bool {
         drop(fs::write(mark, ""));
     }
     was_secret
-}
-
-impl Agent {
-    /// Forgets the replaced content of the files that may hold a secret, so that it gets no copy.
-    pub(super) fn forget_secret_content(&mut self, ended: &mut [RunEnd]) {
-        for run in ended {
-            let has_written = matches!(run.result, Ok(Outcome::Changed(_)));
-            // A later `file` must keep no copy of what Puppet has written.
-            if run.vertex.resource.kind() == crate::kind::puppet::PUPPET
-                && let Some(vertex) = self.executor.running.graph.vertices.get(&run.vertex.resource)
-                && vertex.fields.contains_key(crate::kind::puppet::SENSITIVE)
-                && let Some(path) = run.resource.hints().path.or(run.resource.second_path())
-            {
-                set_mark(&self.state_dir, &path, true);
-            }
-            if (!has_written && run.replaced.is_empty()) || run.vertex.resource.kind() != "file" {
-                continue;
-            }
-            let is_secret = self.may_hold_secret(&run.vertex.resource);
-            let is_marked = |path: &PathBuf| mark_of(&self.state_dir, path).exists();
-            // A run that only checks has no old content, and has left the file as it was.
-            for file in run.replaced.iter_mut().filter(|it| has_written || !it.content.is_empty()) {
-                let is_secret = is_secret || file.sources.iter().any(is_marked);
-                if set_mark(&self.state_dir, &file.path, is_secret) || is_secret {
-                    file.content = Vec::new();
-                }
-            }
-            if let Some(path) = is_secret.then(|| run.resource.hints().path).flatten() {
-                set_mark(&self.state_dir, &path, true);
-            }
-        }
-    }
-
-    fn may_hold_secret(&mut self, id: &ResourceId) -> bool {
-        let running = &self.executor.running;
-        let Some(vertex) = running.graph.vertices.get(id) else { return true };
-        let holders = self.graph_file.source.secret_holders();
-        let Origin::Collected { from, .. } = &vertex.origin else {
-            return !vertex.receives.is_empty()
-                || holders.is_some_and(|it| it.resources.contains(id));
-        };
-        // A rule can rename and join exports, so each sealed export of these hosts counts.
-        let (generation, sealing) = &mut self.executor.copies.sealing;
-        if std::mem::replace(generation, running.generation) != running.generation {
-            let view = self.exchange.tasks.exports.borrow();
-            let sealed = view.exports.iter().filter(|it| matches!(it.content, Content::Sealed(_)));
-            *sealing = sealed.map(|export| export.address.from.clone()).collect();
-        }
-        holders.is_some_and(|it| it.has_rule) || from.iter().any(|host| sealing.contains(host))
-    }
 }
 
 #[cfg(test)]

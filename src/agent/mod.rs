@@ -4,15 +4,12 @@
 //! decides when to run each resource, [`crate::exchange`] decides which exports a host collects,
 //! and [`crate::cluster`] decides which hosts are members.
 
-mod apply;
-mod convergence;
 mod copies;
 pub(crate) mod deploys;
 mod desired;
 mod event_loop;
 pub mod exchange;
 pub(crate) mod executor;
-mod expansion;
 pub(crate) mod facts;
 pub mod graph_file;
 pub(crate) mod jobs;
@@ -24,13 +21,12 @@ mod private_files;
 pub(crate) mod puppet;
 pub mod requests;
 mod restart;
-mod sealed_values;
 mod settings;
 mod shutdown;
-mod startup;
-pub mod status;
 mod systemd;
 pub(crate) mod temporary_state;
+#[cfg(test)]
+mod test_run;
 mod undo;
 pub mod watch;
 
@@ -38,22 +34,13 @@ pub use settings::{
     ClusterSettings, Converged, Input, MetricsSettings, Settings, Surroundings, as_given,
 };
 
+use self::event_loop::startup;
 pub use self::log_buffer::LogBuffer;
+use crate::protocol::{EXIT_DONE, EXIT_FAILED};
+use crate::stderr::tell;
 
 /// Each run of a resource has a `tracing` span with this target. Log filters can name the target.
 pub const RUN_TARGET: &str = "quorate::run";
-
-/// Everything succeeded.
-pub const EXIT_DONE: u8 = 0;
-/// The graph was rejected, or something failed while the agent ran.
-pub const EXIT_FAILED: u8 = 1;
-/// The agent did not start. For example, the state directory, the host name or a port is already in
-/// use. The agent also does not start if its saved state is damaged or belongs to another cluster.
-pub const EXIT_REFUSED: u8 = 3;
-/// `--max-runtime` expired before the agent was done.
-pub const EXIT_TIME: u8 = 4;
-/// Converged, but some resources failed or are blocked.
-pub const EXIT_PARTIAL: u8 = 5;
 
 /// How long an idle thread of Tokio's blocking pool waits for work before it exits. The time is
 /// short, so that these threads exit right after the agent has converged. With a longer time, the
@@ -64,14 +51,6 @@ const BLOCKED_TASKS_LIMIT: std::time::Duration = std::time::Duration::from_secs(
 
 /// How often a write is tried again while the disk is full. No event reports free space.
 const FULL_DISK_RETRY: std::time::Duration = std::time::Duration::from_secs(1);
-
-/// Writes a text to standard error. Errors are ignored, since standard error may be closed.
-pub(crate) fn tell(text: impl std::fmt::Display) {
-    use std::io::Write as _;
-    // Write the text in one call, so that other processes cannot print in the middle of it.
-    let written = std::io::stderr().write_all(text.to_string().as_bytes());
-    drop(written);
-}
 
 /// Runs an agent and returns its exit code. Prints the error if the agent cannot start.
 pub fn run(settings: Settings) -> u8 {

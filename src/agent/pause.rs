@@ -8,14 +8,13 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::event_loop::Agent;
 use super::executor::since_1970;
 use crate::cluster::time;
 use crate::engine::State;
+use crate::events::journal;
 use crate::events::{Action, Event, Kind};
 use crate::exchange::convergence::Pause;
-use crate::ident::counted;
-use crate::journal;
+use crate::ident::HostName;
 use crate::state_file::{self, Survives, write_from_task};
 
 const FILE: &str = "pause.json";
@@ -37,6 +36,13 @@ impl Saved {
         let lasts = Some(pause.until.saturating_sub(since_1970().as_secs()));
         Saved { v: 1, pause: pause.clone(), lasts }
     }
+}
+
+/// A pause has begun or ended.
+pub(super) struct Switched {
+    pub(super) action: Action,
+    /// Why a restart will forget it.
+    pub(super) unsaved: Option<String>,
 }
 
 /// The pause of this agent, if it has one.
@@ -61,6 +67,38 @@ impl Pausing {
         pause.iter().for_each(|pause| tracing::warn!("{}", sentence(pause)));
         Pausing { ends: pause.as_ref().map(end), current: watch::Sender::new(pause) }
     }
+
+    /// Begins a pause, or ends it with `None`. Returns what has happened, or `None` if the host was
+    /// not paused. The change applies even if it cannot be saved.
+    pub(super) async fn set(
+        &mut self,
+        pause: Option<Pause>,
+        state_dir: &Path,
+        host: &HostName,
+    ) -> Option<Switched> {
+        let path = state_dir.join(FILE);
+        let (action, text, saved) = match &pause {
+            Some(pause) => {
+                let bytes = serde_json::to_vec(&Saved::of(pause));
+                let saved =
+                    write_from_task(&path, bytes.unwrap_or_default(), Survives::PowerFailure);
+                (Action::Paused, sentence(pause), saved.await)
+            }
+            None if self.ends.is_none() => return None,
+            None => {
+                let text = "the pause is over; this host is repaired again".to_owned();
+                (Action::Resumed, text, state_file::remove(&path))
+            }
+        };
+        tracing::warn!("{text}");
+        journal::record(Event::new(Kind::Pause, action, host, text));
+        self.ends = pause.as_ref().map(end);
+        self.current.send_replace(pause);
+
+        let failure = saved.err().filter(|error| error.kind() != ErrorKind::NotFound);
+        let unsaved = failure.map(|error| format!("cannot save {FILE}: {error}"));
+        Some(Switched { action, unsaved })
+    }
 }
 
 fn end(pause: &Pause) -> Instant {
@@ -69,41 +107,4 @@ fn end(pause: &Pause) -> Instant {
 
 fn sentence(pause: &Pause) -> String {
     format!("until {}, this host is {pause}", time::date(pause.until))
-}
-
-impl Agent {
-    /// Begins a pause, or ends it with `None`. Returns a sentence for the operator.
-    pub(super) async fn set_pause(&mut self, pause: Option<Pause>) -> Result<String, String> {
-        let path = self.state_dir.join(FILE);
-        let (action, text, saved) = match &pause {
-            Some(pause) => {
-                let bytes = serde_json::to_vec(&Saved::of(pause));
-                let saved =
-                    write_from_task(&path, bytes.unwrap_or_default(), Survives::PowerFailure);
-                (Action::Paused, sentence(pause), saved.await)
-            }
-            None if self.pause.ends.is_none() => return Ok("not paused".to_owned()),
-            None => {
-                let text = "the pause is over; this host is repaired again".to_owned();
-                (Action::Resumed, text, state_file::remove(&path))
-            }
-        };
-        tracing::warn!("{text}");
-        journal::record(Event::new(Kind::Pause, action, &self.settings.host, text));
-        self.pause.ends = pause.as_ref().map(end);
-        self.pause.current.send_replace(pause);
-        self.executor.set_paused(self.pause.ends.is_some()).await;
-        self.publish_turns();
-        let mut done = crate::events::word(&action);
-        let running = self.executor.engine.count(State::Running);
-        if action == Action::Paused && running > 0 {
-            done += &format!("; {} will still finish", counted(running, "running resource"));
-        }
-        match saved {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(format!("{done}, but only until a restart: cannot save {FILE}: {error}"))
-            }
-            _ => Ok(done),
-        }
-    }
 }

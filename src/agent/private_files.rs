@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use crate::template::Bindings;
 use crate::expand::SecretHolders;
 use crate::graph::{Graph, Origin, Program, Vertex};
 use crate::kind::str_field;
 use crate::secrets;
 use crate::spec::CollectRule;
+use crate::template::Bindings;
 
 /// The paths decide, because an edit without a secret may run first and create the file.
 pub(super) fn of(graph: &Graph, program: &Program, holders: &SecretHolders) -> BTreeSet<PathBuf> {

@@ -1,31 +1,30 @@
-//! Keeps the catalog of Puppet in the running program up to date; see [`crate::puppet`].
+//! Keeps the catalog of Puppet in the running program up to date; see [`crate::graph::catalog`].
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::EXIT_FAILED;
-use super::event_loop::Agent;
 use super::executor::runs::RunEnd;
 use super::graph_file::read::ParsedFile;
 use super::settings::Input;
 use crate::engine::Event;
 use crate::events::Cause;
+use crate::graph::catalog::{self, Compilation, Splice};
 use crate::graph::{Collected, Program, Vertex};
 use crate::ident::HostName;
 use crate::kind::puppet::catalog::{Catalog, Inputs, Installation, Setup};
 use crate::kind::puppet::{DATA, Exports, PUPPET, Recheck, Worker};
 use crate::kind::str_field;
 use crate::matching::{Globs, ThisHost};
-use crate::puppet::{self, Compilation, Splice};
+use crate::protocol::EXIT_FAILED;
 
 /// The state of a program that uses Puppet.
 #[derive(Clone)]
 pub(crate) struct Spliced {
     splice: Splice,
     /// The last catalog, and what it was compiled from.
-    catalog: Option<(Arc<Catalog>, Inputs)>,
-    result: Arc<Program>,
+    pub(super) catalog: Option<(Arc<Catalog>, Inputs)>,
+    pub(super) result: Arc<Program>,
 }
 
 impl std::fmt::Debug for Spliced {
@@ -49,7 +48,7 @@ impl Spliced {
 pub(crate) fn program_at(path: &Path) -> Result<Program, String> {
     let cannot = |why: std::io::Error| format!("cannot read {}: {why}", path.display());
     let real = path.canonicalize().map_err(cannot)?;
-    Ok(puppet::program_of(&real.to_string_lossy(), real.join("manifests").is_dir()))
+    Ok(catalog::program_of(&real.to_string_lossy(), real.join("manifests").is_dir()))
 }
 
 /// The exports of other hosts that the rules have selected. Puppet finds its own by itself.
@@ -77,7 +76,7 @@ impl ParsedFile {
             groups: groups.map(|(name, _)| name.to_owned()).collect(),
             ..Setup::default()
         };
-        let Some(inputs) = puppet::inputs(&declared, setup) else {
+        let Some(inputs) = catalog::inputs(&declared, setup) else {
             // A compilation that waits for exports must end.
             before.map(|it| it.worker().offer(Some(Exports::default())));
             return;
@@ -101,7 +100,7 @@ impl ParsedFile {
     }
 
     /// Lets the old catalog go on after a compilation has failed.
-    fn keep_catalog(&mut self) {
+    pub(super) fn keep_catalog(&mut self) {
         if let Some(Spliced { splice, catalog: Some((catalog, _)), result }) =
             self.puppet.as_deref_mut()
             && splice.compilation == Compilation::Pending
@@ -134,106 +133,5 @@ impl ParsedFile {
         warnings.retain(|text| !known.contains(text));
         splice.worker.adopt(holder);
         Ok(warnings)
-    }
-}
-
-impl Agent {
-    pub(super) fn splice_catalog(&mut self) {
-        let source = &mut self.graph_file.source;
-        if source.puppet.is_some()
-            || matches!(self.settings.input, Input::Puppet(_))
-            || source.site.as_ref().is_some_and(|site| site.source.uses_puppet())
-        {
-            Arc::make_mut(source).splice(
-                &self.exchange.me,
-                &self.settings.puppet,
-                self.settings.follow,
-            );
-        }
-    }
-
-    /// Gives the collected exports to the compiler. Without them, a restart would empty a load
-    /// balancer.
-    pub(super) fn offer_exports(&self, are_read: bool) -> bool {
-        let Some(spliced) = &self.graph_file.source.puppet else { return false };
-        let planner = &self.desired.planner;
-        let count = planner.collected().iter().filter(|it| it.id.kind() == PUPPET).count();
-        let are_enough = count >= puppet::expected(&spliced.result)
-            && !planner.is_waiting()
-            && self.exchange.site.policy.judge().is_ok();
-        let are_known = are_read && (are_enough || spliced.catalog.is_some());
-        let exports = || exports_for(&self.settings.host, self.desired.planner.collected());
-        spliced.worker().offer((are_known || !puppet::collects(&spliced.result)).then(exports))
-    }
-
-    pub(super) async fn compile_catalog_again(&mut self) {
-        if self.graph_file.source.puppet.is_some() {
-            let compiler = puppet::compiler();
-            self.executor.touch_all(|vertex| vertex.id == compiler).await;
-        }
-    }
-
-    /// Applies the program. Nothing starts before all that is due has queued in Puppet's order.
-    async fn run_catalog(&mut self, has_compiled: bool) {
-        let spliced = self.graph_file.source.puppet.as_ref();
-        let recheck = spliced.and_then(|it| it.worker().recheck(has_compiled));
-        self.executor.feed(Event::Pause).await;
-        self.apply_desired().await;
-        if let Some(recheck) = recheck {
-            let is_due = |it: &Vertex| {
-                let is_command = matches!(it.id.name().split('[').next(), Some("Exec" | "Notify"));
-                it.id.kind() == PUPPET
-                    && it.is_of_catalog()
-                    && !it.resource.is_border()
-                    && (recheck == Recheck::All || !is_command)
-            };
-            self.executor.touch_all(is_due).await;
-        }
-        self.feed(Event::Resume).await;
-    }
-
-    /// Runs the graph of a new catalog. Call this before the engine learns that the compilation has
-    /// ended. It would otherwise start the successors of the uses.
-    pub(super) async fn take_catalog(&mut self, ended: &mut [RunEnd]) {
-        let Some(spliced) = &self.graph_file.source.puppet else { return };
-        let had_catalog = spliced.catalog.is_some();
-        let was_current = spliced.is_current();
-        let compiler = puppet::compiler();
-        let Some(run) = ended.iter_mut().find(|run| run.vertex.resource == compiler) else {
-            return;
-        };
-        // Newer inputs have replaced this compilation.
-        if self.executor.engine.vertex(&run.vertex).is_none() {
-            return;
-        }
-        let watches = run.resource.watches();
-        let adopt = |_| Arc::make_mut(&mut self.graph_file.source).adopt_catalog();
-        match run.result.clone().and_then(adopt) {
-            Ok(warnings) => {
-                warnings.iter().for_each(|text| tracing::warn!("{text}"));
-                if run.resource.watches() != watches {
-                    self.executor.watch_again(&run.vertex).await;
-                }
-                self.executor.causes.input = match self.executor.causes.take(&compiler) {
-                    Some(cause) => cause,
-                    None if !had_catalog => Cause::Start,
-                    None if self.deploys.is_some() && !was_current => Cause::Deploy,
-                    None => Cause::Edit,
-                };
-                self.run_catalog(true).await;
-            }
-            Err(why) if had_catalog => {
-                run.result = Err(format!("not updated, so the old catalog keeps running: {why}"));
-                Arc::make_mut(&mut self.graph_file.source).keep_catalog();
-                self.run_catalog(false).await;
-            }
-            Err(why) => {
-                run.result = Err(why);
-                if matches!(self.settings.input, Input::Puppet(_)) {
-                    let end = self.shutdown.end(EXIT_FAILED);
-                    self.feed_all(end).await;
-                }
-            }
-        }
     }
 }

@@ -10,10 +10,12 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{EXIT_FAILED, tell, temporary_state};
-use crate::cluster::shell::etcd::process::THIS_PROGRAM;
-use crate::cluster::shell::{AgentOrder, recovery};
+use super::temporary_state;
+use crate::cluster::runtime::etcd::process::THIS_PROGRAM;
+use crate::cluster::runtime::{AgentOrder, recovery};
 use crate::ident::HostName;
+use crate::protocol::EXIT_FAILED;
+use crate::stderr::tell;
 
 /// Linux adds this suffix to the path of a running binary that was replaced.
 const REPLACED: &str = " (deleted)";

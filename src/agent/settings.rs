@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::shutdown::stages::StopSignal;
-pub use crate::cluster::shell::ClusterSettings;
+pub use crate::cluster::runtime::ClusterSettings;
 use crate::cluster::tls::Secret;
+use crate::desired::Overrides;
 use crate::ident::HostName;
-use crate::planner::Overrides;
 use crate::spec::Semaphore;
 
 /// The settings of `quorate run`.

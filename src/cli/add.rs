@@ -6,9 +6,10 @@ use std::process::ExitCode;
 use tokio::sync::Mutex;
 
 use super::cluster::token::{HostToken, parse_label};
-use super::connection::{self, Connected, Connection, block_on, parse_name};
 use super::request::{CommandError, finish_with, print};
 use super::setup::HostFlags;
+use crate::cli::connection::Connection;
+use crate::fleet::connection::{self, Connected, block_on, parse_name};
 use crate::fleet::invitation::Invitation;
 use crate::fleet::progress::{interruptible, line, say};
 use crate::fleet::ssh::{self, Destination, Input, Package, Session};

@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::agent::Surroundings;
-use crate::agent::requests::socket;
-use crate::agent::requests::socket::Topic;
 use crate::ident::HostName;
 use crate::kind::process::environment::AGENT_VARIABLE;
+use crate::protocol::socket;
+use crate::protocol::socket::Topic;
 
 /// The flags that choose an agent.
 #[derive(clap::Args, Clone, Default)]

@@ -6,14 +6,12 @@ use std::process::ExitCode;
 
 use super::check;
 use super::cluster::token::parse_label;
-use super::connection::block_on;
-use super::deploy::source::{self, Source};
 use super::inventory::Listed;
 use super::request::{CommandError, finish_with, print};
-use crate::agent::graph_file::age;
-use crate::agent::tell;
 use crate::cluster::tls::Secret;
 use crate::facts::Facts;
+use crate::fleet::connection::block_on;
+use crate::fleet::deploy::source::{self, Source};
 use crate::fleet::once;
 use crate::fleet::progress::{interruptible, line};
 use crate::fleet::ssh::{self, Destination, Input, Package, Session};
@@ -21,6 +19,8 @@ use crate::fleet::summary::Summary;
 use crate::ident::HostName;
 use crate::matching::ThisHost;
 use crate::questions::Decision;
+use crate::secrets::age;
+use crate::stderr::tell;
 
 const HELP: &str = "\
 Examples:

@@ -9,21 +9,22 @@ use std::sync::Arc;
 
 use serde_json::json;
 
-use super::findings::{Finding, Findings, has_colour};
 use super::inventory::{self, Listed};
 use crate::agent::graph_file::directory::{AskedPaths, read_mcl, read_site};
 use crate::agent::graph_file::read;
-use crate::agent::tell;
 use crate::deploy::SITE_FILE;
 use crate::diag::{self, Diagnostic, Severity, Sources};
 use crate::expand::{self, Memo, Roles};
 use crate::facts::{Ability, Facts};
+use crate::fleet::findings::{Finding, Findings, has_colour};
+use crate::fleet::findings::{diagnostics, template_of};
 use crate::graph::{self, Program, ResourceSpec};
 use crate::ident::{HostName, counted};
 use crate::kind::file::template::{self, Review};
 use crate::kind::validate::set_of;
 use crate::matching::ThisHost;
 use crate::spec::Value;
+use crate::stderr::tell;
 use crate::yaml;
 
 const HELP: &str = "\
@@ -100,7 +101,7 @@ fn check_all(args: &Args) -> Result<Vec<(String, Findings)>, String> {
     if is_puppet {
         findings = args.puppet.compile(&args.file)?.1;
     }
-    let is_mcl = !is_puppet && super::mcl::is_program(&args.file);
+    let is_mcl = !is_puppet && crate::fleet::paths::is_program(&args.file);
     if is_mcl {
         check_mcl(&args.file, &hosts, &mut findings)?;
     }
@@ -212,20 +213,6 @@ pub(super) fn read_graph(path: &Path) -> Result<String, String> {
     read::read(path)
 }
 
-/// Whether a path is a graph file in YAML, or a directory with one.
-pub(super) fn has_graph(path: &Path) -> bool {
-    let is_graph = |path: &Path| {
-        let text = read::read(path).unwrap_or_default();
-        expand::is_site(&text) || yaml::parse(&text).0.is_some()
-    };
-    let Ok(entries) = path.read_dir() else { return is_graph(path) };
-    let mut files = entries.flatten().map(|entry| entry.path());
-    files.any(|path| {
-        path.ends_with(SITE_FILE)
-            || (path.extension().is_some_and(|end| end == "yaml") && is_graph(&path))
-    })
-}
-
 /// All graph files of a directory. Any other path is itself the graph file.
 fn graph_files(path: &Path) -> BTreeSet<PathBuf> {
     let is_graph = |path: &PathBuf| {
@@ -270,24 +257,6 @@ fn read_template(path: &Path) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// The path of the template file that a resource renders on its own host.
-pub(super) fn template_of(resource: &ResourceSpec) -> Option<&str> {
-    let is_hidden = resource.export.as_ref().is_some_and(|export| export.hidden);
-    match resource.fields.get("template") {
-        Some(Value::Str(path)) if !is_hidden => Some(path),
-        _ => None,
-    }
-}
-
-/// Reports the mistakes in the template file `name` at the resource that uses it.
-pub(super) fn diagnostics(resource: &ResourceSpec, name: &str, review: Review) -> Vec<Diagnostic> {
-    let (id, place) = (&resource.id, resource.place(Some("template")));
-    let error =
-        |why| Diagnostic::error(place, format!("{id}: cannot render the template {name}: {why}"));
-    let warning = |why| Diagnostic::warning(place, format!("{id}: in the template {name}, {why}"));
-    review.errors.into_iter().map(error).chain(review.warnings.into_iter().map(warning)).collect()
-}
-
 /// Reads a graph file, and prints its findings. A site is expanded for `host`. The error is `None`
 /// if the findings say what is wrong.
 pub(super) fn program(
@@ -296,7 +265,7 @@ pub(super) fn program(
 ) -> Result<(Program, Arc<Sources>), Option<String>> {
     let path = &graph_file(path, None);
     let name = path.display().to_string();
-    let text = if super::mcl::is_program(path) { None } else { Some(read_graph(path)?) };
+    let text = if crate::fleet::paths::is_program(path) { None } else { Some(read_graph(path)?) };
     let (program, findings, sources) = if text.as_deref().is_none_or(expand::is_site) {
         let mut reading = read_source(path, text)?;
         let mut program = None;

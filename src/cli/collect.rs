@@ -12,20 +12,21 @@ use clap::Subcommand;
 
 use super::agents::Which;
 use super::check;
-use super::connection::{Connection, Target, block_on};
 use super::inventory::Listed;
 use super::remote::Hosts;
 use super::request;
-use crate::agent::requests::socket;
-use crate::agent::requests::socket::{Accept, Accepted, Topic};
-use crate::agent::status::Status;
+use crate::cli::connection::Connection;
 use crate::exchange::collector::trace::Explained;
 use crate::exchange::collector::{Input, trace};
 use crate::exchange::requests::document::ExportsDocument;
 use crate::exchange::requests::{Answer, HostRow, PolicyView, Request, document};
 use crate::exchange::{HostInfo, Policy, Site};
+use crate::fleet::connection::{Target, block_on};
 use crate::ident::HostName;
 use crate::matching::ThisHost;
+use crate::protocol::socket;
+use crate::protocol::socket::{Accept, Accepted, Topic};
+use crate::protocol::status::Status;
 use crate::questions::Query;
 
 const EXAMPLES: &str = "\

@@ -13,9 +13,9 @@ use std::time::Duration;
 use clap_complete::Shell;
 
 use super::agents::Which;
-use super::connection::Connection;
 use super::deploy;
 use super::request::read;
+use crate::cli::connection::Connection;
 use crate::exchange::requests::{Answer, Request};
 
 /// How long shell completion waits for host names, export names or deploy numbers.

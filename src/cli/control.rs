@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::cluster::parse_duration;
-use super::connection::operator;
 use super::remote::{self, Hosts, plain};
 use super::request::finish;
+use crate::fleet::connection::operator;
 use crate::questions::Query;
 
 const EXIT_CODES: &str = "\

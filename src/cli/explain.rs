@@ -7,13 +7,13 @@ use std::process::ExitCode;
 
 use super::agents::Which;
 use super::check;
-use super::findings::Findings;
 use super::inventory::{self, Listed};
 use super::request::{CommandError, document, finish};
-use crate::agent::tell;
 use crate::diag::{Diagnostic, nearest};
 use crate::expand::{self, Memo, ResourceStory, Story, VariableStory};
+use crate::fleet::findings::Findings;
 use crate::ident::{HostName, shown, shown_up_to};
+use crate::stderr::tell;
 
 /// The maximum length of a line, in characters. JSON has the whole values.
 const LINE_MAX: usize = 1_000;
@@ -97,7 +97,7 @@ fn host(args: &Args) -> Result<Listed, String> {
 /// Returns the output, and whether the site has errors for the host.
 fn answer(args: &Args) -> Result<(String, bool), CommandError> {
     let path = check::graph_file(&args.site, Some(&args.host));
-    let text = (!super::mcl::is_program(&path)).then(|| check::read_graph(&path));
+    let text = (!crate::fleet::paths::is_program(&path)).then(|| check::read_graph(&path));
     let text = text.transpose().map_err(CommandError::failed)?;
     if !text.as_deref().is_none_or(expand::is_site) {
         let why = "does not start with `language`; `quorate graph` shows its resources";

@@ -10,9 +10,9 @@ use clap::ValueEnum;
 use super::agents::Which;
 use super::check;
 use super::inventory::Listed;
-use crate::agent::requests::socket::Topic;
 use crate::graph;
 use crate::picture::{self, Picture};
+use crate::protocol::socket::Topic;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -121,7 +121,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
 fn of_file(file: &Path, args: &Args) -> Result<Picture, ()> {
     let loaded = if super::puppet::is_code(file) {
         let (program, findings) = args.puppet.compile(file).map_err(super::print_error)?;
-        crate::agent::tell(findings.report(|_| true).1);
+        crate::stderr::tell(findings.report(|_| true).1);
         Ok((program.ok_or(())?, Default::default()))
     } else {
         check::program(file, || Listed::named(&args.which, None))

@@ -4,9 +4,9 @@ use std::io::{self, Read as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use super::connection::block_on;
 use super::request::{CommandError, document, finish};
 use crate::agent::jobs::{JobFolder, process};
+use crate::fleet::connection::block_on;
 use crate::jobs::{Job, JobId, JobState};
 
 /// Arguments of `job`.

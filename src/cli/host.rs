@@ -6,18 +6,19 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use super::agents::Which;
-use super::connection::{Connection, Target, block_on};
 use super::request::{
     CommandError, EXIT_CODES, accepted, document, finish, read, request_change, table,
 };
 use super::{add, jobs};
-use crate::agent::tell;
+use crate::cli::connection::Connection;
 use crate::exchange::records::record::shown;
 use crate::exchange::requests::{Answer, HostRow, Request};
 use crate::fleet::ask::plain;
+use crate::fleet::connection::{Target, block_on};
 use crate::fleet::voter;
 use crate::matching::Globs;
 use crate::questions::Query;
+use crate::stderr::tell;
 
 const EXAMPLES: &str = "\
 Examples:

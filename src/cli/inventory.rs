@@ -8,13 +8,13 @@ use serde::Deserialize;
 use super::agents::Which;
 use super::request::ask;
 use crate::agent::graph_file::read;
-use crate::agent::requests::socket::Topic;
-use crate::agent::status::Status;
 use crate::exchange::requests::{Answer, Request};
 use crate::expand::Host;
 use crate::facts::Facts;
 use crate::ident::HostName;
 use crate::matching::ThisHost;
+use crate::protocol::socket::Topic;
+use crate::protocol::status::Status;
 
 /// A host for which a site can be expanded.
 pub(super) struct Listed {

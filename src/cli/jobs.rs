@@ -7,18 +7,19 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::json;
 
-use super::connection::{Connection, block_on};
 use super::request::{CommandError, finish_with, print};
-use crate::cluster::shell::store_access;
+use crate::cli::connection::Connection;
+use crate::cluster::runtime::store_access;
 use crate::deploy::Step;
+use crate::fleet::connection::block_on;
 use crate::fleet::progress::{interruptible, line, say};
+use crate::fleet::roll::gate::Gate;
 use crate::fleet::roll::link::{Link, SshHost};
 use crate::fleet::roll::{Roll, Row, Stage};
 use crate::fleet::select::select;
 use crate::fleet::ssh::{Destination, Package};
 use crate::fleet::{EXIT_HOSTS, lock};
 use crate::ident::HostName;
-use crate::jobs::gate::Gate;
 use crate::jobs::{COMMAND_BYTES_MAX, Job, JobId, PACKAGE_BYTES_MAX, Task, VERSION};
 
 const NOTES: &str = "\

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use super::check::has_graph;
+use crate::fleet::paths::has_graph;
+use crate::fleet::paths::is_named_as_program;
 use crate::mcl::METADATA;
 
 /// The flags with which mgmt fetches modules.
@@ -30,17 +31,6 @@ impl Downloads {
     }
 }
 
-fn is_named_as_program(path: &Path) -> bool {
-    path.extension().is_some_and(|end| end == "mcl")
-        || path.ends_with(METADATA)
-        || ["main.mcl", METADATA].iter().any(|file| path.join(file).is_file())
-}
-
-/// Whether a path names a program. What was a graph file before stays one.
-pub(super) fn is_program(path: &Path) -> bool {
-    is_named_as_program(path) && !has_graph(path)
-}
-
 /// Rejects a graph file or a site where only a program can go.
 pub(super) fn must_not_be_yaml(path: &Path) -> Result<(), String> {
     // Reading a stream could block.
@@ -48,17 +38,4 @@ pub(super) fn must_not_be_yaml(path: &Path) -> Result<(), String> {
         return Err(format!("{} is YAML, not mcl; use `quorate run yaml`", path.display()));
     }
     Ok(())
-}
-
-/// Rejects a program where only a site can go.
-pub(super) fn must_be_in_a_site(path: &Path) -> Result<(), String> {
-    if !is_program(path) {
-        return Ok(());
-    }
-    Err(format!(
-        "{} is a program in mcl; make it a role, and pass the directory of its site:\n  \
-         site/site.yaml            {{language: 3, graph: site, roles: [main]}}\n  \
-         site/roles/main/role.mcl  the program, with its other files beside it",
-        path.display()
-    ))
 }

@@ -9,9 +9,9 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::agent::own_service::fallback;
-use crate::agent::tell;
 use crate::fleet::UNEXPECTED_ANSWER;
 use crate::questions::Query;
+use crate::stderr::tell;
 
 mod add;
 mod agents;
@@ -28,7 +28,6 @@ mod deploy;
 mod events;
 mod explain;
 mod exports;
-mod findings;
 mod graph;
 mod hidden;
 mod host;

@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::connection::block_on;
-use super::findings::Findings;
 use crate::agent::puppet::program_at;
 use crate::diag::{Diagnostic, Severity, Sources, Span};
 use crate::fleet::ask::plain;
+use crate::fleet::connection::block_on;
+use crate::fleet::findings::Findings;
 use crate::graph::Program;
+use crate::graph::catalog::{self, Splice};
 use crate::kind::puppet::Worker;
 use crate::kind::puppet::catalog::{Installation, Problem, Setup};
-use crate::puppet::{self, Splice};
 
 #[derive(clap::Args)]
 #[group(skip)]
@@ -39,7 +39,7 @@ pub(super) struct Flags {
 /// Whether a path is a manifest or an environment. What was a graph file before stays one.
 pub(super) fn is_code(path: &Path) -> bool {
     let is_manifest = !path.is_dir() && path.extension().is_some_and(|end| end == "pp");
-    (is_manifest || path.join("manifests").is_dir()) && !super::check::has_graph(path)
+    (is_manifest || path.join("manifests").is_dir()) && !crate::fleet::paths::has_graph(path)
 }
 
 impl Flags {
@@ -52,13 +52,13 @@ impl Flags {
         let declared = Arc::new(program_at(path)?);
         let host = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
         let setup = Setup { installation: self.installation(), host, ..Setup::default() };
-        let inputs = puppet::inputs(&declared, setup).unwrap_or_default();
+        let inputs = catalog::inputs(&declared, setup).unwrap_or_default();
         let splice = Splice {
             declared,
             inputs,
             worker: Worker::new(false),
             terms: Arc::default(),
-            compilation: puppet::Compilation::Pending,
+            compilation: catalog::Compilation::Pending,
         };
         let compiled =
             block_on(async { Ok(splice.worker.compile(&splice.inputs, Arc::default()).await) });

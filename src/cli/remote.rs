@@ -6,16 +6,17 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::connection::{Connected, Connection, Target, block_on};
 use super::request::CommandError;
-use crate::agent::requests::socket;
+use crate::cli::connection::Connection;
 use crate::deploy::Directory;
 use crate::deploy::progress::{KnownHost, grouped};
 pub(super) use crate::fleet::ask::{Answers, plain};
 use crate::fleet::ask::{Asking, NoAnswer, obstacle};
+use crate::fleet::connection::{Connected, Target, block_on};
 use crate::fleet::known::Known;
 use crate::fleet::select::select;
 use crate::ident::HostName;
+use crate::protocol::socket;
 use crate::questions::Query;
 
 /// The flags that choose the hosts of a command.

@@ -9,14 +9,16 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::agents::Which;
-use super::connection::{Connection, Target, block_on};
-use crate::agent::EXIT_REFUSED;
 use crate::agent::exchange::read_all;
 use crate::agent::requests::site::SiteRequests;
-use crate::agent::requests::socket::{self, Topic};
+use crate::cli::connection::Connection;
 use crate::exchange::requests::{Answer, Request};
 pub(super) use crate::fleet::CommandError;
+use crate::fleet::connection::{Target, block_on};
 use crate::fleet::known::{Known, silent};
+use crate::protocol::EXIT_REFUSED;
+use crate::protocol::socket;
+use crate::protocol::socket::Topic;
 
 /// The exit codes of commands that use this module.
 pub(super) const EXIT_CODES: &str = "\

@@ -466,7 +466,7 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
             FrontEnd::Yaml { file } if file.join(SITE_FILE).is_file() => {
                 Input::Yaml(file.join(SITE_FILE))
             }
-            FrontEnd::Yaml { file } if super::mcl::is_program(&file) => Input::Mcl(file),
+            FrontEnd::Yaml { file } if crate::fleet::paths::is_program(&file) => Input::Mcl(file),
             FrontEnd::Yaml { file } => Input::Yaml(file),
             FrontEnd::Lang { path, downloads } => {
                 downloads.reject()?;

@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::connection::{self, block_on, parse_name};
 use super::request::{CommandError, finish, finish_with};
-use crate::agent::requests::socket;
 use crate::cluster::requests::{Answer, Request};
-use crate::cluster::shell::secret_line;
+use crate::cluster::runtime::secret_line;
 use crate::fleet::ask::plain;
+use crate::fleet::connection::{self, block_on, parse_name};
 use crate::fleet::invitation::Invitation;
 use crate::fleet::progress::{interruptible, line};
 use crate::fleet::setup::{Setup, state_dir};
 use crate::fleet::summary::Summary;
 use crate::ident::HostName;
+use crate::protocol::socket;
 
 const NOTES: &str = "\
 Run the command as root. It installs etcd and the service if they are missing, writes \
@@ -196,7 +196,7 @@ pub(super) fn init(args: &Init) -> ExitCode {
 
 fn next_steps(host: &str, uses: u16) -> Option<String> {
     let folder = state_dir(&HostName::parse(host).ok()?);
-    let urls = crate::agent::status::ask(&folder).ok()?.cluster?.members.pop()?.client;
+    let urls = crate::protocol::status::ask(&folder).ok()?.cluster?.members.pop()?.client;
     let invite = |request| match socket::ask_cluster(&folder, &request).ok()? {
         Answer::Token(made) => Some(Invitation::new(&made.token, &urls).ok()?.text()),
         _ => None,

@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use super::agents::Which;
-use crate::agent::{EXIT_FAILED, EXIT_REFUSED};
 use crate::cluster::StartError;
-use crate::cluster::shell::state_folder::reset;
-use crate::cluster::shell::state_folder::reset::Keep;
+use crate::cluster::runtime::state_folder::reset;
+use crate::cluster::runtime::state_folder::reset::Keep;
+use crate::protocol::{EXIT_FAILED, EXIT_REFUSED};
 
 const EXAMPLES: &str = "\
 Examples:

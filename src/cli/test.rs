@@ -14,15 +14,15 @@ use serde_json::json;
 
 use super::apply::program_of;
 use super::cluster::token::parse_label;
-use super::deploy::source;
 use super::inventory::{self, Listed};
 use super::request::{CommandError, finish};
-use crate::agent::tell;
 use crate::expand::Story;
 use crate::facts::Facts;
 use crate::fleet::ask::plain;
+use crate::fleet::deploy::source;
 use crate::ident::HostName;
 use crate::matching::ThisHost;
+use crate::stderr::tell;
 
 const HELP: &str = "\
 Examples:

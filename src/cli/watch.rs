@@ -14,9 +14,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::listing::now_ms;
 use super::status::{Answer, View};
-use crate::agent::requests::socket;
-use crate::agent::requests::socket::Topic;
-use crate::agent::tell;
+use crate::protocol::socket;
+use crate::protocol::socket::Topic;
+use crate::stderr::tell;
 
 /// The maximum number of bytes in one status. The agent sends each status as one line of JSON. The
 /// limit is enough for several hundred thousand resources.

@@ -7,6 +7,7 @@
 pub mod address;
 pub mod error;
 pub mod etcd;
+pub mod etcd_store;
 pub mod leader;
 pub mod leave;
 pub mod member_id;
@@ -18,7 +19,7 @@ pub mod records;
 pub mod recovery;
 pub mod report;
 pub mod requests;
-pub mod shell;
+pub mod runtime;
 pub mod startup;
 pub mod state_folder;
 pub mod time;

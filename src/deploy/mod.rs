@@ -7,6 +7,7 @@ pub mod accepted;
 mod choice;
 pub mod contents;
 mod directory;
+mod fetch;
 mod inputs;
 pub mod preview;
 pub mod progress;
@@ -14,6 +15,8 @@ mod record;
 pub mod rollout;
 pub mod sealed;
 mod site_files;
+#[cfg(test)]
+mod site_tests;
 mod steps;
 
 pub use self::choice::{Deploys, Next, Refused, RollbackRefused, Submission};
@@ -21,6 +24,7 @@ pub use self::directory::{
     BYTES_MAX, Directory, DirectoryError, FILES_MAX, PATH_BYTES_MAX, SITE_FILE, SourceFile,
     check_limits,
 };
+pub(crate) use self::fetch::fetch;
 pub use self::inputs::Input;
 pub use self::record::{
     Before, Checkout, DeployRecord, PIECE_BYTES, RolledBack, RunningDeploy, data_key, data_of,

@@ -14,6 +14,7 @@ use std::time::Duration;
 use self::purge::{Deleted, below_files, deleted};
 use super::Changes;
 use super::directory::digest;
+use crate::desired::{self, Input, Overrides, Planner};
 use crate::diag::Diagnostic;
 use crate::exchange::collector::KnownExports;
 use crate::exchange::publish::plan::WantedExport;
@@ -22,7 +23,6 @@ use crate::graph::{self, EdgeOrigin, EdgeSpec, Graph, Program, ResourceSpec, Ver
 use crate::ident::{HostName, ResourceId};
 use crate::kind::file::template;
 use crate::matching::ThisHost;
-use crate::planner::{self, Input, Overrides, Planner};
 use crate::spec::{Fields, Value};
 
 /// After computing a host's old graph, the preview advances its clock by this much, and then
@@ -234,7 +234,7 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
         others.map(|one| (one.address.clone(), Arc::clone(one))).collect();
     for (host, programs) in &scene.hosts {
         let me = this_host(&scene.site, host);
-        let own = planner::exports(program(programs), &me, &scene.site.policy);
+        let own = desired::exports(program(programs), &me, &scene.site.policy);
         for WantedExport { channel, kind, name, fields, labels, to, problem, .. } in own {
             if problem.is_some() || scene.site.is_decommissioned(host) {
                 continue;
@@ -324,7 +324,7 @@ fn settled(
         now = next.max(now);
         plan = planner.step(now, input)?;
     }
-    let own = planner::exports(program, &me, &site.policy).into_iter();
+    let own = desired::exports(program, &me, &site.policy).into_iter();
     let collected = plan.messages.into_iter().filter(|_| plan.problems.count > 0);
     Ok((plan.graph, own.filter_map(|export| export.problem).chain(collected).collect()))
 }

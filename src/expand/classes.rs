@@ -133,8 +133,12 @@ pub(super) fn expand(
         return Err(Failure::Other(found.with_help("use a fact of Puppet, or `Deferred`")));
     }
     let params = if all.is_unknown { all.stamped(&params) } else { params };
-    let spec =
-        crate::puppet::use_of_class(class, &params, source.puppet.environment.as_deref(), span);
+    let spec = crate::graph::catalog::use_of_class(
+        class,
+        &params,
+        source.puppet.environment.as_deref(),
+        span,
+    );
     let links =
         vec![Link { relation: Relation::Notify, target: Target::Resource(spec.id.clone()), span }];
     let items = vec![Item::new(Made::Resource(spec)), Item { links, ..Item::new(Made::Refresh) }];

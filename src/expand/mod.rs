@@ -50,13 +50,11 @@ use crate::facts::{Ability, Facts, Needs};
 use crate::graph::Program;
 use crate::ident::ResourceId;
 use crate::matching::ThisHost;
+pub use crate::secrets::age::SECRET_BYTES_MAX;
 use crate::template::Dialect;
 
 /// The kind whose resources provide `outputs.NAME`.
 pub(crate) const OUTPUT: &str = "output";
-
-/// The maximum size of a secret, in bytes.
-pub const SECRET_BYTES_MAX: usize = 64 << 10;
 
 /// Whether the first key of a graph file is `language`. Reads only the start of the text.
 pub fn is_site(text: &str) -> bool {

@@ -9,10 +9,11 @@ mod older_dialects;
 mod structure;
 mod templates;
 
+use std::path::Path;
+
 use serde_json::json;
 
 use super::*;
-use crate::deploy::{DeployedFiles, Directory, Input, SourceFile};
 use crate::ident::HostName;
 use crate::spec::Value;
 
@@ -27,23 +28,44 @@ fn reading(text: &str) -> Reading {
     let (number, text) = text.strip_prefix("language: 3").map_or((2, text), |rest| (3, rest));
     let text =
         format!("--- site.yaml\nlanguage: {number}\ngraph: g\n{}", text.trim_start_matches('\n'));
-    let directory = directory(&text);
-    let (name, text) = directory.site("site.yaml").unwrap();
-    Source::read(name, text, files(directory), Roles::All)
+    let files = InMemory::new(&text);
+    Source::read("site.yaml", files.0["site.yaml"].clone(), Arc::new(files), Roles::All)
 }
 
-fn directory(text: &str) -> Directory {
-    let file = |part: &str| {
-        let (path, text) = part.split_once('\n').unwrap_or((part, ""));
-        let bytes = if path.ends_with(".age") { AGE.to_owned() + text } else { text.to_owned() };
-        SourceFile { path: path.to_owned(), executable: false, bytes: bytes.into() }
-    };
-    Directory::new(text.split("--- ").skip(1).map(file).collect()).unwrap()
+/// The content of each file, by its path.
+struct InMemory(BTreeMap<String, String>);
+
+impl InMemory {
+    fn new(text: &str) -> InMemory {
+        let file = |part: &str| {
+            let (path, text) = part.split_once('\n').unwrap_or((part, ""));
+            let start = if path.ends_with(".age") { AGE } else { "" };
+            (path.to_owned(), format!("{start}{text}"))
+        };
+        InMemory(text.split("--- ").skip(1).map(file).collect())
+    }
 }
 
-fn files(directory: Directory) -> Arc<dyn Files> {
-    let place = |_: &Input<'_>, path: &str| Ok(format!("/in/{}", path.trim_end_matches('/')));
-    Arc::new(DeployedFiles::new(directory, Box::new(place)))
+fn missing(path: &str) -> String {
+    format!("{path} is not in the directory to deploy")
+}
+
+impl Files for InMemory {
+    fn read(&self, path: &str) -> Result<Vec<u8>, String> {
+        self.0.get(path).map(|text| text.clone().into_bytes()).ok_or_else(|| missing(path))
+    }
+
+    fn roles(&self) -> Vec<String> {
+        let role = |path: &String| Some(path.strip_prefix("roles/")?.split_once('/')?.0.to_owned());
+        let roles: BTreeSet<String> = self.0.keys().filter_map(role).collect();
+        roles.into_iter().collect()
+    }
+
+    fn locate(&self, path: &str) -> Result<String, String> {
+        let name = path.trim_end_matches('/');
+        let exists = name == "." || self.0.keys().any(|it| Path::new(it).starts_with(name));
+        if exists { Ok(format!("/in/{path}")) } else { Err(missing(path)) }
+    }
 }
 
 #[track_caller]
@@ -159,7 +181,7 @@ fn only_the_first_key_makes_a_site() {
 
 #[test]
 fn plain_resources_mean_the_same_in_a_site() {
-    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/yaml");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/yaml");
     let mut compared = 0;
     for path in std::fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()) {
         let text = std::fs::read_to_string(&path).unwrap_or_default();

@@ -11,12 +11,12 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::CommandError;
 use super::known::silent;
 use super::lock::Lock;
-use crate::agent::exchange::new_key;
-use crate::agent::tell;
 use crate::deploy::PIECE_BYTES;
 use crate::deploy::progress::KnownHost;
 use crate::ident::{HostName, shown_up_to};
 use crate::questions::{self, QUESTION_BYTES_MAX, Query, Question, Willingness};
+use crate::secrets::new_key;
+use crate::stderr::tell;
 use crate::store::{Change, LeaseId, Op, Rejection, Store, StoreError, Txn};
 
 /// The lease of a question lasts this much longer than the wait, for the upload of a directory.

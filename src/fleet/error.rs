@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
-use crate::agent::{EXIT_FAILED, EXIT_REFUSED, EXIT_TIME};
 use crate::cluster::StartError;
+use crate::protocol::{EXIT_FAILED, EXIT_REFUSED, EXIT_TIME};
 
 /// The exit code for an invalid command line.
 const EXIT_USAGE: u8 = 2;

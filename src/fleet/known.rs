@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::CommandError;
-use crate::agent::deploys::fetch;
-use crate::agent::exchange;
 use crate::cluster::etcd::flags::Version;
 use crate::cluster::etcd::users::{self, AuthRecord};
 use crate::cluster::records::keys::{self as records, HostRecord, MemberRecord, PerHost};
 use crate::deploy::accepted::AcceptedKeys;
+use crate::deploy::fetch;
 use crate::deploy::progress::{self, HostState, KnownHost};
 use crate::deploy::{self, Deploys, Directory, RunningDeploy};
 use crate::exchange::convergence::ConvergenceRecord;
 use crate::exchange::records::keys;
+use crate::exchange::roster::{export_prefixes, roster_of};
 use crate::exchange::site::hosts::{SiteRecords, hosts_prefix};
 use crate::exchange::site::policy;
 use crate::exchange::{Exports, Site};
@@ -54,14 +54,14 @@ impl Known {
         // Read the hosts' states first and the deploys last. A host's state may mention a new
         // deploy. This order ensures that the list of deploys includes that new deploy.
         let last = [facts::prefix(), deploy::prefix()];
-        let prefixes = [&site[..], &hosts, &exchange::export_prefixes(), &last];
+        let prefixes = [&site[..], &hosts, &export_prefixes(), &last];
         let mut snapshots = store.ranges(&prefixes.concat()).await.map_err(silent)?.into_iter();
         let mut next = || snapshots.next().unwrap_or_default();
         let (site, auth_since) = site_of(site.map(|_| next()));
         let hosts = hosts.map(|_| next());
         let unenforced = unenforced(&hosts);
         let mut hosts = hosts_of(hosts);
-        let roster = exchange::roster_of(exchange::export_prefixes().map(|_| next()));
+        let roster = roster_of(export_prefixes().map(|_| next()));
         let (exports, digest) = (roster.exports(), roster.digest());
         let record = |it: Entry| Some((facts::host_of(&it.key)?, FactsRecord::decode(&it.value)?));
         let facts = next().entries.into_iter().filter_map(record).collect();

@@ -8,8 +8,8 @@ use tokio::task::AbortHandle;
 
 use super::CommandError;
 use super::known::silent;
-use crate::agent::tell;
 use crate::ident::shown;
+use crate::stderr::tell;
 use crate::store::{Change, Compare, LeaseId, Op, Snapshot, Store, Txn};
 
 /// If a command is killed, its lock expires after this time.

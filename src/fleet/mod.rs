@@ -1,11 +1,15 @@
 //! The work of the commands that act on other hosts. `cli` adds the arguments and the output.
 
 pub(crate) mod ask;
+pub(crate) mod connection;
+pub(crate) mod deploy;
 mod error;
+pub(crate) mod findings;
 pub(crate) mod invitation;
 pub(crate) mod known;
 pub(crate) mod lock;
 pub(crate) mod once;
+pub(crate) mod paths;
 pub(crate) mod progress;
 pub(crate) mod roll;
 pub(crate) mod select;

@@ -17,14 +17,16 @@ use super::ask::plain;
 use super::ssh::CACHE;
 use super::summary::Summary;
 use super::{CommandError, setup};
-use crate::agent::requests::socket;
-use crate::agent::status::Status;
-use crate::agent::{self, EXIT_PARTIAL, EXIT_TIME, Input, Settings, tell};
+use crate::agent::{self, Input, Settings};
 use crate::cluster::tls::Secret;
 use crate::deploy::{Directory, SITE_FILE};
 use crate::events::{Action, Listing, Selection};
 use crate::ident::counted;
+use crate::protocol::socket;
+use crate::protocol::status::Status;
+use crate::protocol::{EXIT_PARTIAL, EXIT_TIME};
 use crate::questions::{Decision, Query};
+use crate::stderr::tell;
 
 /// How often to look for the socket of the starting agent.
 const LOOK: Duration = Duration::from_millis(20);
@@ -145,7 +147,7 @@ fn observe(
     let mut changed = BTreeSet::new();
     let mut stream = loop {
         match socket::connect(state_dir) {
-            Ok(stream) if agent::status::ask(state_dir).is_ok() => break stream,
+            Ok(stream) if crate::protocol::status::ask(state_dir).is_ok() => break stream,
             _ => std::thread::sleep(LOOK),
         }
     };

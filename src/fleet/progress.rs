@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::ask::plain_up_to;
 use super::{CommandError, EXIT_INTERRUPTED};
-use crate::agent::tell;
+use crate::stderr::tell;
 
 /// The time between two looks at something that sends no events.
 const INTERVAL: Duration = Duration::from_millis(250);

@@ -18,10 +18,10 @@ use super::CommandError;
 use super::ask::plain;
 use super::progress::say;
 use super::summary::Summary;
-use crate::agent::jobs::process::INSTALL;
 use crate::cluster::address::Url;
-use crate::cluster::shell::etcd::process::THIS_PROGRAM;
+use crate::cluster::runtime::etcd::process::THIS_PROGRAM;
 use crate::cluster::tls::token::digest;
+use crate::installation::INSTALL;
 
 /// Where uploads go. `/tmp` may forbid programs.
 pub(super) const CACHE: &str = "/var/cache/quorate";

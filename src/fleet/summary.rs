@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::CommandError;
-use crate::agent::status::Status;
+use crate::protocol::status::Status;
 
 /// The result for one host.
 #[derive(Debug, Default, Serialize, Deserialize)]

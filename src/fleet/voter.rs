@@ -11,7 +11,7 @@ use super::known::Known;
 use super::progress::Waiting;
 use crate::cluster::Role;
 use crate::cluster::requests::StoreAccess;
-use crate::cluster::shell::store_access;
+use crate::cluster::runtime::store_access;
 use crate::ident::HostName;
 use crate::questions::Query;
 

@@ -11,6 +11,7 @@ use crate::spec::{Fields, Meta, Receive};
 
 mod amend;
 mod automatic_edges;
+pub(crate) mod catalog;
 mod compile;
 mod cycle;
 mod inputs;

@@ -8,7 +8,6 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::diag::{Diagnostic, Span};
-use crate::kind::test_run::{built, context};
 use crate::kind::{Context, FieldError, Hints, Kind, Outcome, Watch};
 use crate::spec::{Export, Value};
 
@@ -331,55 +330,6 @@ proptest! {
             prop_assert_eq!(named, member, "{} in {:?}", label, found);
         }
     }
-}
-
-/// Runs the `msg`, `password` and `exec` resources of the graph. Returns whether each resource
-/// still had state from an earlier run.
-async fn remember_runs(graph: &Graph) -> [bool; 3] {
-    let resource = |kind: &str| graph.vertices[&ResourceId::new(kind, "x")].resource.clone();
-    let (cx, refresh) = (context(), Context { refresh: true, ..context() });
-    let [message, password] = [resource("msg").run(&cx).await, resource("password").run(&cx).await];
-    cx.outbox.take();
-    // Find out whether the `exec` resource remembers an earlier run of its command. Run the
-    // resource without a refresh, so that `refreshonly` skips the command. A resource that has
-    // forgotten the earlier run sends its default value for `stdout`. The variable `fallback` is
-    // true in that case.
-    let command = resource("exec");
-    command.run(&cx).await.unwrap();
-    let fallback = cx.outbox.take().contains_key("stdout");
-    command.run(&refresh).await.unwrap();
-    [message == Ok(Outcome::Unchanged), password == Ok(Outcome::Unchanged), !fallback]
-}
-
-#[tokio::test]
-async fn only_kept_vertices_remember_earlier_runs() {
-    let text = r#"{graph: g, resources: {
-        msg: [{name: x, body: hello}],
-        password: [{name: x, saved: false}],
-        exec: [{name: x, cmd: "true", refreshonly: true, send_stdout: none}],
-    }}"#;
-    let program = crate::yaml::parse(text).0.unwrap();
-    let graph = || compile(&program, &[]).unwrap().graph;
-    let first = graph();
-    assert_eq!(remember_runs(&first).await, [false; 3], "at the start");
-    assert_eq!(remember_runs(&first).await, [true; 3], "after a run");
-    let mut kept = graph();
-    kept.keep(&first);
-    assert_eq!(remember_runs(&kept).await, [true; 3], "kept over a swap");
-    assert_eq!(remember_runs(&graph()).await, [false; 3], "new in a graph");
-}
-
-#[test]
-fn resource_is_built_once_from_text_to_graph() {
-    let text = r#"{graph: g, resources: {
-        file: [{name: /d/, state: exists}, {name: /d/a, content: x}],
-        exec: [{name: e, cmd: "true"}],
-        print: [{name: p, recv: {msg: {kind: exec, name: e, key: stdout}}}],
-    }}"#;
-    built();
-    let program = crate::yaml::parse(text).0.unwrap();
-    let graph = compile(&program, &[]).unwrap().graph;
-    assert!(built().iter().eq(graph.vertices.keys()));
 }
 
 mod timing {

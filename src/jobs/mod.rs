@@ -1,11 +1,7 @@
 //! Jobs: commands, reboots and upgrades that a host runs at most once.
 //!
-//! This file has their formats, and [`gate`] decides which hosts may go down next. `agent::jobs`
-//! runs a job on a host, and `fleet::roll` takes it from host to host.
-
-pub(crate) mod gate;
-#[cfg(test)]
-mod simulation;
+//! This file has their formats. `agent::jobs` runs a job on a host, and `fleet::roll` takes it from
+//! host to host.
 
 use std::collections::BTreeMap;
 use std::fmt;

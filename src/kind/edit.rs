@@ -16,7 +16,7 @@ use super::account::access::Loss;
 use super::atomic_write::{NewFile, explain, open_in, reason, replace_in, unlinked};
 use super::confine::ConfinedPath;
 use super::directory::{OpenDirectory, missing};
-use super::undo::{Effect, Job, Notes, Part, Verb, digest};
+use super::ledger::{Effect, Job, Notes, Part, Verb, digest};
 use super::{Context, Outcome, Validation, line_end, lines};
 use crate::disk::CHANGES;
 

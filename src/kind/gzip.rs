@@ -18,7 +18,7 @@ use super::{
     directory,
 };
 use crate::ident::ResourceId;
-use crate::kind::undo;
+use crate::kind::ledger;
 use crate::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
@@ -46,7 +46,7 @@ pub(super) static KIND: Kind = Kind {
     power: Power::Powerful,
     managed_object,
     aspects,
-    undo: Some(&undo::Stays("an archive stays")),
+    undo: Some(&ledger::Stays("an archive stays")),
     ..Kind::new("gzip", FIELDS, build)
 };
 
@@ -156,7 +156,7 @@ impl Resource for Gzip {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        undo::record_lasting(cx).await?;
+        ledger::record_lasting(cx).await?;
         let (gzip, cx) = (self.clone(), cx.clone());
         blocking(move || match gzip.input_error() {
             // In a dry run, a missing input is not an error: another resource may create it in a

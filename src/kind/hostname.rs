@@ -13,8 +13,8 @@ use super::confine::ConfinedPath;
 use super::edit::{self, Edit, Plan};
 use super::fields::Reader;
 use super::kernel_file::Changes;
+use super::ledger::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
 use super::setting::{Setting, disk, ini};
-use super::undo::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
 use super::{
     Aspect, Context, FieldDef, FieldError, Kind, Outcome, Power, Resource, Source, Watch,
     needs_root,
@@ -190,7 +190,7 @@ impl Resource for Names {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        undo::record(cx, |part| Some(current(part).into())).await?;
+        ledger::record(cx, |part| Some(current(part).into())).await?;
         let names = self.clone();
         let cx = cx.clone();
         blocking(move || {

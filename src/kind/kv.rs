@@ -15,7 +15,7 @@ use super::{
     str_field,
 };
 use crate::ident::{ResourceId, encode_segment};
-use crate::kind::undo;
+use crate::kind::ledger;
 use crate::spec::Fields;
 use crate::spec::rule::Consent;
 use crate::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
@@ -56,7 +56,7 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause,
     consents,
-    undo: Some(&undo::Stays("a key in the store stays")),
+    undo: Some(&ledger::Stays("a key in the store stays")),
     ..Kind::new("kv", FIELDS, build)
 };
 
@@ -296,7 +296,7 @@ impl Resource for Kv {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        undo::record_lasting(cx).await?;
+        ledger::record_lasting(cx).await?;
         tokio::select! {
             biased;
             () = cx.cancel.cancelled() => Err("cancelled".to_owned()),

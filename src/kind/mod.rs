@@ -37,6 +37,7 @@ mod gzip;
 mod hostname;
 mod kernel_file;
 mod kv;
+pub(crate) mod ledger;
 mod line;
 mod line_end;
 mod lines;
@@ -65,7 +66,6 @@ mod test;
 #[cfg(test)]
 pub(crate) mod test_run;
 mod timer;
-pub(crate) mod undo;
 mod unfilled;
 pub(crate) mod validate;
 mod value;
@@ -83,6 +83,7 @@ pub(crate) use self::file::undo::unrestored_original;
 pub(crate) use self::hostname::note_agent_has_machine_name;
 pub(crate) use self::kernel_file::KernelFile;
 pub(crate) use self::kv::key_in_store;
+pub use self::ledger::Recorder;
 pub use self::managed_object::{Aspect, Conflict, conflict};
 pub(crate) use self::mount::awaited::AwaitedMounts;
 pub(crate) use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
@@ -95,7 +96,6 @@ pub use self::replaced::Replaced;
 pub(crate) use self::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX};
 pub use self::source::{Reporter, Source};
 pub(crate) use self::systemd::end_waits_for_the_agent;
-pub use self::undo::Recorder;
 pub use self::validate::Validation;
 
 /// The fields that only an agent with the ability `undo` knows.
@@ -214,7 +214,7 @@ pub struct Kind {
     /// A warning for every export of this kind, and the advice that goes with it.
     pub(crate) export_warning: Option<(&'static str, &'static str)>,
     /// `None` if the kind leaves nothing on the host.
-    pub(crate) undo: Option<&'static dyn undo::Undo>,
+    pub(crate) undo: Option<&'static dyn ledger::Undo>,
     pub(crate) build: Build,
 }
 
@@ -370,8 +370,7 @@ impl Kind {
         id: &ResourceId,
         fields: &Fields,
     ) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
-        #[cfg(test)]
-        test_run::count(id);
+        tracing::trace!(resource = %id, "building a resource");
         (self.build)(id, fields)
     }
 }
@@ -506,6 +505,34 @@ pub struct Context {
     pub validation: Option<Arc<Validation>>,
     /// If this token is cancelled, the resource kills its child processes and returns soon.
     pub cancel: CancellationToken,
+}
+
+impl Context {
+    /// The context of a dry run that knows no labels and no managed paths.
+    pub(crate) fn dry(
+        store: Arc<dyn Store>,
+        host: HostName,
+        state_dir: Arc<Path>,
+        in_graph: InGraph,
+    ) -> Context {
+        Context {
+            store,
+            host,
+            labels: None,
+            state_dir,
+            apply: false,
+            refresh: false,
+            outbox: SentValues::default(),
+            managed: PathsInGraph::default(),
+            mover: MoveAnnouncer::default(),
+            directories: OpenDirectories::default(),
+            within: None,
+            recorder: None,
+            validation: None,
+            in_graph,
+            cancel: CancellationToken::new(),
+        }
+    }
 }
 
 /// The values that one run sends to other resources. A value is sent only if its key is listed in

@@ -309,17 +309,4 @@ mod tests {
         assert_eq!(output.watches(), [watch("link"), watch("target")]);
         assert!(!output.watches_are_stale());
     }
-
-    #[test]
-    fn output_runs_after_its_file_or_its_sender() {
-        let text = "graph: g\nresources:\n  file: [{name: /f, content: x}]\n  \
-            exec: [{name: id}]\n  output:\n  - {name: a, file: /f}\n  \
-            - {name: b, recv: {value: {kind: exec, name: id, key: stdout}}}\n";
-        let (program, findings) = crate::yaml::parse(text);
-        let program = program.unwrap_or_else(|| panic!("{findings:?}"));
-        let graph = crate::graph::compile(&program, &[]).unwrap().graph;
-        let edges: Vec<_> =
-            graph.edges.iter().map(|((from, to), _)| format!("{from} {to}")).collect();
-        assert_eq!(edges, ["exec[id] output[b]", "file[/f] output[a]"]);
-    }
 }

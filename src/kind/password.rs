@@ -16,7 +16,7 @@ use super::atomic_write::{blocking, open, reason, state_file, write_state};
 use super::fields::Reader;
 use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
 use crate::ident::ResourceId;
-use crate::kind::undo;
+use crate::kind::ledger;
 use crate::secrets;
 use crate::spec::{Fields, Value};
 
@@ -55,7 +55,7 @@ pub(super) static KIND: Kind = Kind {
         "an export does not contain the password, so each collecting host makes its own",
         "to share one secret, export a `file` with `seal` from a host that runs its own graph file",
     )),
-    undo: Some(&undo::Stays("a password stays")),
+    undo: Some(&ledger::Stays("a password stays")),
     ..Kind::new("password", FIELDS, build)
 };
 
@@ -179,7 +179,7 @@ impl Resource for Password {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        undo::record_lasting(cx).await?;
+        ledger::record_lasting(cx).await?;
         let path = state_file(&cx.state_dir, &self.id);
         let old = self.old(&path, cx.apply).await?;
         let words = match plan(old.as_deref(), self.length, cx.refresh) {

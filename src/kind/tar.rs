@@ -28,7 +28,7 @@ use super::{
 };
 use crate::disk::TEMPORARY;
 use crate::ident::ResourceId;
-use crate::kind::undo;
+use crate::kind::ledger;
 use crate::spec::Fields;
 
 /// The timestamp of every entry in the archive, in seconds since the Unix epoch. It is 1 because
@@ -65,7 +65,7 @@ pub(super) static KIND: Kind = Kind {
     power: Power::Powerful,
     managed_object,
     aspects,
-    undo: Some(&undo::Stays("an archive stays")),
+    undo: Some(&ledger::Stays("an archive stays")),
     ..Kind::new("tar", FIELDS, build)
 };
 
@@ -253,7 +253,7 @@ impl Resource for Tar {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        undo::record_lasting(cx).await?;
+        ledger::record_lasting(cx).await?;
         let (tar, cx) = (self.clone(), cx.clone());
         blocking(move || {
             // A dry run accepts a missing input. In a real run, another resource might create that

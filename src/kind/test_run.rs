@@ -1,10 +1,7 @@
-//! Builds and runs a resource in tests, and records which resources were built.
+//! Builds and runs a resource in tests.
 
-use std::cell::RefCell;
 use std::path::Path;
 use std::sync::Arc;
-
-use tokio_util::sync::CancellationToken;
 
 use super::{Context, FieldError, Outcome, Resource, find};
 use crate::ident::{HostName, ResourceId};
@@ -36,22 +33,6 @@ pub(super) fn build_values(
     find(kind).unwrap().build(&ResourceId::new(kind, name), &fields)
 }
 
-thread_local! {
-    static BUILT: RefCell<Vec<ResourceId>> = const { RefCell::new(Vec::new()) };
-}
-
-/// Adds `id` to the list of built resources. Tests read that list with [`built`].
-pub(super) fn count(id: &ResourceId) {
-    BUILT.with_borrow_mut(|all| all.push(id.clone()));
-}
-
-/// All resources that were built on this thread since the last call, sorted.
-pub(crate) fn built() -> Vec<ResourceId> {
-    let mut all = BUILT.take();
-    all.sort();
-    all
-}
-
 /// Creates a test context that allows changes (no dry run). Each context gets a new in-memory
 /// store.
 pub(crate) fn context() -> Context {
@@ -60,27 +41,13 @@ pub(crate) fn context() -> Context {
 
 /// Like [`context`], but uses the given store.
 pub(super) fn context_on(store: Arc<dyn Store>) -> Context {
-    Context {
-        store,
-        host: HostName::parse("h1").unwrap(),
-        labels: None,
-        state_dir: Path::new("/nonexistent/state").into(),
-        apply: true,
-        refresh: false,
-        outbox: super::SentValues::default(),
-        managed: super::PathsInGraph::default(),
-        mover: super::MoveAnnouncer::default(),
-        directories: super::OpenDirectories::default(),
-        within: None,
-        recorder: None,
-        validation: None,
-        in_graph: super::InGraph {
-            id: ResourceId::new("test", "test"),
-            graph: Arc::new(crate::graph::Graph::default()),
-            notes: super::Notes::default(),
-        },
-        cancel: CancellationToken::new(),
-    }
+    let in_graph = super::InGraph {
+        id: ResourceId::new("test", "test"),
+        graph: Arc::new(crate::graph::Graph::default()),
+        notes: super::Notes::default(),
+    };
+    let (host, state_dir) = (HostName::parse("h1").unwrap(), Path::new("/nonexistent/state"));
+    Context { apply: true, ..Context::dry(store, host, state_dir.into(), in_graph) }
 }
 
 /// The description of a completed change.

@@ -210,6 +210,3 @@ impl Link {
 fn plain(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
-
-#[cfg(test)]
-mod tests;

@@ -376,16 +376,10 @@ fn key_of(change: &Change) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::contract::store_contract;
 
     fn put(key: &str) -> Txn {
         let op = Op::Put { key: key.to_owned(), value: Vec::new(), lease: None };
         Txn { when: Vec::new(), then: vec![op] }
-    }
-
-    #[tokio::test]
-    async fn memory_store_fulfils_the_contract() {
-        store_contract(&MemoryStore::new(), "/contract/").await.unwrap();
     }
 
     #[tokio::test]

@@ -9,8 +9,6 @@ use async_trait::async_trait;
 use thiserror::Error;
 use tokio::sync::mpsc;
 
-pub mod contract;
-pub mod etcd;
 pub mod follow;
 pub mod memory;
 #[doc(hidden)]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::graph::{Graph, Program, ResourceSpec};
 use crate::ident::ResourceId;
 use crate::kind::WAITS;
-use crate::kind::undo::{self, Claim, Part};
+use crate::kind::ledger::{self, Claim, Part};
 use crate::spec::Fields;
 
 /// The claims of all resources of a host.
@@ -69,7 +69,7 @@ impl<'a> Coverage<'a> {
             }
             // An archive, a mount or a key needs its path too.
             if let Some(path) =
-                vertex.resource.hints().path.filter(|_| !undo::removes(&vertex.fields))
+                vertex.resource.hints().path.filter(|_| !ledger::removes(&vertex.fields))
                 && let Some(path) = path.to_str().filter(|path| !coverage.paths.contains_key(*path))
             {
                 coverage.paths.insert(path.to_owned(), id);
@@ -88,7 +88,8 @@ impl<'a> Coverage<'a> {
     /// Lets a resource of a catalog claim what the same resource of quorate would.
     fn add_twin(&mut self, id: &'a ResourceId, fields: &Fields) {
         let Some((twin, fields)) = crate::kind::puppet::twin(fields) else { return };
-        for claim in undo::of(twin.kind()).map(|it| it.claims(&twin, &fields)).unwrap_or_default() {
+        for claim in ledger::of(twin.kind()).map(|it| it.claims(&twin, &fields)).unwrap_or_default()
+        {
             self.claims.entry(claim).or_default().insert(id);
         }
         self.twins.insert(twin, id);
@@ -108,12 +109,12 @@ impl<'a> Coverage<'a> {
 
     fn add(&mut self, id: &'a ResourceId, fields: &'a Fields, receives: bool) {
         self.resources.insert(id, (fields, receives || fields.contains_key(WAITS)));
-        for claim in undo::of(id.kind()).map(|it| it.claims(id, fields)).unwrap_or_default() {
+        for claim in ledger::of(id.kind()).map(|it| it.claims(id, fields)).unwrap_or_default() {
             match (&claim.aspect, claim.path()) {
                 (Part::Tree(source), Some(path)) => {
                     self.trees.entry(path.into()).or_default().push((source.into(), id))
                 }
-                (Part::Existence, Some(_)) if !undo::removes(fields) => {
+                (Part::Existence, Some(_)) if !ledger::removes(fields) => {
                     self.paths.entry(claim.object.clone()).or_insert(id);
                 }
                 _ => {}
@@ -173,7 +174,7 @@ impl<'a> Coverage<'a> {
     /// The resources of `program` with a part that nothing here claims.
     pub(crate) fn left_of<'p>(&self, program: &'p Program) -> Vec<&'p ResourceSpec> {
         let leaves = |ResourceSpec { id, fields, .. }: &&ResourceSpec| {
-            let claims = undo::of(id.kind()).map(|it| it.claims(id, fields)).unwrap_or_default();
+            let claims = ledger::of(id.kind()).map(|it| it.claims(id, fields)).unwrap_or_default();
             let mut claims = claims.iter().filter(|claim| !matches!(claim.aspect, Part::Tree(_)));
             claims.any(|claim| {
                 matches!(self.find(claim, id, fields), None | Some(Cover::Copy { .. }))

@@ -23,7 +23,9 @@ pub(crate) use self::steps::steps;
 use crate::graph::Origin;
 use crate::ident::ResourceId;
 use crate::kind::WAITS;
-use crate::kind::undo::{self, Claim, Deploy, Entries, Entry, Fate, Hold, Part, Reason, Revision};
+use crate::kind::ledger::{
+    self, Claim, Deploy, Entries, Entry, Fate, Hold, Part, Reason, Revision,
+};
 use crate::spec::{Fields, UndoWhen};
 
 /// How many resources a host undoes at once without a permission.
@@ -196,7 +198,7 @@ pub(crate) fn plan(entries: &Entries, now: &Situation<'_>) -> Plan {
 }
 
 fn acts(entry: &Entry) -> bool {
-    undo::of(&entry.kind).is_some_and(|undo| undo.acts(&entry.owner.fields()))
+    ledger::of(&entry.kind).is_some_and(|undo| undo.acts(&entry.owner.fields()))
 }
 
 /// The resource that claims the part. `is_recorded` says whether a path has an entry.
@@ -236,7 +238,7 @@ fn clashes(entry: &Entry, cover: &Cover<'_>, coverage: &Coverage<'_>, now: &Situ
                 || coverage.has(&Claim::new(&entry.claim.object, Part::Content), id);
             let differs =
                 if has_directory { !hints.directory && writes_content() } else { hints.directory };
-            is_there && differs && !vertex.is_of_catalog() && !undo::removes(&vertex.fields)
+            is_there && differs && !vertex.is_of_catalog() && !ledger::removes(&vertex.fields)
         }
     }
 }
@@ -248,8 +250,9 @@ fn claimed(entry: &Entry, id: &ResourceId, now: &Situation<'_>) -> Option<Entry>
     let is_rolled_back = history.is_rolled_back(entry.deploy.as_ref());
     let may_roll_back = !is_rolled_back && history.may_roll_back(entry.deploy.as_ref());
     // What a resource has removed must not come back when a later one leaves.
-    let is_over =
-        entry.owner.removes && !undo::removes(&vertex.fields) && !vertex.fields.contains_key(WAITS);
+    let is_over = entry.owner.removes
+        && !ledger::removes(&vertex.fields)
+        && !vertex.fields.contains_key(WAITS);
     if entry.fate == Fate::Left || (is_over && !is_rolled_back) {
         return may_roll_back.then(|| Entry { fate: Fate::Left, ..entry.clone() });
     }
@@ -261,7 +264,7 @@ fn claimed(entry: &Entry, id: &ResourceId, now: &Situation<'_>) -> Option<Entry>
     next.owner = owners.of(vertex, &entry.claim.aspect);
     next.owner.removes &= entry.owner.removes;
     if entry.claim.aspect == Part::Result {
-        next.claim = undo::of(id.kind())?.claims(id, &vertex.fields).pop()?;
+        next.claim = ledger::of(id.kind())?.claims(id, &vertex.fields).pop()?;
     }
     let terms = owners.policy.resources.get(id);
     terms.map_or(may_roll_back, |terms| terms.when != UndoWhen::Never).then_some(next)
@@ -271,7 +274,7 @@ fn claimed(entry: &Entry, id: &ResourceId, now: &Situation<'_>) -> Option<Entry>
 fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
     let deploy = entry.deploy.as_ref();
     let due = |reason| {
-        let hold = undo::of(&entry.kind).and_then(|undo| undo.hold(entry));
+        let hold = ledger::of(&entry.kind).and_then(|undo| undo.hold(entry));
         Some(hold.map_or(Fate::Due(reason), Fate::Held))
     };
     let is_deselected =

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::graph::{Graph, Origin, Vertex};
 use crate::ident::ResourceId;
-use crate::kind::undo::{self, Owner, Part};
+use crate::kind::ledger::{self, Owner, Part};
 use crate::kind::{VALIDATE, WAITS};
 use crate::spec::{UndoPolicy, UndoWhen};
 
@@ -48,7 +48,7 @@ impl Owners {
         self.policy.when(&vertex.id) >= least
             && vertex.origin == Origin::Local
             && !vertex.fields.contains_key(WAITS)
-            && (is_deployed || !undo::removes(&vertex.fields))
+            && (is_deployed || !ledger::removes(&vertex.fields))
     }
 
     fn neighbours(&self, id: &ResourceId) -> Option<&Neighbours> {
@@ -81,7 +81,7 @@ impl Owners {
         }
         found
             .into_iter()
-            .filter(|id| undo::of(id.kind()).is_some())
+            .filter(|id| ledger::of(id.kind()).is_some())
             .map(ToString::to_string)
             .collect()
     }
@@ -89,11 +89,12 @@ impl Owners {
     pub(crate) fn of(&self, vertex: &Vertex, part: &Part) -> Owner {
         let Vertex { id, fields, .. } = vertex;
         let terms = self.policy.resources.get(id);
-        let names =
-            undo::of(id.kind()).filter(|undo| undo.acts(fields)).map_or(&[][..], |it| it.fields());
+        let names = ledger::of(id.kind())
+            .filter(|undo| undo.acts(fields))
+            .map_or(&[][..], |it| it.fields());
         // The frame of an edit may have come with an earlier declaration.
         let is_shared = part.is_frame() && matches!(id.kind(), "line" | "setting" | "sysctl");
-        let removes = !is_shared && undo::removes(fields);
+        let removes = !is_shared && ledger::removes(fields);
         Owner {
             resource: id.to_string(),
             graph: self.graph.name.clone(),
@@ -102,7 +103,7 @@ impl Owners {
             roles: terms.map(|terms| terms.roles.to_vec()).unwrap_or_default(),
             after: self.after(id),
             notifies: self.neighbours(id).map(|it| it.notifies.clone()).unwrap_or_default(),
-            fields: undo::stored(fields, names),
+            fields: ledger::stored(fields, names),
             secret: self.has_secret(vertex),
         }
     }

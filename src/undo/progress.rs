@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use crate::graph::{Graph, Vertex};
 use crate::ident::ResourceId;
 use crate::kind::VALIDATE;
-use crate::kind::undo::{self, Entries, Fate, Part};
+use crate::kind::ledger::{self, Entries, Fate, Part};
 use crate::kind::validate::set_of;
 
 /// How many failed resources the ledger remembers.
@@ -28,8 +28,8 @@ pub(crate) struct Progress {
 
 fn digest(vertex: &Vertex) -> String {
     let names: Vec<&str> = vertex.fields.keys().collect();
-    let fields = serde_json::json!(undo::stored(&vertex.fields, &names));
-    format!("{:.16}", undo::digest(fields.to_string()))
+    let fields = serde_json::json!(ledger::stored(&vertex.fields, &names));
+    format!("{:.16}", ledger::digest(fields.to_string()))
 }
 
 /// Describes failed and blocked resources for the ledger, so that no later undo waits for them.

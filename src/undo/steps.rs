@@ -8,8 +8,8 @@ use std::sync::Arc;
 use super::Work;
 use crate::graph::{Graph, Vertex};
 use crate::ident::ResourceId;
+use crate::kind::ledger::{self, Entry, Ledger, Needs, Owner, Part, Step, UNDO};
 use crate::kind::puppet::twin;
-use crate::kind::undo::{self, Entry, Ledger, Needs, Owner, Part, Step, UNDO};
 use crate::kind::validate::set_of;
 use crate::kind::{VALIDATE, str_field};
 use crate::spec::Fields;
@@ -44,7 +44,7 @@ fn services(graph: &Graph) -> Vec<(ResourceId, String)> {
     for vertex in graph.vertices.values() {
         let twin = twin(&vertex.fields);
         let (id, fields) = twin.as_ref().map_or((&vertex.id, &vertex.fields), |it| (&it.0, &it.1));
-        if let Some(unit) = undo::of(id.kind()).and_then(|undo| undo.unit(id, fields)) {
+        if let Some(unit) = ledger::of(id.kind()).and_then(|undo| undo.unit(id, fields)) {
             all.push((vertex.id.clone(), unit));
         }
     }
@@ -144,7 +144,7 @@ impl<'a> Going<'a> {
         for entry in entries.iter().filter(|entry| entry.before == false) {
             if entry.claim.path().is_some() {
                 names.insert(entry.claim.object.as_str());
-            } else if undo::profile(entry).stage != undo::Stage::Restore {
+            } else if ledger::profile(entry).stage != ledger::Stage::Restore {
                 names.insert(entry.owner.resource.as_str());
             }
         }

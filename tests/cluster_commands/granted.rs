@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use nix::sys::signal::Signal;
-use quorate::store::etcd::{Access, Endpoints, EtcdStore};
+use quorate::cluster::etcd_store::{Access, Endpoints, EtcdStore};
 use quorate::store::{LeaseId, Op, Store, StoreError, Txn};
 use serde_json::Value;
 use support::{Said, wait_with};

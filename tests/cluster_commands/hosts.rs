@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use quorate::agent::requests::socket::ask_cluster;
 use quorate::cluster::requests::{Answer, Request};
+use quorate::protocol::socket::ask_cluster;
 use serde_json::Value;
 use support::etcd::{etcd, ports};
 use support::writer::Writer;

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::store::etcd::{Endpoints, EtcdStore};
+use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
 use quorate::store::{Op, Store, Txn};
 use serde_json::Value;
 use support::{Said, wait_with};

@@ -7,8 +7,8 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
 use quorate::deploy;
-use quorate::store::etcd::{Endpoints, EtcdStore};
 use quorate::store::{Change, Op, Store, Txn};
 use serde_json::Value;
 use support::host::{Host, healthy};

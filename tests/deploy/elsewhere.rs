@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate::store::etcd::{Access, Endpoints, EtcdStore};
+use quorate::cluster::etcd_store::{Access, Endpoints, EtcdStore};
 use quorate::store::{Change, Op, Store as _, Txn};
 use support::host::{Host, healthy};
 use support::{Agent, PROGRAM, Role, Said};

@@ -108,7 +108,7 @@ async fn agent_uses_external_etcd_with_ca_and_password() {
     second.state_dir = other.path("state");
     let second = started(second).await;
     until(&second, "client", |s| s.role == Role::Client && s.reason.is_none()).await;
-    let uuid = |h: &quorate::cluster::shell::ClusterHandle| h.state.identity().cluster_uuid;
+    let uuid = |h: &quorate::cluster::runtime::ClusterHandle| h.state.identity().cluster_uuid;
     assert_eq!(uuid(&first), uuid(&second));
     stop_all([first, second]).await;
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate::cluster::Role;
 use quorate::cluster::requests::{Answer, Request};
-use quorate::cluster::shell::{ClusterHandle, mint};
+use quorate::cluster::runtime::{ClusterHandle, mint};
 
 use support::host::Host;
 use support::in_process::{etcdctl, healthy, listed, post, put, started, stop_all, until};

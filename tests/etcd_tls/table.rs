@@ -9,8 +9,8 @@ use quorate::cluster::Role;
 use quorate::cluster::member_id::show_id;
 use quorate::cluster::records::keys;
 use quorate::cluster::records::keys::HostRecord;
-use quorate::cluster::shell::etcd::users::Grants;
-use quorate::cluster::shell::{ClusterHandle, mint};
+use quorate::cluster::runtime::etcd::users::Grants;
+use quorate::cluster::runtime::{ClusterHandle, mint};
 
 use support::authority::Authority;
 use support::host::Host;

@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
 use quorate::cluster::Role;
-use quorate::cluster::shell::{ClusterHandle, Config, mint};
+use quorate::cluster::runtime::{ClusterHandle, Config, mint};
 use quorate::cluster::tls::Secret;
 use support::authority::{Authority, mode};
 use support::host::Host;

@@ -5,10 +5,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
 use quorate::cluster::records::keys;
 use quorate::cluster::records::keys::{EndpointsRecord, PerHost};
 use quorate::store::Store;
-use quorate::store::etcd::{Endpoints, EtcdStore};
 use support::etcd::etcd;
 use support::host::{Host, healthy, kill, three};
 use support::writer::Writer;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::cluster::shell::{ClusterHandle, ClusterSettings, Config, StopMode, start};
+use quorate::cluster::runtime::{ClusterHandle, ClusterSettings, Config, StopMode, start};
 use quorate::cluster::{ClusterStatus, Role, StartError};
 use quorate::ident::HostName;
 use quorate::store::{Op, Store, Txn};
@@ -20,7 +20,7 @@ impl Host {
     /// The settings of a member of a three-voter cluster.
     pub fn config(&self, seeds: &[&str]) -> Config {
         Config {
-            graph: quorate::cluster::shell::GraphSource::Deploys,
+            graph: quorate::cluster::runtime::GraphSource::Deploys,
             host: HostName::parse(&self.name).expect("a host name"),
             named: true,
             state_dir: self.path("state"),

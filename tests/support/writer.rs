@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
 use quorate::cluster::records::keys;
 use quorate::cluster::records::keys::EndpointsRecord;
-use quorate::store::etcd::{Endpoints, EtcdStore};
 use quorate::store::follow::{FollowEvent, follow};
 use quorate::store::{Change, Op, Store, Txn};
 

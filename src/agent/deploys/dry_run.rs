@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use super::reader::Reader;
 use super::storage::Storage;
-use crate::agent::event_loop::Agent;
 use crate::agent::exchange::read_all;
 use crate::agent::executor::RunSurroundings;
 use crate::agent::executor::outcome::describe;
@@ -19,6 +18,7 @@ use crate::agent::graph_file::read::ParsedFile;
 use crate::agent::puppet::exports_for;
 use crate::agent::undo::{Preview, in_source, owners};
 use crate::deploy::Directory;
+use crate::desired::{Input, Overrides, Planner};
 use crate::diag::Diagnostic;
 use crate::engine::{RunId, State, VertexId, timeout_message};
 use crate::exchange::Site;
@@ -28,10 +28,9 @@ use crate::expand::mcl::{Answers, Mode};
 use crate::facts::Facts;
 use crate::graph::{Graph, Vertex, ranks};
 use crate::ident::ResourceId;
-use crate::kind::undo::{Fate, Ledger, UNDO};
+use crate::kind::ledger::{Fate, Ledger, UNDO};
 use crate::kind::{Context, Outcome, PathsInGraph};
 use crate::matching::ThisHost;
-use crate::planner::{Input, Overrides, Planner};
 use crate::questions::{Difference, WaitingUndo};
 use crate::spec::{Fields, Value};
 use crate::store::read_only::ReadOnlyStore;
@@ -42,17 +41,17 @@ const EXPANSIONS: usize = 8;
 
 /// What a dry run needs to know about its host.
 pub(in crate::agent) struct DryRun {
-    reader: Reader,
-    me: ThisHost,
-    facts: Arc<Facts>,
-    answers: Arc<Answers>,
-    site: Arc<Site>,
-    running: Arc<Graph>,
+    pub(in crate::agent) reader: Reader,
+    pub(in crate::agent) me: ThisHost,
+    pub(in crate::agent) facts: Arc<Facts>,
+    pub(in crate::agent) answers: Arc<Answers>,
+    pub(in crate::agent) site: Arc<Site>,
+    pub(in crate::agent) running: Arc<Graph>,
     /// The resources of `running` that are not known to be applied.
-    unsettled: BTreeSet<ResourceId>,
-    around: RunSurroundings,
-    ledger: Arc<Ledger>,
-    puppet: crate::kind::puppet::catalog::Installation,
+    pub(in crate::agent) unsettled: BTreeSet<ResourceId>,
+    pub(in crate::agent) around: RunSurroundings,
+    pub(in crate::agent) ledger: Arc<Ledger>,
+    pub(in crate::agent) puppet: crate::kind::puppet::catalog::Installation,
 }
 
 /// The directory with the files of a dry run. It is removed even if the asker gives up.
@@ -61,30 +60,6 @@ struct Scratch(PathBuf);
 impl Drop for Scratch {
     fn drop(&mut self) {
         drop(std::fs::remove_dir_all(&self.0));
-    }
-}
-
-impl Agent {
-    /// Returns `None` if the host runs its own graph file. Deployers have no rights there.
-    pub(in crate::agent) fn dry_run(&self) -> Option<DryRun> {
-        let store = ReadOnlyStore::new(self.store.clone(), "this is a dry run".to_owned());
-        let unsettled = self.executor.engine.vertices().filter(|it| it.state != State::Ok);
-        Some(DryRun {
-            reader: self.deploys.as_ref()?.reader.clone(),
-            me: self.exchange.me.clone(),
-            puppet: self.settings.puppet.clone(),
-            ledger: self.executor.safeguards.ledger.clone(),
-            facts: self.facts.borrow().clone(),
-            answers: self.live.answers(),
-            site: self.exchange.site.clone(),
-            running: self.executor.running.graph.clone(),
-            unsettled: unsettled.map(|it| it.id.resource.clone()).collect(),
-            around: RunSurroundings {
-                store: Arc::new(store),
-                labels: Some(Arc::new(self.exchange.me.labels.clone())),
-                ..self.executor.surroundings.clone()
-            },
-        })
     }
 }
 
@@ -113,7 +88,7 @@ impl DryRun {
             findings.into_iter().find(Diagnostic::is_error).map(|it| it.message).unwrap_or_default()
         };
         let (mut outputs, mut graph) = (BTreeMap::new(), Arc::default());
-        let compiler = crate::puppet::compiler();
+        let compiler = crate::graph::catalog::compiler();
         let mut uncompiled = Vec::new();
         for _ in 0..EXPANSIONS {
             source

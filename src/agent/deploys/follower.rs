@@ -15,13 +15,13 @@ use tokio::time::Instant;
 
 use super::reader::Reader;
 use super::{Activity, DeployEvent, InForce, Prepared, record, trial};
-use crate::deadline::until;
-use crate::cluster::shell::fault;
+use crate::cluster::runtime::fault;
 use crate::cluster::{ClusterStatus, Role};
+use crate::deadline::until;
 use crate::deploy::{self, DeployRecord, Deploys, Next, RunningDeploy};
 use crate::events::Action;
 use crate::exchange::convergence::Pause;
-use crate::kind::undo::Deploy;
+use crate::kind::ledger::Deploy;
 use crate::store::Change;
 use crate::store::follow::{FollowEvent, follow};
 use crate::undo::History;
@@ -347,7 +347,7 @@ fn record_change(known: &Deploys, change: &Change) {
         None if old.is_none_or(|old| old.on != new.on) => {
             let (step, what) = (new.step.zip(new.steps), format!("stored by {}", new.by));
             let stored = super::event(Action::Stored, (id, step), &what);
-            crate::journal::record(stored.with_message(new.message.as_deref()));
+            crate::events::journal::record(stored.with_message(new.message.as_deref()));
         }
         _ => {}
     }

@@ -3,7 +3,6 @@
 //! rejected.
 
 mod dry_run;
-mod fetch;
 mod follower;
 mod reader;
 mod storage;
@@ -16,18 +15,17 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
 
 pub(super) use self::dry_run::DryRun;
-pub(crate) use self::fetch::fetch;
 use self::follower::Follower;
 use self::reader::Reader;
 use self::storage::Storage;
 use super::graph_file::read::{FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
 use crate::cluster::ClusterStatus;
-use crate::cluster::shell::fault;
+use crate::cluster::runtime::fault;
 use crate::deploy::RunningDeploy;
+use crate::events::journal;
 use crate::events::{Action, Event, Kind};
 use crate::exchange::convergence::{Pause, RejectedDeploy};
-use crate::journal;
 use crate::spec::CollectRule;
 use crate::store::Store;
 
@@ -134,7 +132,7 @@ pub(super) struct DeployFollower {
     pub(super) rolled_back: Option<u64>,
     /// The last deploy that the agent tried to apply.
     tried: Option<Tried>,
-    reader: Reader,
+    pub(super) reader: Reader,
 }
 
 impl DeployFollower {

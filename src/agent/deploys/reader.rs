@@ -8,7 +8,7 @@ use super::Prepared;
 use super::storage::Storage;
 use crate::agent::graph_file::read::{self, FileRefused, ParsedFile};
 use crate::agent::graph_file::site::{self, LoadedSite, Secrets};
-use crate::cluster::shell::fault;
+use crate::cluster::runtime::fault;
 use crate::deploy::sealed::Sealed;
 use crate::deploy::{DeployRecord, DeployedFiles, Directory, Input, RunningDeploy};
 use crate::expand::{Roles, Source};
@@ -21,7 +21,7 @@ type Loaded = Result<(ParsedFile, String), FileRefused>;
 
 /// Fetches and reads deploys.
 #[derive(Clone)]
-pub(super) struct Reader {
+pub(in crate::agent) struct Reader {
     pub(super) store: Arc<dyn Store>,
     pub(super) host: HostName,
     pub(super) storage: Storage,
@@ -67,7 +67,7 @@ impl Reader {
         let record = record.ok_or_else(|| {
             format!("deploy {} is neither in the state directory nor in the store", deploy.id)
         })?;
-        let fetched = super::fetch(&*self.store, &deploy, &record).await;
+        let fetched = crate::deploy::fetch(&*self.store, &deploy, &record).await;
         match fetched.map_err(|error| error.to_string())? {
             Ok(directory) => {
                 fault::point("deploy-fetched");

@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 
 use tokio::time::{Duration, Instant};
 
-use crate::agent::exchange::{ExportsView, StoreState};
+use crate::agent::exchange::ExportsView;
 use crate::exchange::ExportTopic;
 use crate::exchange::roster::interest::Interest;
 use crate::graph::Program;
+use crate::protocol::status::StoreState;
 
 /// How long the agent waits for more exports to arrive from the store. The wait begins when the
 /// agent starts, loads a new graph file, or reconnects to the store.

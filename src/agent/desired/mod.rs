@@ -11,11 +11,11 @@ use tokio::time::Instant;
 
 use self::collected_before::CollectedBefore;
 use self::completeness::Completeness;
-use super::exchange::StoreState;
+use crate::desired::Planner;
 use crate::exchange::collector::Problems;
 use crate::graph::{Collected, Program};
 use crate::ident::ResourceId;
-use crate::planner::Planner;
+use crate::protocol::status::StoreState;
 use crate::store::Store;
 
 /// The data that the running graph was made from.
@@ -74,6 +74,3 @@ impl DesiredState {
         ids.iter().for_each(|id| self.planner.removed(id));
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -15,12 +15,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::ExportsView;
 use super::trust::StoreVersion;
-use super::{ExportsView, StoreState};
 use crate::exchange::records::record;
 use crate::exchange::records::record::{Life, Record};
 use crate::exchange::{Address, Content, Export, ExportTopic};
 use crate::ident::HostName;
+use crate::protocol::status::StoreState;
 use crate::state_file::{Survives, write_from_task};
 
 /// The name of the cache file in the state directory.

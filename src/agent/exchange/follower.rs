@@ -18,7 +18,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::body_fetcher::Fetching;
 use super::trust::{StoreVersion, Trust};
-use super::{ExportsView, StoreState, unix_now};
+use super::{ExportsView, unix_now};
 use crate::deadline::until;
 use crate::exchange::publish::plan::{StoredExports, WantedExport};
 use crate::exchange::records::keys;
@@ -27,6 +27,7 @@ use crate::exchange::roster::interest::Interest;
 use crate::exchange::roster::{Present, Roster};
 use crate::exchange::{ExportTopic, Site};
 use crate::ident::HostName;
+use crate::protocol::status::StoreState;
 use crate::store::follow::{FollowEvent, follow};
 use crate::store::{Change, LeaseId, Store};
 
@@ -530,4 +531,3 @@ fn is_of(key: &str, host: &HostName) -> bool {
         None => false,
     }
 }
-

@@ -1,7 +1,7 @@
 //! Exchanges resources with other hosts: publishes this host's exports and follows the exports of
 //! all hosts.
 
-pub(crate) use private_key::{new_key, saved_key};
+pub(crate) use private_key::saved_key;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -36,7 +36,7 @@ mod follower;
 mod here;
 mod instance;
 mod leases;
-mod private_key;
+pub(crate) mod private_key;
 mod publisher;
 mod seal_keys;
 mod sealer;
@@ -45,32 +45,8 @@ mod trust;
 
 pub(super) use self::here::{Exchange, ExchangeEvent};
 pub use self::trust::Trust;
-
-/// Whether this host has up-to-date exports from the store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum StoreState {
-    /// The store has not been read completely yet. Collected resources are neither added nor
-    /// removed.
-    #[default]
-    Syncing,
-    /// This host is connected to the store, and receives every change of the exports.
-    Live,
-    /// The store does not answer, or it seems to have been replaced or restored. This host keeps
-    /// using the exports that it read last.
-    Stale,
-}
-
-impl StoreState {
-    /// The name in the status output.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            StoreState::Syncing => "syncing",
-            StoreState::Live => "live",
-            StoreState::Stale => "stale",
-        }
-    }
-}
+use crate::exchange::roster::{export_prefixes, roster_of};
+use crate::protocol::status::StoreState;
 
 /// The exports of all hosts, as this host sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -316,31 +292,6 @@ impl ExchangeTasks {
 /// The store does not answer, or rejects the request.
 pub async fn read_all(store: &dyn Store) -> Result<Exports, StoreError> {
     Ok(roster_of(store.ranges(&export_prefixes()).await?).exports())
-}
-
-/// The prefixes of all store keys needed to list the currently published exports.
-pub(crate) fn export_prefixes() -> [String; 4] {
-    [
-        names::records_prefix(),
-        names::publishers_prefix(),
-        names::presence_prefix(),
-        names::hosts_prefix(),
-    ]
-}
-
-/// Builds the list of currently published exports from the contents of the store. `snapshots` must
-/// hold one snapshot for each prefix that [`export_prefixes`] returns, in the same order.
-pub(crate) fn roster_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Roster {
-    let mut roster = Roster::default();
-    for (prefix, snapshot) in export_prefixes().iter().zip(snapshots) {
-        roster.replace(prefix, snapshot);
-    }
-    // Include the exports of hosts that have not finished publishing.
-    let open: Vec<HostName> = roster.incomplete().map(|(host, _)| host.clone()).collect();
-    for host in open {
-        roster.accept(&host);
-    }
-    roster
 }
 
 /// The current time in seconds since 1970.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use zeroize::Zeroizing;
 
 use crate::seal::PrivateKey;
+use crate::secrets::new_key;
 use crate::state_file::{self, Survives};
 
 /// The name of the key file in the state directory.
@@ -17,7 +18,7 @@ const FILE: &str = "seal.key";
 
 /// Reads the key, or creates one if it is missing or damaged. A key that cannot be saved lasts only
 /// until the agent exits. Returns `None` if the system cannot provide random numbers.
-pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
+pub(crate) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
     let path = state_dir.join(FILE);
     match std::fs::read_to_string(&path).map(Zeroizing::new) {
         Ok(text) => match PrivateKey::parse(text.trim()) {
@@ -55,21 +56,6 @@ pub(super) fn key(state_dir: &Path) -> Option<Arc<PrivateKey>> {
 /// Reads the key, and creates none.
 pub(crate) fn saved_key(state_dir: &Path) -> Option<PrivateKey> {
     PrivateKey::parse(Zeroizing::new(std::fs::read_to_string(state_dir.join(FILE)).ok()?).trim())
-}
-
-/// Creates a random key.
-pub(crate) fn new_key() -> Option<Arc<PrivateKey>> {
-    let mut seed = Zeroizing::new([0; 32]);
-    match getrandom::fill(&mut *seed) {
-        Ok(()) => Some(Arc::new(PrivateKey::new(seed))),
-        Err(error) => {
-            tracing::error!(
-                %error,
-                "cannot generate a private key, so this host cannot decrypt exports"
-            );
-            None
-        }
-    }
 }
 
 #[cfg(test)]

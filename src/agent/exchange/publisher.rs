@@ -618,7 +618,7 @@ impl Publisher {
                 ));
             }
             state.note(&self.host, &ops, committed.revision);
-            ops.iter().filter_map(export_event).for_each(crate::journal::record);
+            ops.iter().filter_map(export_event).for_each(crate::events::journal::record);
         }
         if put + deleted > 0 {
             tracing::info!(

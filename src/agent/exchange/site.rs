@@ -14,7 +14,7 @@ use super::Trust;
 use crate::agent::requests::site::SiteRequests;
 use crate::cluster::etcd::users;
 use crate::cluster::etcd::users::AuthRecord;
-use crate::cluster::shell::Operator;
+use crate::cluster::runtime::Operator;
 use crate::exchange::Site;
 use crate::exchange::site::hosts::{SiteRecords, hosts_prefix};
 use crate::exchange::site::policy;

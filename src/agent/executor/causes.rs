@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use super::Executor;
 use super::outcome::describe;
 use crate::engine::{Past, VertexId};
+use crate::events::journal;
 use crate::events::{Action, Cause, Event, Kind};
 use crate::ident::ResourceId;
-use crate::journal;
-use crate::kind::undo::UNDO;
+use crate::kind::ledger::UNDO;
 use crate::kind::{Outcome, Replaced, VALIDATE};
 
 /// How many changes of the cause are remembered. A resource that first runs even later gets the

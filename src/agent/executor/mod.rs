@@ -6,6 +6,8 @@ mod causes;
 pub(crate) mod disk_sync;
 mod failed_changes;
 pub(crate) mod flapping;
+#[cfg(test)]
+mod kept_tests;
 pub(crate) mod log_once;
 pub(crate) mod outcome;
 mod pending_refreshes;
@@ -43,7 +45,7 @@ use crate::events::Cause;
 use crate::exchange::{Address, Export};
 use crate::graph::{Graph, Vertex};
 use crate::ident::{HostName, ResourceId};
-use crate::kind::undo::Ledger;
+use crate::kind::ledger::Ledger;
 use crate::kind::{
     Context, InGraph, KernelFile, Notes, OpenDirectories, PathsInGraph, SentValues, Watch,
 };
@@ -146,23 +148,10 @@ impl RunSurroundings {
         id: &ResourceId,
         managed: PathsInGraph,
     ) -> Context {
-        Context {
-            store: self.store.clone(),
-            host: self.host.clone(),
-            labels: self.labels.clone(),
-            state_dir: self.state_dir.clone(),
-            apply: false,
-            refresh: false,
-            outbox: Default::default(),
-            managed,
-            mover: Default::default(),
-            directories: Default::default(),
-            within: None,
-            in_graph: InGraph { id: id.clone(), graph: graph.clone(), notes: Default::default() },
-            recorder: None,
-            validation: None,
-            cancel: Default::default(),
-        }
+        let in_graph = InGraph { id: id.clone(), graph: graph.clone(), notes: Default::default() };
+        let (store, host) = (self.store.clone(), self.host.clone());
+        let context = Context::dry(store, host, self.state_dir.clone(), in_graph);
+        Context { labels: self.labels.clone(), managed, ..context }
     }
 }
 

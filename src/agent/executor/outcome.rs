@@ -13,7 +13,7 @@ use super::runs::RunEnd;
 use crate::engine::{self, Event, State, VertexId};
 use crate::graph::Origin;
 use crate::ident::ResourceId;
-use crate::kind::undo::UNDO;
+use crate::kind::ledger::UNDO;
 use crate::kind::{
     self, GraphView, Hints, Outcome, Power, Replaced, Resource, Withheld, str_field,
 };

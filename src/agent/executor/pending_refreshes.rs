@@ -8,10 +8,10 @@ use super::Executor;
 use super::runs::RunEnd;
 use crate::disk::CHANGES;
 use crate::engine::Engine;
+use crate::events::journal;
 use crate::events::{Action, Event, Kind};
 use crate::graph::Graph;
 use crate::ident::ResourceId;
-use crate::journal;
 use crate::kind::{GraphView, Notes, Outcome, Refreshes};
 
 /// Gives the engine the refreshes that the last agent owed, and reports those that it had begun.

@@ -316,8 +316,8 @@ fn limit_delay(delay: Duration, timeout: Option<Duration>) -> Duration {
 mod tests {
     use super::*;
     use crate::agent::executor::flapping::Ended;
+    use crate::agent::test_run::context;
     use crate::kind::Watch;
-    use crate::kind::test_run::context;
 
     #[derive(Debug)]
     struct Panics;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::graph::{Graph, Origin, Vertex};
-use crate::kind::undo::{Deploy, Ledger, Newcomer, Replacement, SECRET};
+use crate::kind::ledger::{Deploy, Ledger, Newcomer, Replacement, SECRET};
 use crate::kind::validate::Sets;
 use crate::kind::{Recorder, Resource, VALIDATE};
 use crate::undo::{History, Owners, Replacements};

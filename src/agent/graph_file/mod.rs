@@ -2,7 +2,6 @@
 //!
 //! A separate thread reads the file, so that a large file does not block the event loop.
 
-pub(crate) mod age;
 pub(crate) mod directory;
 mod parallel;
 pub mod read;

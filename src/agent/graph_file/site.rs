@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::read::{Destination, Extras, FileRefused, ParsedFile, duplicate_name};
-use super::{age, warn_each};
+use super::warn_each;
 use crate::agent::private_files;
 use crate::deploy::sealed::Sealed;
 use crate::diag::{Diagnostic, Sources, Span};
@@ -16,8 +16,9 @@ use crate::expand::{Expansion, Host, Memo, OUTPUT, Private, Reading, SecretHolde
 use crate::facts::Facts;
 use crate::graph::{Graph, Program};
 use crate::ident::ResourceId;
-use crate::kind::undo::digest;
+use crate::kind::ledger::digest;
 use crate::matching::ThisHost;
+use crate::secrets::age;
 use crate::spec::{CollectRule, UndoPolicy};
 
 /// A compiled site, and the result of its last expansion. Clones share the site.

@@ -17,12 +17,13 @@ use tokio::sync::watch;
 
 pub(crate) use self::folder::JobFolder;
 use crate::cluster::tls::token::digest;
+use crate::events::journal;
 use crate::events::{Action, Event, Kind};
 use crate::exchange::convergence::Pause;
 use crate::ident::{HostName, shown};
 use crate::jobs::{COMMAND_BYTES_MAX, Job, JobId, JobState, PACKAGE_BYTES_MAX, SealedJob, Task};
 use crate::store::{Store, StoreError};
-use crate::{journal, questions, secrets};
+use crate::{questions, secrets};
 
 /// A command that ends within this time needs no second question for its result.
 const QUICK: Duration = Duration::from_secs(1);

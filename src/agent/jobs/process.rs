@@ -14,22 +14,15 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::JobFolder;
-use crate::agent::{restart, status};
+use crate::agent::restart;
+use crate::installation::{INSTALL, PROGRAM, controls_systemd};
 use crate::jobs::{End, Outcome, Task};
+use crate::protocol::status;
 
-/// The script that installs quorate.
-pub(crate) const INSTALL: &str = include_str!("../../../packaging/install");
-/// The program that the service runs.
-pub(crate) const PROGRAM: &str = "/usr/bin/quorate";
 /// How much of each stream is kept. Both must fit into one answer.
 const TAIL_BYTES: usize = 64 << 10;
 /// How long output is read after a command has ended. Its children may keep the pipes open.
 const DRAIN: Duration = Duration::from_millis(200);
-
-/// Whether this process can manage the units of the system.
-pub(crate) fn controls_systemd() -> bool {
-    Uid::effective().is_root() && Path::new("/run/systemd/system").is_dir()
-}
 
 fn scope(folder: &JobFolder, pid: &str) -> String {
     format!("quorate-job-{}-{pid}.scope", folder.id)

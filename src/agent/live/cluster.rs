@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{ANSWER_BYTES_MAX, Slot, Sources, optional, too_large};
-use crate::agent::exchange::{ExportsView, StoreState};
+use crate::agent::exchange::ExportsView;
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{DEFAULT_CHANNEL, Export, ExportTopic, Site};
 use crate::ident::{HostName, decode_segment};
 use crate::kind;
 use crate::matching::is_among;
 use crate::mcl::{Answer, Value};
+use crate::protocol::status::StoreState;
 use crate::store::follow::{FollowEvent, follow_quietly};
 use crate::store::{Change, Store};
 

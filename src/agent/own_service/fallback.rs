@@ -12,10 +12,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
 
+use crate::agent::systemd;
 use crate::agent::temporary_state::STATE_DIR_VARIABLE;
-use crate::agent::{systemd, tell};
 use crate::ident::shown_up_to;
 use crate::state_file::{self, Survives};
+use crate::stderr::tell;
 
 /// An agent that runs with the saved settings has the cause in this variable.
 pub(crate) const VARIABLE: &str = "QUORATE_FALLBACK";

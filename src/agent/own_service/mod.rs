@@ -16,11 +16,12 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::{EXIT_FAILED, systemd};
-use crate::cluster::shell::Operator;
+use super::systemd;
+use crate::cluster::runtime::Operator;
 use crate::cluster::{ClusterStatus, Role};
 use crate::ident::HostName;
 use crate::kind::{InGraph, OwnRestart};
+use crate::protocol::EXIT_FAILED;
 use crate::store::Store;
 
 /// How long an agent with new settings may take to be back in its cluster. With the next start,

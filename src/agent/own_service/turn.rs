@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::ASK_AGAIN;
 use crate::cluster::requests::{Answer, Request, roll};
-use crate::cluster::shell::Operator;
+use crate::cluster::runtime::Operator;
 use crate::ident::{HostName, shown};
 use crate::kind::InGraph;
 use crate::store::{Compare, Op, PREFIX, Store, StoreError, Txn};

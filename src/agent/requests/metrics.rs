@@ -18,9 +18,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
 
-use super::socket::{self, Topic};
-use crate::agent::event_loop::Agent;
+use super::socket;
 use crate::metrics::{self, Cluster, Reading};
+use crate::protocol::socket::Topic;
 
 /// How many clients are served at the same time. Further ones wait.
 const CONNECTIONS_MAX: usize = 16;
@@ -118,39 +118,4 @@ fn text_response(status: StatusCode, text: impl Into<Bytes>) -> Response<Full<By
     let kind = HeaderValue::from_static(metrics::CONTENT_TYPE);
     response.headers_mut().insert(CONTENT_TYPE, kind);
     response
-}
-
-impl Agent {
-    /// Returns the metrics as text.
-    pub(crate) fn metrics(&self) -> String {
-        let mut now = Reading {
-            generation: self.executor.running.generation,
-            graph_since: self.executor.running.since,
-            refused: self.graph_file.error.is_some(),
-            converged: self.has_settled(),
-            paused: self.pause.ends.is_some(),
-            drift: self.executor.engine.count(crate::engine::State::WouldChange),
-            exports: self.exchange.tasks.published.borrow().exports,
-            collected: self.desired.planner.collected().len(),
-            ..Reading::default()
-        };
-        for one in self.executor.engine.vertices() {
-            let key = (one.id.resource.kind().to_owned(), one.state.as_str());
-            *now.resources.entry(key).or_default() += 1;
-        }
-        now.cluster = self.cluster.as_ref().map(|status| {
-            let status = status.borrow();
-            let mut cluster = Cluster { role: status.role.as_str(), ..Cluster::default() };
-            if let Some(view) = &status.cluster {
-                cluster.voters_wanted = view.desired;
-                cluster.quorum = view.quorum;
-                for member in &view.members {
-                    let Some(role) = member.role.known() else { continue };
-                    *cluster.members.entry((role.as_str(), member.up)).or_default() += 1;
-                }
-            }
-            cluster
-        });
-        metrics::render(env!("CARGO_PKG_VERSION"), &self.executor.counters, &now)
-    }
 }

@@ -6,12 +6,10 @@ pub(super) mod operator;
 pub(super) mod remote;
 pub mod site;
 pub mod socket;
-mod status;
 
 use tokio::sync::watch;
 
 use self::socket::Socket;
-pub(super) use self::status::answer;
 
 /// Receives requests, and notifies clients of changes.
 pub(super) struct Requests {

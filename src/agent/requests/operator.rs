@@ -7,19 +7,19 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
-use super::socket::{self, Request, Topic};
+use super::socket::{self, Request};
 use crate::agent::deploys::DryRun;
-use crate::agent::event_loop::Agent;
 use crate::agent::executor::since_1970;
-use crate::agent::status::Status;
 use crate::agent::undo::Preview;
 use crate::agent::{copies, pause};
 use crate::deploy::Directory;
 use crate::engine::State;
+use crate::events::journal;
 use crate::exchange::convergence::{Pause, WHY_MAX};
 use crate::ident::{counted, shown, shown_up_to};
-use crate::journal;
-use crate::kind::undo::Entry;
+use crate::kind::ledger::Entry;
+use crate::protocol::socket::Topic;
+use crate::protocol::status::Status;
 use crate::questions::{Decision, Query, Reply};
 
 const STOPPING: &str = "the agent is stopping";
@@ -109,28 +109,5 @@ impl Answerer {
         let (reply, answer) = oneshot::channel();
         self.controls.send(make(reply)).await.map_err(|_| STOPPING)?;
         Ok(answer.await.map_err(|_| STOPPING)?)
-    }
-}
-
-impl Agent {
-    /// Ignores errors of the replies, because the asker may have gone.
-    pub(in crate::agent) async fn take_control(&mut self, control: Control) {
-        match control {
-            Control::OwnStatus(reply) => drop(reply.send(Box::new(self.own_status()))),
-            Control::Retry(reply) => {
-                let failed = counted(self.executor.engine.count(State::Failed), "failed resource");
-                tracing::info!("reloading the graph file and retrying {failed} on request");
-                self.retry().await;
-                drop(reply.send(Ok(json!(format!("retrying {failed}")))));
-            }
-            Control::Pause(pause, reply) => {
-                drop(reply.send(self.set_pause(pause).await.map(|text| json!(text))));
-            }
-            Control::Undos(reply) => drop(reply.send(self.waiting_undos())),
-            Control::Decide(decision, entries, reply) => {
-                drop(reply.send(self.decide_undos(decision, &entries).await));
-            }
-            Control::DryRun(reply) => drop(reply.send(self.dry_run())),
-        }
     }
 }

@@ -10,18 +10,18 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
 use super::operator::Answerer;
-use crate::agent::exchange::new_key;
 use crate::agent::jobs::Jobs;
 use crate::cluster::leader::writes::NameClaim;
-use crate::cluster::shell::Operator;
+use crate::cluster::runtime::Operator;
 use crate::deploy::Directory;
+use crate::events::journal;
 use crate::events::{Action, Event, Kind};
 use crate::exchange::requests::{Answer, Request};
 use crate::exchange::site::hosts::check_label;
 use crate::ident::{HostName, counted, shown};
-use crate::journal;
 use crate::questions::{self, Query, Question, Reply};
 use crate::seal::{PrivateKey, PublicKey};
+use crate::secrets::new_key;
 use crate::store::follow::{FollowEvent, follow_quietly};
 use crate::store::{Change, Entry, Op, Store, StoreError, Txn};
 

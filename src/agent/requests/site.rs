@@ -14,8 +14,8 @@ use tokio::time::timeout;
 
 use crate::agent::exchange::body_fetcher;
 use crate::agent::exchange::convergence::read_records;
-use crate::cluster::shell::requests::expel::Revoked;
-use crate::cluster::shell::{self as cluster, Operator};
+use crate::cluster::runtime::requests::expel::Revoked;
+use crate::cluster::runtime::{self as cluster, Operator};
 use crate::cluster::tls::names;
 use crate::exchange::convergence::ConvergenceRecord;
 use crate::exchange::records::keys;

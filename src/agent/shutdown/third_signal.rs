@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::signals::{SignalMeaning, Signals};
 use super::stages::ShutdownStage;
-use crate::agent::tell;
+use crate::stderr::tell;
 
 /// How long the agent may take to exit by itself after the third SIGINT or SIGTERM. It needs this
 /// time to kill child processes.

@@ -1,7 +1,7 @@
 //! Compares the ledger with each new graph, and runs that graph with the undos that are due.
 
-mod originals;
-mod requests;
+pub(super) mod originals;
+pub(super) mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -9,18 +9,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub(super) use self::requests::Preview;
-use super::event_loop::Agent;
 use super::executor::Executor;
 use super::graph_file::read::ParsedFile;
 use crate::engine::State;
+use crate::events::journal;
 use crate::events::{Action, Event, Kind};
 use crate::expand::{Host, Memo};
 use crate::facts::Facts;
 use crate::graph::Graph;
 use crate::ident::{ResourceId, counted};
-use crate::journal;
 use crate::kind;
-use crate::kind::undo::{
+use crate::kind::ledger::{
     Basis, Deploy, Entries, Entry, Fate, Hold, Owner, Part, Reason, Report, Revision, UNDO, Verdict,
 };
 use crate::matching::ThisHost;
@@ -33,16 +32,16 @@ use crate::undo::{
 #[derive(Default)]
 pub(super) struct Undos {
     /// What the last plan has seen. `None` asks for a new plan.
-    seen: Option<Seen>,
-    progress: Progress,
+    pub(super) seen: Option<Seen>,
+    pub(super) progress: Progress,
     /// The number of finished runs and of graphs when the results were last read.
-    settled_at: (u64, u64),
+    pub(super) settled_at: (u64, u64),
     /// Whether a new graph may have given an administrator another key.
-    may_lift_lockout: bool,
+    pub(super) may_lift_lockout: bool,
     /// The entries that get another try for that reason.
-    lifted: Vec<u64>,
+    pub(super) lifted: Vec<u64>,
     /// Whether a resource has left, and the host is not certain enough to undo it.
-    is_undecided: bool,
+    pub(super) is_undecided: bool,
     /// How many resources have a held undo.
     pub(super) held: usize,
     /// Why the ledger cannot be written.
@@ -50,13 +49,13 @@ pub(super) struct Undos {
 }
 
 #[derive(PartialEq)]
-struct Seen {
-    site: Arc<str>,
-    history: Arc<History>,
-    certainty: Certainty,
-    running: Vec<ResourceId>,
-    labels: BTreeMap<String, String>,
-    facts: Arc<Facts>,
+pub(super) struct Seen {
+    pub(super) site: Arc<str>,
+    pub(super) history: Arc<History>,
+    pub(super) certainty: Certainty,
+    pub(super) running: Vec<ResourceId>,
+    pub(super) labels: BTreeMap<String, String>,
+    pub(super) facts: Arc<Facts>,
 }
 
 impl Undos {
@@ -98,7 +97,7 @@ pub(super) fn owners(graph: Arc<Graph>, source: &ParsedFile) -> Owners {
     Owners::new(graph, source.undo_policy().cloned().unwrap_or_default(), secret)
 }
 
-fn record(Report { resource, verdict, text }: Report) {
+pub(super) fn record(Report { resource, verdict, text }: Report) {
     let (action, text) = match verdict {
         Verdict::Undone => (Action::Undone, format!("{resource} undone: {text}")),
         Verdict::Kept => (Action::Kept, format!("{resource} kept: {text}")),
@@ -113,7 +112,7 @@ fn record(Report { resource, verdict, text }: Report) {
 }
 
 /// The resources with a held undo, each with the reason.
-fn held<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> BTreeMap<&'e str, Hold> {
+pub(super) fn held<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> BTreeMap<&'e str, Hold> {
     let hold = |entry: &'e Entry| match entry.fate {
         Fate::Held(hold) => Some((&*entry.owner.resource, hold)),
         _ => None,
@@ -121,50 +120,8 @@ fn held<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> BTreeMap<&'e str, H
     entries.into_iter().filter_map(hold).collect()
 }
 
-/// Ends the entries of the steps that have run, and whose refreshes have too.
-fn swept(entries: &Entries, executor: &Executor) -> Revision {
-    let owing = executor.owed_refreshes();
-    let owes_refresh = |owner: &Owner| {
-        let step = ResourceId::new(UNDO, owner.resource.as_str());
-        !owner.notifies.is_empty() && (owing.contains(&step) || !executor.engine.was_run(&step))
-    };
-    let mut unfinished = BTreeSet::new();
-    let mut targets = BTreeSet::new();
-    for entry in entries.values() {
-        let is_open = match entry.fate {
-            Fate::Due(_) => true,
-            Fate::Done { .. } => owes_refresh(&entry.owner),
-            _ => false,
-        };
-        if is_open {
-            unfinished.insert(&entry.owner.resource);
-            targets.extend(&entry.owner.notifies);
-        }
-    }
-    let done = entries.values().filter(|entry| {
-        let resource = &entry.owner.resource;
-        // The entry of a command says how to refresh it.
-        let is_needed = entry.claim.aspect == Part::Result && targets.contains(resource);
-        matches!(entry.fate, Fate::Done { .. }) && !unfinished.contains(resource) && !is_needed
-    });
-    Revision { ended: done.map(|entry| entry.n).collect(), ..Revision::default() }
-}
-
-/// Takes the new ways into the host out of their deploy, if a held one has gone for them. No
-/// rollback could bring that one back, so none may bypass the guard for them.
-fn heirs(entries: &Entries, lifted: &[u64], deploy: Option<&Deploy>) -> Vec<Entry> {
-    let mut lifted = lifted.iter().filter_map(|n| entries.get(n));
-    if deploy.is_none() || !lifted.any(|entry| matches!(entry.fate, Fate::Done { .. })) {
-        return Vec::new();
-    }
-    let new =
-        entries.values().filter(|it| it.fate == Fate::Managed && it.deploy.as_ref() == deploy);
-    let ways = new.filter(|entry| entry.owner.gone && kind::undo::profile(entry).concerns_access);
-    ways.map(|entry| Entry { deploy: None, ..entry.clone() }).collect()
-}
-
 /// Makes the chosen entries due.
-fn released<'e>(
+pub(super) fn released<'e>(
     entries: impl Iterator<Item = &'e Entry>,
     reason: Reason,
     is_chosen: impl Fn(&Entry) -> bool,
@@ -172,335 +129,4 @@ fn released<'e>(
     let chosen = entries.filter(|entry| is_chosen(entry));
     let changed = chosen.map(|entry| Entry { fate: Fate::Due(reason), ..entry.clone() }).collect();
     Revision { changed, ..Revision::default() }
-}
-
-impl Agent {
-    /// The running graph without its undos.
-    pub(super) fn base_graph(&self) -> &Arc<Graph> {
-        &self.executor.safeguards.owners.graph
-    }
-
-    /// Whether an undo will be decided as soon as the exports have had their time to arrive.
-    pub(super) fn undos_wait_for_exports(&self) -> bool {
-        let completeness = &self.desired.completeness;
-        self.undos.is_undecided && completeness.is_lacking && completeness.settles_at.is_some()
-    }
-
-    fn uses_ledger(&self) -> bool {
-        let has_terms =
-            self.graph_file.source.undo_policy().is_some_and(|it| !it.resources.is_empty());
-        let has_entries = || self.executor.safeguards.ledger.with(|entries| !entries.is_empty());
-        !self.settings.noop && (has_terms || self.undos.message().is_some() || has_entries())
-    }
-
-    /// The resources that still run, although they have left the graph that the engine gets next.
-    fn leaving_runs(&self) -> Vec<ResourceId> {
-        let running = self.executor.engine.running().map(|vertex| &vertex.resource);
-        let mut left =
-            Vec::from_iter(running.filter(|id| !self.base_graph().vertices.contains_key(id)));
-        self.executor.safeguards.ledger.with(|entries| {
-            let is_managed = |id: &ResourceId| {
-                entries.values().any(|it| it.fate == Fate::Managed && it.owner.id() == *id)
-            };
-            left.retain(|id| id.kind() != UNDO && is_managed(id));
-        });
-        left.into_iter().cloned().collect()
-    }
-
-    /// `leaving` adds to the runs of earlier graphs.
-    fn look(&self, leaving: Vec<ResourceId>) -> Seen {
-        let source = &self.graph_file.source;
-        let running: BTreeSet<_> =
-            self.executor.engine.old_runs().cloned().chain(leaving).collect();
-        let running = Vec::from_iter(running);
-        let certainty = match () {
-            () if !source.is_whole() || source.stale().next().is_some() => Certainty::None,
-            () if self.pause.ends.is_some() => Certainty::None,
-            () if self.graph_file.error.is_some() || self.desired.completeness.is_lacking => {
-                Certainty::Rollback
-            }
-            () if !running.is_empty() => Certainty::Rollback,
-            () => Certainty::Full,
-        };
-        Seen {
-            site: source.digest(),
-            history: source.history.clone(),
-            certainty,
-            running,
-            labels: self.exchange.me.labels.clone(),
-            facts: source.facts(),
-        }
-    }
-
-    /// The resources that the site declares with the labels and facts of `last`, but not with those
-    /// of `now`. `None` if the site cannot be expanded with both.
-    fn deselected(&self, last: &Basis, now: &Basis) -> Option<BTreeSet<String>> {
-        let differs = (&last.labels, &last.facts) != (&now.labels, &now.facts);
-        let site = self.graph_file.source.site.as_ref();
-        let Some(site) = site.filter(|_| differs && last.site != now.site) else {
-            return Some(BTreeSet::new());
-        };
-        let [old, new] = [last, now].map(|basis| {
-            let me = &ThisHost { labels: basis.labels.clone(), ..self.exchange.me.clone() };
-            let host = Host { me, facts: &Facts::from_json(&basis.facts), private: None };
-            site.source.for_host(host, &mut Memo::default()).program
-        });
-        let (old, new) = old.zip(new)?;
-        let left = Coverage::of_program(&new).left_of(&old);
-        Some(left.into_iter().map(|spec| spec.id.to_string()).collect())
-    }
-
-    /// Why a resource may have left since the graph of `last`, apart from a change of the site.
-    /// `inputs_count` says that the site has changed too, but does not explain all.
-    fn doubt(&self, last: &Basis, now: &Basis, seen: &Seen, inputs_count: bool) -> Option<Hold> {
-        if self.deploys.is_some() && seen.history.has_lost(last.deploy.as_ref()) {
-            return Some(Hold::LostDeploy);
-        }
-        // The package starts an agent with such a file, also on the state of `quorate apply`.
-        let program = self.graph_file.program();
-        let is_empty = program.resources.is_empty() && program.collect.is_empty();
-        if is_empty && self.deploys.is_none() && self.graph_file.source.site.is_none() {
-            return Some(Hold::EmptyFile);
-        }
-        let cause = if last.labels == now.labels { Hold::Input } else { Hold::Label };
-        (last.site == now.site || inputs_count).then_some(cause)
-    }
-
-    fn revise_ledger(&mut self, decide: impl FnOnce(&Entries) -> Revision) {
-        let Executor { safeguards, copies, .. } = &mut self.executor;
-        let revised = safeguards.ledger.revise(|entries| {
-            let mut revision = decide(entries);
-            originals::keep(&mut revision.ended, entries, copies, &self.state_dir);
-            revision
-        });
-        let trouble = revised.err().map(String::from);
-        if let Some(why) = trouble.as_ref().filter(|_| self.undos.trouble.is_none()) {
-            tracing::error!("nothing is undone: {why}");
-        }
-        self.undos.trouble = trouble;
-        self.undos.plan_again();
-    }
-
-    /// Gives each entry its fate, and returns the graph with the steps.
-    fn plan_undos(&mut self) -> Arc<Graph> {
-        let owners = self.executor.safeguards.owners.clone();
-        let ledger = self.executor.safeguards.ledger.clone();
-        let seen = self.look(self.leaving_runs());
-        let Seen { history, certainty, running, .. } = &seen;
-        let last = ledger.basis();
-        let now = Basis {
-            site: seen.site.to_string(),
-            deploy: history.running.clone(),
-            labels: seen.labels.clone(),
-            facts: seen.facts.to_json(),
-            failing: last.as_ref().map(|last| last.failing.clone()).unwrap_or_default(),
-        };
-        self.undos.progress.failing.clone_from(&now.failing);
-        let deselected = self.deselected(last.as_ref().unwrap_or(&now), &now);
-        let inputs_count = deselected.as_ref().is_none_or(|left| !left.is_empty());
-        let situation = Situation {
-            owners: &owners,
-            history,
-            certainty: *certainty,
-            doubt: self.doubt(last.as_ref().unwrap_or(&now), &now, &seen, inputs_count),
-            deselected: &deselected.unwrap_or_default(),
-            running,
-            in_source: &in_source(self.state_dir.clone()),
-        };
-        let basis = (last.is_none() || *certainty == Certainty::Full).then_some(now);
-        let (mut is_undecided, mut waiting, mut clashing) = (false, Vec::new(), BTreeSet::new());
-        self.revise_ledger(|entries| {
-            let revision;
-            Plan { revision, is_undecided, held: waiting, clashing } =
-                undo::plan(entries, &situation);
-            for (resource, hold) in held(&revision.changed) {
-                record(Report {
-                    resource: resource.to_owned(),
-                    verdict: Verdict::Held,
-                    text: hold.to_string(),
-                });
-            }
-            let released =
-                revision.changed.iter().filter(|entry| entry.released).map(|it| &entries[&it.n]);
-            for old in released.filter(|old| !old.released && old.owner.gone) {
-                let text = "its content stays, because a resource still needs the file".to_owned();
-                record(Report {
-                    resource: old.owner.resource.clone(),
-                    verdict: Verdict::Kept,
-                    text,
-                });
-            }
-            Revision { basis, ..revision }
-        });
-        let undos = &mut self.undos;
-        let certainty = if undos.trouble.is_some() { Certainty::None } else { *certainty };
-        let history = history.clone();
-        undos.seen = Some(seen);
-        undos.is_undecided = is_undecided;
-        undos.progress.returns = ledger.asides.returns();
-        let arrangement = ledger.with(|entries| {
-            undos.held = held(entries.values()).len();
-            let due: Vec<&Entry> =
-                entries.values().filter(|it| certainty.admits(it.fate)).collect();
-            let held = waiting.iter().filter_map(|n| entries.get(n));
-            let held: Vec<&Entry> = held.filter(|entry| entry.is_link()).collect();
-            if due.is_empty() && held.is_empty() {
-                return None;
-            }
-            undos.progress.find_new(&owners.graph, entries);
-            let progress = &undos.progress;
-            let work = Work {
-                owners: &owners,
-                history: &history,
-                progress,
-                entries,
-                due: &due,
-                held: &held,
-                clashing: &clashing,
-            };
-            Some(undo::arrange(&work, &ledger))
-        });
-        let Some(Arrangement { graph, replacements }) = arrangement else {
-            ledger.asides.clear();
-            return owners.graph.clone();
-        };
-        self.executor.safeguards.replacements = replacements;
-        Arc::new(graph)
-    }
-
-    /// Runs a graph, together with the undos that are due.
-    pub(super) async fn run_with_undos(&mut self, base: Arc<Graph>) {
-        let source = &self.graph_file.source;
-        let new = Arc::new(owners(base.clone(), source));
-        let safeguards = &mut self.executor.safeguards;
-        let old = std::mem::replace(&mut safeguards.owners, new.clone());
-        safeguards.take_history(&source.history);
-        safeguards.collects_secrets = !self.executor.opened_exports.is_empty()
-            || source.secret_holders().is_some_and(|it| it.has_rule);
-        safeguards.replacements.clear();
-        let is_deployed = safeguards.deploy.is_some();
-        let is_new = !Arc::ptr_eq(&old.graph, &base) || self.executor.running.generation == 0;
-        let mut graph = base;
-        if self.uses_ledger() {
-            if is_new {
-                let is_changed =
-                    |id: &&ResourceId| old.graph.vertices.get(id) != graph.vertices.get(id);
-                let progress = &mut self.undos.progress;
-                progress.changed.extend(graph.vertices.keys().filter(is_changed).cloned());
-                progress.failed.clear();
-                progress.blocked.clear();
-                self.undos.may_lift_lockout = true;
-            }
-            graph = self.plan_undos();
-        }
-        let running = &self.executor.running.graph;
-        if is_new || graph != *running {
-            self.executor.notes.set_private_files(self.graph_file.source.private_files(&graph));
-            self.executor.run_graph(graph).await;
-        }
-        // A resource that is applied already must run once more to enter the ledger.
-        if !new.policy.resources.is_empty()
-            && !Arc::ptr_eq(&old.policy, &new.policy)
-            && !old.graph.vertices.is_empty()
-        {
-            let enters = |it: &crate::graph::Vertex| {
-                old.graph
-                    .vertices
-                    .get(&it.id)
-                    .is_some_and(|same| **same == *it && !old.records(same, is_deployed))
-                    && new.records(it, is_deployed)
-                    && kind::find(it.id.kind())
-                        .is_some_and(|kind| kind.checks_first && kind.undo.is_some())
-            };
-            self.executor.touch_all(enters).await;
-        }
-    }
-
-    /// Plans again if anything but the graph has changed, and clears away the finished steps.
-    pub(super) async fn review_undos(&mut self) {
-        let has_steps = !Arc::ptr_eq(self.base_graph(), &self.executor.running.graph);
-        let had_terms = !self.executor.safeguards.owners.policy.resources.is_empty();
-        if self.executor.running.generation == 0
-            || self.settings.noop
-            || !(has_steps || had_terms || self.uses_ledger())
-        {
-            return;
-        }
-        self.executor.safeguards.ledger.take_reports().into_iter().for_each(record);
-        if !self.shutdown.is_running() {
-            return;
-        }
-        if self.undos.seen.as_ref() != Some(&self.look(Vec::new())) {
-            self.run_with_undos(self.base_graph().clone()).await;
-        }
-        if !self.executor.engine.is_quiescent() || self.pause.ends.is_some() {
-            return;
-        }
-        let moment = (self.executor.counters.runs(), self.executor.running.generation);
-        if std::mem::replace(&mut self.undos.settled_at, moment) != moment {
-            self.take_results();
-            if !Arc::ptr_eq(self.base_graph(), &self.executor.running.graph) {
-                let ledger = self.executor.safeguards.ledger.clone();
-                let deploy = self.executor.safeguards.deploy.as_ref();
-                let sweep = ledger.with(|entries| Revision {
-                    changed: heirs(entries, &self.undos.lifted, deploy),
-                    ..swept(entries, &self.executor)
-                });
-                self.revise_ledger(|_| sweep);
-                self.run_with_undos(self.base_graph().clone()).await;
-            }
-        }
-        if self.executor.engine.is_quiescent()
-            && std::mem::take(&mut self.undos.may_lift_lockout)
-            && self.undos.held > 0
-        {
-            let is_lockout = |entry: &Entry| entry.fate == Fate::Held(Hold::Lockout);
-            let ledger = &self.executor.safeguards.ledger;
-            let lifted = ledger.with(|all| released(all.values(), Reason::Gone, is_lockout));
-            self.undos.lifted = lifted.changed.iter().map(|entry| entry.n).collect();
-            self.revise_ledger(|_| lifted);
-            self.run_with_undos(self.base_graph().clone()).await;
-        }
-    }
-
-    /// Clears away the finished steps when the agent ends. One of them may have caused the end, by
-    /// a refresh that restarts the agent or the host, and the next agent must not repeat that.
-    pub(super) fn end_undos(&mut self) {
-        if !Arc::ptr_eq(self.base_graph(), &self.executor.running.graph) {
-            let ledger = &self.executor.safeguards.ledger;
-            let sweep = ledger.with(|entries| swept(entries, &self.executor));
-            self.revise_ledger(|_| sweep);
-        }
-    }
-
-    /// Notes what has failed, now that the engine is idle.
-    fn take_results(&mut self) {
-        let (mut failed, mut blocked) = (BTreeSet::new(), BTreeSet::new());
-        let engine = &self.executor.engine;
-        if engine.bad() > 0 {
-            for view in engine.vertices() {
-                match view.state {
-                    State::Failed => failed.insert(view.id.resource.clone()),
-                    State::Blocked => blocked.insert(view.id.resource.clone()),
-                    _ => continue,
-                };
-            }
-        }
-
-        let base = self.base_graph();
-        let bad = failed.iter().chain(&blocked).filter_map(|id| base.vertices.get(id));
-        let mut failing = undo::failing(bad.map(|vertex| &**vertex));
-        // A failure that an undo waits for, or may come to wait for, does not grow old.
-        if !Arc::ptr_eq(base, &self.executor.running.graph) || self.undos.is_undecided {
-            failing.retain(|id, digest| self.undos.progress.failing.get(id) == Some(digest));
-        }
-        let ledger = &self.executor.safeguards.ledger;
-        if failing != self.undos.progress.failing {
-            let basis = ledger.basis().map(|basis| Basis { failing: failing.clone(), ..basis });
-            // The next plan reports a ledger that cannot be written.
-            drop(ledger.revise(|_| Revision { basis, ..Revision::default() }));
-            self.undos.progress.failing = failing;
-        }
-        self.undos.progress.settle(&self.executor.safeguards.owners.graph, failed, blocked);
-    }
 }

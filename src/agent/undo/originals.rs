@@ -6,15 +6,21 @@ use std::path::{Path, PathBuf};
 
 use crate::agent::copies::Copies;
 use crate::disk::RECORDS;
+use crate::events::journal;
 use crate::events::{Action, Event, Kind};
-use crate::kind::undo::{Entries, Entry, digest};
+use crate::kind::ledger::{Entries, Entry, digest};
 use crate::kind::{COPY_BYTES_MAX, unrestored_original};
-use crate::{journal, state_file};
+use crate::state_file;
 
 const ARCHIVE: &str = "archive/originals";
 
 /// Saves the originals of the `ended` entries. An entry stays if that fails.
-pub(super) fn keep(ended: &mut Vec<u64>, entries: &Entries, copies: &mut Copies, state_dir: &Path) {
+pub(in crate::agent) fn keep(
+    ended: &mut Vec<u64>,
+    entries: &Entries,
+    copies: &mut Copies,
+    state_dir: &Path,
+) {
     let mut saved = Vec::new();
     ended.retain(|n| {
         let Some(entry) = entries.get(n) else { return true };

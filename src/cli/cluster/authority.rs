@@ -6,10 +6,11 @@ use clap::Subcommand;
 
 use super::roll::{self, Pace};
 use super::{CommandError, EXIT_CODES, ask_in, print, print_json, unexpected};
-use crate::agent::{EXIT_TIME, tell};
 use crate::cli::agents::Which;
 use crate::cluster::requests::{Answer, Request};
 use crate::cluster::tls::succession::{Stage, Step, View};
+use crate::protocol::EXIT_TIME;
+use crate::stderr::tell;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use super::follow::{self, Waited};
 use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
-use crate::agent::EXIT_TIME;
 use crate::cli::agents::Which;
 use crate::cluster::leader::plan;
 use crate::cluster::report::Report;
@@ -15,6 +14,7 @@ use crate::cluster::requests::{Answer, Planned, Request};
 use crate::cluster::state_folder::{Phase, StateIdentity};
 use crate::cluster::time;
 use crate::ident::counted;
+use crate::protocol::EXIT_TIME;
 
 const SIZE: &str = "\
 Examples:

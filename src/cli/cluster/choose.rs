@@ -1,7 +1,7 @@
 //! `quorate cluster use` chooses among the clusters that this machine remembers.
 
 use super::{CommandError, EXIT_CODES, print, print_json};
-use crate::cli::connection::{choose, parse_name};
+use crate::fleet::connection::{choose, parse_name};
 
 const HELP: &str = "\
 Examples:

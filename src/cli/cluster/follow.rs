@@ -6,12 +6,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::{CommandError, ask_in};
-use crate::agent::EXIT_TIME;
-use crate::agent::requests::socket;
-use crate::agent::requests::socket::Topic;
 use crate::cluster::report::Report;
 use crate::cluster::requests::{Answer, Request};
 use crate::ident::counted;
+use crate::protocol::EXIT_TIME;
+use crate::protocol::socket;
+use crate::protocol::socket::Topic;
 
 /// How a wait ended.
 pub(super) enum Waited {

@@ -10,9 +10,9 @@ use serde::Serialize;
 
 use super::agents::Which;
 use super::request::CommandError;
-use crate::agent::EXIT_DONE;
-use crate::agent::requests::socket;
 use crate::cluster::requests::{Answer, Request};
+use crate::protocol::EXIT_DONE;
+use crate::protocol::socket;
 
 mod auth;
 mod authority;
@@ -176,7 +176,7 @@ fn plain(line: &str) -> String {
 
 /// Writes one line to stderr.
 fn tell_line(line: &str) {
-    crate::agent::tell(format_args!("{}\n", plain(line)));
+    crate::stderr::tell(format_args!("{}\n", plain(line)));
 }
 
 /// Writes `text` to stdout. Ignores a broken pipe.

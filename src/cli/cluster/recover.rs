@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::{CommandError, EXIT_CODES, ask_in, print, print_json};
-use crate::agent::EXIT_TIME;
-use crate::agent::requests::socket;
-use crate::agent::requests::socket::Topic;
-use crate::agent::status::Status;
 use crate::cli::agents::Which;
 use crate::cluster::recovery::{Failure, Outcome, Recovery};
 use crate::cluster::requests::Request;
-use crate::cluster::shell::recovery;
-use crate::cluster::shell::state_folder::reset;
+use crate::cluster::runtime::recovery;
+use crate::cluster::runtime::state_folder::reset;
+use crate::protocol::EXIT_TIME;
+use crate::protocol::socket;
+use crate::protocol::socket::Topic;
+use crate::protocol::status::Status;
 
 const EXAMPLES: &str = "\
 Examples:

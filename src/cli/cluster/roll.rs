@@ -8,17 +8,17 @@ use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
 use super::{CommandError, EXIT_CODES, ask_in, plain, print, print_json, tell_line};
-use crate::agent::EXIT_TIME;
 use crate::cli::agents::Which;
-use crate::cli::connection::{Connection, block_on};
+use crate::cli::connection::Connection;
 use crate::cluster::report::Report;
 use crate::cluster::requests::roll::NextRestart;
 use crate::cluster::requests::{Answer, Request, roll};
-use crate::cluster::shell::store_access;
+use crate::cluster::runtime::store_access;
+use crate::fleet::connection::block_on;
 use crate::fleet::lock;
 use crate::fleet::progress::interruptible;
-use crate::fleet::roll::link::Link;
-use crate::fleet::roll::turn::Turn;
+use crate::fleet::roll::restart::Restart;
+use crate::protocol::EXIT_TIME;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -30,10 +30,6 @@ a time, and the leader's agent comes last. Before it restarts a healthy agent, t
 until all members are up and in sync. The members must stay that way for the number of seconds in \
 --pause. The command also waits until the cluster can lose one voter and still keep its quorum. \
 Each agent restarts in place, so it keeps its process ID and its arguments.";
-
-/// How often to poll the cluster. Polling is needed because there is no event that signals when the
-/// members are healthy and in sync with the leader.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The timing and safety options of a rolling restart.
 #[derive(clap::Args, Clone, Copy)]
@@ -112,70 +108,21 @@ pub(super) fn restart_all(
     pace: &Pace,
     quiet: bool,
 ) -> Result<Vec<String>, CommandError> {
-    let runtime = Handle::current();
-    let connected = runtime.block_on(Connection::here(which.clone()).open())?;
-    let store = store_access::connect(runtime.block_on(connected.with_all_voters())?);
-    let link = Link { store, ssh: BTreeMap::new() };
-    let turn = runtime.block_on(Turn::take(&link, &connected.by, pace.timeout()))?;
-    let first = request_report(folder)?;
-    roll::may_begin(&first, pace.allow_gap).map_err(CommandError::refused)?;
-    let done = restart_each(&turn, pace, quiet, folder, &roll::before(&first));
-    runtime.block_on(lock::release());
-    done
-}
-
-fn restart_each(
-    turn: &Turn<'_>,
-    pace: &Pace,
-    quiet: bool,
-    folder: &Path,
-    before: &BTreeMap<String, u64>,
-) -> Result<Vec<String>, CommandError> {
-    let mut done: Vec<String> = Vec::new();
-    let mut well_since: Option<Instant> = None;
-    let mut since = Instant::now();
-    let mut printed = String::new();
-    loop {
-        // The report comes from this host's agent, which cannot answer during its own restart. So
-        // keep waiting if the request fails.
-        let next = match request_report(folder) {
-            Err(_) => NextRestart::Wait("the agent of this host has not restarted yet".into()),
-            Ok(report) => {
-                match roll::well(&report, pace.allow_gap) {
-                    Ok(()) => drop(well_since.get_or_insert_with(Instant::now)),
-                    Err(_) => well_since = None,
-                }
-                let calm = well_since.is_some_and(|at| at.elapsed().as_secs() >= pace.pause);
-                roll::next(&report, before, calm, pace.allow_gap)
+    let restart = Restart {
+        ask: &|request| ask_in(folder, request),
+        tell: &|line| {
+            if !quiet {
+                tell_line(line);
             }
-        };
-        let why = match next {
-            NextRestart::Done => return Ok(done),
-            NextRestart::Restart(host) if done.last() != Some(&host) => {
-                Handle::current().block_on(turn.confirm())?;
-                if !quiet {
-                    tell_line(&format!("restarting {host}"));
-                }
-                ask_in(folder, &Request::Restart { host: host.clone() })?;
-                done.push(host);
-                (since, well_since) = (Instant::now(), None);
-                continue;
-            }
-            // The host has received the restart request and has not stopped yet.
-            NextRestart::Restart(host) => format!("{host} has not stopped yet"),
-            NextRestart::Wait(why) => why,
-        };
-        if since.elapsed().as_secs() >= pace.timeout {
-            let seconds = pace.timeout;
-            let sentence = format!("no progress for {seconds} s: {why}; restarted so far: ");
-            return Err(CommandError { code: EXIT_TIME, sentence: sentence + &done.join(", ") });
-        }
-        if !quiet && why != printed {
-            tell_line(&why);
-            printed = why;
-        }
-        std::thread::sleep(CHECK_INTERVAL);
-    }
+        },
+        pause: Duration::from_secs(pace.pause),
+        timeout: pace.timeout(),
+        allow_gap: pace.allow_gap,
+    };
+    Handle::current().block_on(async {
+        let connected = Connection::here(which.clone()).open().await?;
+        restart.run(&connected).await
+    })
 }
 
 fn request_report(folder: &Path) -> Result<Report, CommandError> {

@@ -11,7 +11,7 @@ use crate::cluster::etcd::snapshot::{ASKED, Snapshot};
 use crate::cluster::recovery::Recovery;
 use crate::cluster::report::text::bytes;
 use crate::cluster::requests::{Answer, Request};
-use crate::cluster::shell::etcd::snapshots;
+use crate::cluster::runtime::etcd::snapshots;
 use crate::cluster::time;
 
 const EXAMPLES: &str = "\

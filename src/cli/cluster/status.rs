@@ -1,12 +1,13 @@
 //! `quorate cluster status` shows the hosts and members of the cluster.
 
 use super::{CommandError, ask_in, print, print_json, unexpected};
-use crate::agent::EXIT_FAILED;
-use crate::cli::connection::{Connection, Target, block_on};
+use crate::cli::connection::Connection;
 use crate::cli::request;
 use crate::cluster::report::{Report, text};
 use crate::cluster::requests::{Answer, Request};
-use crate::cluster::shell::store_access;
+use crate::cluster::runtime::store_access;
+use crate::fleet::connection::{Target, block_on};
+use crate::protocol::EXIT_FAILED;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -93,7 +94,7 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
         Target::Cluster(seeds, port) => block_on(async {
             let silent =
                 format!("no member answers at {}; name another with --seeds", seeds.join(", "));
-            let access = args.connection.outside(seeds, port).await?;
+            let access = args.connection.login().outside(seeds, port).await?;
             store_access::report(access).await.ok_or_else(|| request::CommandError::failed(silent))
         })?,
     };

@@ -6,11 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::{CommandError, EXIT_CODES, ask_in, print, print_json, unexpected};
-use crate::cli::connection::{Connected, Connection, Target, block_on};
+use crate::cli::connection::Connection;
 use crate::cluster::address::Url;
 use crate::cluster::requests::{Answer, Request};
 use crate::cluster::time;
 use crate::cluster::tls::token::NewToken;
+use crate::fleet::connection::{Connected, Target, block_on};
 use crate::fleet::voter;
 use crate::questions::Query;
 

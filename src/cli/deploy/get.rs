@@ -4,15 +4,16 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use super::source::shown_path;
-use super::{Answer, failed, show};
-use crate::agent::tell;
-use crate::cli::connection::Connected;
+use super::{Answer, show};
 use crate::cli::request::CommandError;
 use crate::deploy::Directory;
 use crate::deploy::contents::is_repository;
 use crate::deploy::sealed::Sealed;
+use crate::fleet::connection::Connected;
+use crate::fleet::deploy::failed;
+use crate::fleet::deploy::source::shown_path;
 use crate::fleet::known::{read_deploys, read_directory};
+use crate::stderr::tell;
 
 /// Linux's limit on the length of a file name, in bytes.
 const NAME_BYTES_MAX: usize = 255;

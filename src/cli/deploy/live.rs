@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Answer, failed, show};
-use crate::cli::connection::Connected;
+use super::{Answer, show};
 use crate::cli::{EXIT_FAILED, remote};
 use crate::deploy::Directory;
 use crate::deploy::progress::KnownHost;
+use crate::fleet::connection::Connected;
+use crate::fleet::deploy::failed;
 use crate::ident::{HostName, counted};
 use crate::questions::{Difference, Query};
 

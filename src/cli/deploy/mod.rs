@@ -2,13 +2,10 @@
 //! host applies the deploy only if it is configured to follow deploys. The subcommands show,
 //! preview and roll back deploys.
 
-mod check;
 mod get;
 mod live;
 mod rollback;
-mod secrets;
 mod show;
-pub(super) mod source;
 mod submit;
 mod undone;
 mod wait;
@@ -21,22 +18,22 @@ use std::time::Duration;
 
 use clap::Subcommand;
 
-use self::check::{Change, Checked, Depth, check, host_named};
-use self::secrets::Secrets;
-use self::source::Source;
 use super::agents::Which;
-use super::connection::{Connected, Connection};
 use super::request::CommandError;
-use crate::agent::tell;
+use crate::cli::connection::Connection;
 use crate::deploy::progress::{HostState, KnownHost};
 use crate::deploy::{DeployRecord, Deploys, Directory, Step};
+use crate::fleet::connection::Connected;
+use crate::fleet::deploy::check::{Change, Checked, Depth, check, host_named};
+use crate::fleet::deploy::names;
+use crate::fleet::deploy::secrets::Secrets;
+use crate::fleet::deploy::source::{self, Source};
+use crate::fleet::deploy::{NOTHING_DEPLOYED, failed};
 use crate::fleet::known::{Known, read_deploys};
 use crate::fleet::select::patterns;
 use crate::fleet::{EXIT_HOSTS, EXIT_INTERRUPTED, lock};
 use crate::ident::{HostName, counted};
-
-/// The text that is appended to the error message when the files to deploy contain mistakes.
-const NOTHING_DEPLOYED: &str = "; nothing was deployed";
+use crate::stderr::tell;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -372,10 +369,6 @@ async fn answer(args: Args) -> Answer {
     }
 }
 
-fn failed(why: impl std::fmt::Display) -> CommandError {
-    CommandError::failed(why.to_string())
-}
-
 /// Checks the values of `--on`, and returns the patterns for the deploy's record. Without `--on`,
 /// the function returns `None`, which means all hosts.
 ///
@@ -504,7 +497,7 @@ async fn plan(
     let secrets = Secrets::of(&source, &known, &*connected.store).await?;
     let changed = secrets.changed_keys();
     if !changed.is_empty() {
-        let hosts = show::names(&changed);
+        let hosts = names(&changed);
         tell(format_args!(
             "warning: the key of {hosts} has changed; the deploy needs --accept-new-key\n"
         ));

@@ -3,18 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use super::check::{Change, Checked, Depth, check};
 use super::undone::Undos;
 use super::wait::wait;
 use super::writer::{Writer, note_failures};
-use super::{Answer, Output, exit_code, failed, now_seconds, secrets, show};
-use crate::agent::tell;
-use crate::cli::connection::Connected;
+use super::{Answer, Output, exit_code, now_seconds, show};
 use crate::cli::request::CommandError;
 use crate::deploy::progress::HostState;
 use crate::deploy::{DeployRecord, Deploys, RolledBack};
+use crate::fleet::connection::Connected;
+use crate::fleet::deploy::check::{Change, Checked, Depth, check};
+use crate::fleet::deploy::failed;
+use crate::fleet::deploy::secrets;
 use crate::fleet::known::{Known, read_deploys};
 use crate::ident::{HostName, shown};
+use crate::stderr::tell;
 
 pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {
     connected.announce();

@@ -6,16 +6,18 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 
-use super::check::Checked;
 use super::now_seconds;
-use super::secrets::NewReaders;
-use crate::agent::{status, tell};
 use crate::cli::request::table;
 use crate::cluster::time;
 use crate::deploy::preview::{Difference, ResourceChange};
 use crate::deploy::progress::{self, HostState, grouped};
+use crate::fleet::deploy::check::Checked;
+use crate::fleet::deploy::names;
+use crate::fleet::deploy::secrets::NewReaders;
 use crate::fleet::known::Known;
 use crate::ident::{HostName, counted, shown, shown_up_to};
+use crate::protocol::status;
+use crate::stderr::tell;
 
 /// The width of the first column.
 const COLUMN: usize = 8;
@@ -37,10 +39,6 @@ pub(super) fn document(document: &Json) -> String {
 
 fn row(first: &str, rest: &str) -> String {
     format!("{first:COLUMN$}  {rest}\n")
-}
-
-pub(super) fn names(hosts: &[HostName]) -> String {
-    hosts.iter().map(HostName::as_str).collect::<Vec<_>>().join(", ")
 }
 
 /// Quotes a text for a shell, if it needs that.

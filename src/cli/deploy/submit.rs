@@ -6,26 +6,29 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 
-use super::check::{Change, Checked, Depth, check};
-use super::secrets::Secrets;
-use super::source::Source;
 use super::wait::wait;
 use super::writer::{self, Upload, Writer};
 use super::{
-    Answer, EXIT_HOSTS, Output, Submit, accept, chosen, failed, read_source, rollback, show,
-    some_host_follows, source, with_new,
+    Answer, EXIT_HOSTS, Output, Submit, accept, chosen, read_source, rollback, show,
+    some_host_follows, with_new,
 };
-use crate::agent::status::Status;
-use crate::agent::tell;
-use crate::cli::connection::Connected;
 use crate::cli::request::CommandError;
 use crate::cli::{remote, status};
 use crate::deploy::progress::HostState;
 use crate::deploy::{self, Changes, Checkout, DeployRecord, Deploys, Submission, rollout};
 use crate::exchange::convergence::FAILED_MAX;
+use crate::fleet::connection::Connected;
+use crate::fleet::deploy::check::{Change, Checked, Depth, check};
+use crate::fleet::deploy::failed;
+use crate::fleet::deploy::names;
+use crate::fleet::deploy::secrets::Secrets;
+use crate::fleet::deploy::source;
+use crate::fleet::deploy::source::Source;
 use crate::fleet::known::{Known, read_deploys};
 use crate::ident::{HostName, ResourceId, shown};
+use crate::protocol::status::Status;
 use crate::questions::Query;
+use crate::stderr::tell;
 use crate::undo;
 
 /// How long a deploy waits for the errors of its failed hosts. This delays a rollback.
@@ -80,7 +83,7 @@ pub(super) async fn run(
     if let Some(own) = &new.git {
         warn_about_lost_work(path, own, &known);
     }
-    let hosts = show::names(&checked.hosts);
+    let hosts = names(&checked.hosts);
     output.progress(format_args!("checked   {}, no errors for {hosts}\n", new.source.directory));
     output.progress(show::undone(&checked));
     new.undone = checked.undone;
@@ -112,7 +115,7 @@ fn warn_about_untried(online: &BTreeMap<HostName, Changes>, offline: &BTreeMap<H
         tell(format_args!(
             "warning: no step can try the changes for {}: an offline host applies them when it \
              returns\n",
-            show::names(&hosts)
+            names(&hosts)
         ));
     }
 }
@@ -376,7 +379,7 @@ impl NewDeploy<'_> {
 
 /// Builds the error for a deploy that failed after some hosts had already received it.
 fn unfinished(id: u64, error: &CommandError) -> CommandError {
-    let why = error.sentence.trim_end_matches(super::NOTHING_DEPLOYED);
+    let why = error.sentence.trim_end_matches(crate::fleet::deploy::NOTHING_DEPLOYED);
     let next = "`quorate deploy status` shows which hosts run it";
     CommandError { code: EXIT_HOSTS, sentence: format!("deploy {id} is unfinished: {why}; {next}") }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 
-use crate::cli::connection::Connected;
 use crate::cli::remote;
 use crate::events::{Action, Event, Listing, Selection};
+use crate::fleet::connection::Connected;
 use crate::fleet::known::Known;
 use crate::ident::HostName;
 use crate::questions::Query;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::agent::tell;
 use crate::cluster::records::keys::PerHost;
 use crate::deploy::progress::{self, HostState, KnownHost};
 use crate::deploy::{self, Deploys, rollout};
 use crate::exchange::records::keys;
 use crate::fleet::known::{Known, read_deploys, update_host};
 use crate::ident::HostName;
+use crate::stderr::tell;
 use crate::store::follow::{FollowEvent, follow};
 use crate::store::{Change, Store};
 

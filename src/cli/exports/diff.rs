@@ -7,8 +7,6 @@ use std::path::Path;
 use serde::Serialize;
 
 use super::{Listing, counted, request_listing};
-use crate::agent::requests::socket::Topic;
-use crate::agent::status::Status;
 use crate::cli::agents::Which;
 use crate::cli::check;
 use crate::cli::inventory::Listed;
@@ -20,6 +18,8 @@ use crate::exchange::records::record::{json_fields, sealed_to, shown};
 use crate::exchange::requests::{Answer, Request, listing};
 use crate::ident::HostName;
 use crate::matching::ThisHost;
+use crate::protocol::socket::Topic;
+use crate::protocol::status::Status;
 
 /// One export of this host that differs between the given graph file and the store.
 #[derive(Debug, PartialEq, Eq, Serialize)]

@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use super::agents::Which;
-use super::connection::Connection;
 use super::listing::{now_ms, span};
 use super::request::{CommandError, EXIT_CODES, ask, document, finish, table};
+use crate::cli::connection::Connection;
 use crate::exchange::records::record::{sealed_to, shown};
 use crate::exchange::requests::listing::Row;
 use crate::exchange::requests::{Answer, Listing, Request};

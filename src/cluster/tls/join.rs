@@ -104,7 +104,8 @@ impl Request {
             return Err(JoinRefusal::Name { name: name.clone() });
         }
         // The key must be an uncompressed elliptic curve point, which starts with the byte 4.
-        let key = hex::decode(&self.key).ok().filter(|key| key.len() == KEY && key.first() == Some(&4));
+        let key =
+            hex::decode(&self.key).ok().filter(|key| key.len() == KEY && key.first() == Some(&4));
         key.ok_or(JoinRefusal::Form)
     }
 }

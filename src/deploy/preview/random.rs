@@ -168,7 +168,7 @@ impl SimulatedHost {
     async fn publish(&mut self, store: &MemoryStore, site: &Site) {
         self.read(store).await;
         let host = &self.me.host;
-        let mut wanted = planner::exports(&self.program, &self.me, &site.policy);
+        let mut wanted = desired::exports(&self.program, &self.me, &site.policy);
         wanted.iter_mut().for_each(|one| one.awaits = None);
         let name = host.to_string();
         let session =

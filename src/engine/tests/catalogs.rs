@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use crate::engine::{Command, Engine, Event, Options, Timestamp};
+use crate::graph::catalog::tests::{catalog, splice};
 use crate::kind::Outcome;
-use crate::puppet::tests::{catalog, splice};
 
 /// Returns the commands that run. A watch is only armed when nothing else can happen, last first.
 fn runs(engine: &mut Engine, commands: &[&str]) -> Vec<String> {
     let resources: Vec<_> = commands.iter().map(|name| (*name, serde_json::json!({}))).collect();
-    let program = splice("", &[]).with(&catalog(&resources)).unwrap();
+    let program = splice(&[], &[]).with(&catalog(&resources)).unwrap();
     let graph = crate::graph::compile(&program, &[]).unwrap().graph;
     let mut events = vec![Event::Graph(Arc::new(graph))];
     let mut ran = Vec::new();

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Wanting;
-use crate::template::Bindings;
 use crate::exchange::{DEFAULT_CHANNEL, Export, ExportTopic};
 use crate::matching::{Filter, Subject, ThisHost, is_among};
 use crate::spec::rule::Own;
 use crate::spec::{CollectRule, Fields, FullRule};
+use crate::template::Bindings;
 
 /// The collect rules of a host. They determine which exports the host needs.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -31,6 +31,7 @@ pub use bodies::Wanting;
 use host::{Host, StoredRecord, Summary};
 
 use self::changes::ListChanges;
+use super::records::keys as names;
 
 /// A host's presence record, which shows that the host is online.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -371,6 +372,31 @@ impl Roster {
         self.bodies.forget(apart.flat_map(Host::bodies));
         differs
     }
+}
+
+/// The prefixes of all store keys needed to list the currently published exports.
+pub(crate) fn export_prefixes() -> [String; 4] {
+    [
+        names::records_prefix(),
+        names::publishers_prefix(),
+        names::presence_prefix(),
+        names::hosts_prefix(),
+    ]
+}
+
+/// Builds the list of currently published exports from the contents of the store. `snapshots` must
+/// hold one snapshot for each prefix that [`export_prefixes`] returns, in the same order.
+pub(crate) fn roster_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Roster {
+    let mut roster = Roster::default();
+    for (prefix, snapshot) in export_prefixes().iter().zip(snapshots) {
+        roster.replace(prefix, snapshot);
+    }
+    // Include the exports of hosts that have not finished publishing.
+    let open: Vec<HostName> = roster.incomplete().map(|(host, _)| host.clone()).collect();
+    for host in open {
+        roster.accept(&host);
+    }
+    roster
 }
 
 #[cfg(test)]

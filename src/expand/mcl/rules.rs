@@ -125,7 +125,7 @@ impl Maker<'_, '_> {
         if start.len() > USE_BYTES_MAX
             || start.matches('.').count() != self.name.matches('/').count()
         {
-            start = format!("{start:.USE_BYTES_MAX$}-{:.8}", kind::undo::digest(self.name));
+            start = format!("{start:.USE_BYTES_MAX$}-{:.8}", kind::ledger::digest(self.name));
         }
         let count = self.rules.entry(kind).or_default();
         *count += 1;

@@ -1,8 +1,6 @@
-//! Tests what follows when an input changes, on a host and in a plan.
+//! Tests what follows when an input changes on a host.
 
 use super::*;
-use crate::deploy::preview::{self, Difference, Programs, Scene};
-use crate::exchange::{HostInfo, Site};
 
 const TEXT: &str = "
 vars: {pw: }
@@ -73,85 +71,6 @@ fn failure_without_a_last_result_blocks_its_successors() {
         field(&program, "file[/pw]", crate::kind::WAITS).unwrap(),
         "site.yaml:4: secret pw is not sealed for this host; run `quorate deploy` again"
     );
-    // No run of any resource publishes the placeholder.
-    let exports = crate::planner::exports(&program, &host.me, &Default::default());
-    assert_eq!(exports[0].awaits.as_ref().map(ResourceId::kind), Some(crate::kind::WAITS));
-}
-
-/// The planned changes of each host, as `HOST NAME WHAT`.
-fn plan(sources: [&Source; 2], hosts: &[[Machine; 2]]) -> Vec<String> {
-    let programs = |[old, new]: &[Machine; 2]| {
-        let before = program_of(sources[0], old.preview());
-        (new.me.host.clone(), Programs { before, after: program_of(sources[1], new.preview()) })
-    };
-    let info = |[_, host]: &[Machine; 2]| {
-        (host.me.host.clone(), HostInfo { labels: host.me.labels.clone(), ..HostInfo::default() })
-    };
-    let site = Arc::new(Site {
-        complete: true,
-        hosts: hosts.iter().map(info).collect(),
-        ..Site::default()
-    });
-    let scene = Scene { site, hosts: hosts.iter().map(programs).collect(), ..Scene::default() };
-    let mut lines = Vec::new();
-    for (host, preview) in preview::changes(&scene) {
-        let preview = preview.unwrap();
-        assert_eq!(preview.problems, [""; 0]);
-        lines.extend(preview.changes.iter().map(|change| match &change.what {
-            Difference::Changed(fields) => match &fields[0].2 {
-                Some(Value::Str(text)) => {
-                    format!("{host} {} {}", change.id.name(), without_stamps(text))
-                }
-                other => panic!("{other:?}"),
-            },
-            Difference::Refreshed(_) => format!("{host} {} refreshed", change.id.name()),
-            other => format!("{host} {} {other:?}", change.id.name()),
-        }));
-    }
-    lines
-}
-
-#[test]
-fn plan_follows_what_is_behind_a_placeholder() {
-    let host = || Machine::new("h1 env=a list=a");
-    let changed = |from: &str, to: &str| {
-        plan([&site(TEXT), &site(&TEXT.replace(from, to))], &[[host(), host()]])
-    };
-    assert_eq!(changed("vars:", "# A comment moves every line.\nvars:"), [""; 0]);
-    assert_eq!(changed("--- s.age\n", "--- s.age\nnew"), ["h1 /pw a <secret pw>"]);
-    assert_eq!(changed("vars.pw }}", "vars.pw | trim }}"), ["h1 /pw a <secret pw>"]);
-    assert_eq!(changed("file: /key", "file: /new"), ["h1 /key.pub key>", "h1 key /new"]);
-}
-
-#[test]
-fn new_address_reloads_only_its_own_balancers() {
-    let source = site(
-        "
-groups: {web: ['web*'], lb: ['lb*']}
-vars: {port: 80}
-roles: [{role: web, hosts: {groups: web}}, {role: lb, hosts: {groups: lb}}]
---- roles/web/role.yaml
-resources:
-  value: [{name: backend, any: '{{ me.facts.ip }}', export: true}]
-  file: [{name: /etc/motd, content: '{{ me.host }}'}]
---- roles/lb/role.yaml
-resources: {noop: [{name: haproxy}]}
-collect:
-- kind: value
-  where: {host_groups: web, if: host_labels.env == me.labels.env and vars.port > 0}
-  notify: noop[haproxy]
-  gather:
-    kind: file
-    name: config
-    path: /etc/haproxy/{{ me.host }}.cfg
-    content: '{% for e in exports %}{{ e.fields.any }}:{{ vars.port }};{% endfor %}'
-",
-    );
-    let same = |host| [Machine::new(host), Machine::new(host)];
-    let moved = [Machine::new("web1 env=prod"), Machine::new("web1 env=prod").at("10.0.0.9")];
-    let hosts = [moved, same("web2 env=stage"), same("lb1 env=prod"), same("lb2 env=stage")];
-    let wanted = ["lb1 config 10.0.0.9:80;", "lb1 haproxy refreshed", "web1 backend 10.0.0.9"];
-    assert_eq!(plan([&source, &source], &hosts), wanted);
 }
 
 #[test]

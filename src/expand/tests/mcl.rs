@@ -44,7 +44,8 @@ fn compiled(text: &str) -> Reading {
             reading(&format!("language: 3\n{site}\n--- roles/a/role.mcl\n{role}"))
         }
         None => {
-            Source::read_mcl("g", None, files(directory(&format!("--- main.mcl\n{text}")))).unwrap()
+            Source::read_mcl("g", None, Arc::new(InMemory::new(&format!("--- main.mcl\n{text}"))))
+                .unwrap()
         }
     }
 }

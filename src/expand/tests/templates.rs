@@ -163,25 +163,3 @@ fn growing_values_are_stopped() {
         assert!(found.starts_with("t:1:") && found.contains(wanted), "{found}");
     }
 }
-
-proptest! {
-    #![proptest_config(ProptestConfig {
-        rng_seed: proptest::test_runner::RngSeed::Fixed(2),
-        ..ProptestConfig::with_cases(128)
-    })]
-
-    /// A value passes through a variable into a field and into an export, whose text is a template.
-    #[test]
-    fn result_is_never_evaluated_again(value in "(\\{\\{|\\{%|\\{#|\\}\\}|[{}a:'\" ~\r\n-]){0,8}") {
-        let source = site("
-vars: {a: '{{ me.labels.x }}'}
-resources: {file: [{name: /f, content: '{{ vars.a }}', export: {set: {content: '{{ vars.a }}'}}}]}
-");
-        let mut host = Machine::new("h1");
-        host.me.labels.insert("x".to_owned(), value.clone());
-        let program = program_of(&source, host.preview());
-        prop_assert_eq!(field(&program, "file[/f]", "content"), Some(value.clone()));
-        let exports = crate::planner::exports(&program, &host.me, &Default::default());
-        prop_assert_eq!(exports[0].fields.get("content"), Some(&Value::Str(value)));
-    }
-}

@@ -7,16 +7,16 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 
-use crate::agent::exchange::new_key;
-use crate::agent::status::Status;
 use crate::fleet::CommandError;
 use crate::fleet::ask::{Answers, Asking, NoAnswer};
 use crate::fleet::lock::Lock;
 use crate::fleet::ssh::{Destination, Input, Package, Session};
 use crate::ident::HostName;
 use crate::jobs::{Job, JobId, JobState, Task};
+use crate::protocol::status::Status;
 use crate::questions::Query;
 use crate::seal::PublicKey;
+use crate::secrets::new_key;
 use crate::store::Store;
 
 /// How long a host may take to answer.

@@ -1,32 +1,38 @@
 //! Takes a job from host to host, for `exec`, `host reboot` and `host upgrade`.
 //!
-//! `link` reaches the hosts, `turn` keeps other callers out, and [`crate::jobs::gate`] chooses each
-//! batch.
+//! `link` reaches the hosts, `turn` keeps other callers out, and `gate` chooses each batch.
+//! `restart` takes a restart from agent to agent. Both rolls `wait` for a healthy cluster.
 
+pub(crate) mod gate;
 pub(crate) mod link;
-pub(crate) mod turn;
+pub(crate) mod restart;
+#[cfg(test)]
+mod simulation;
+mod turn;
+mod wait;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::Serialize;
 
 use self::link::Link;
 use self::turn::Turn;
+use self::wait::{Look, until_open};
 use super::CommandError;
 use super::ask::{self, Answers, NoAnswer, plain};
 use super::known::{Known, silent};
 use super::progress::{Waiting, say};
 use super::summary::converged;
-use crate::agent::status::{State, Status};
 use crate::cluster::report::Report;
 use crate::cluster::requests::{StoreAccess, roll};
-use crate::cluster::shell::store_access;
+use crate::cluster::runtime::store_access;
 use crate::exchange::records::keys::seal_keys_prefix;
 use crate::exchange::sealing::Keys;
+use crate::fleet::roll::gate::{Gate, Next, View};
 use crate::ident::{HostName, counted, listed};
-use crate::jobs::gate::{Gate, Next, View};
 use crate::jobs::{Job, JobState, Outcome, Task};
+use crate::protocol::status::{State, Status};
 use crate::seal::PublicKey;
 
 /// How long a host waits for the end of a job, before it answers that the job still runs.
@@ -249,39 +255,40 @@ impl Roll<'_> {
         before: &mut Answers<Status>,
     ) -> Result<Vec<HostName>, CommandError> {
         let mut waiting = Waiting::new(self.wait + gate.pause);
-        let mut calm_since = Instant::now();
-        loop {
-            let look = async {
-                let busy = turn.busy().await?;
-                let calm = calm_since.elapsed();
-                let view = View { busy: &busy, report: &self.report().await?, left, calm };
-                Ok(gate.next(&view, self.serial))
-            };
-            let why =
-                match look.await.unwrap_or_else(|error: CommandError| Next::Closed(error.sentence))
-                {
-                    Next::Start(batch) if batch.iter().all(|host| before.contains_key(host)) => {
-                        return Ok(batch);
-                    }
-                    // The answers take time, so the gate must decide again.
-                    Next::Start(batch) => {
-                        before.extend(self.link.statuses(&batch).await?);
-                        let silent = before.extract_if(.., |_, status| status.is_err()).last();
-                        let Some((host, _)) = silent else { continue };
-                        format!("{host} does not answer")
-                    }
-                    Next::Calming => {
-                        "until the cluster has been healthy for --pause seconds".to_owned()
-                    }
-                    Next::Closed(why) => {
-                        calm_since = Instant::now();
-                        why
-                    }
+        let look = async |calm| {
+            loop {
+                let next = async {
+                    let busy = turn.busy().await?;
+                    let view = View { busy: &busy, report: &self.report().await?, left, calm };
+                    Ok::<_, CommandError>(gate.next(&view, self.serial))
                 };
-            if !waiting.again(&why).await {
-                return Err(CommandError::late(format!("no host may go down: {}", plain(&why))));
+                let batch = match next.await {
+                    Ok(Next::Start(batch)) => batch,
+                    Ok(Next::Calming) => {
+                        let why = "until the cluster has been healthy for --pause seconds";
+                        return Ok(Look::Healthy(why.to_owned()));
+                    }
+                    Ok(Next::Closed(why)) => return Ok(Look::Unhealthy(why)),
+                    Err(error) => return Ok(Look::Unhealthy(error.sentence)),
+                };
+                if batch.iter().all(|host| before.contains_key(host)) {
+                    return Ok(Look::Open(batch));
+                }
+                // The answers take time, so the gate must decide again.
+                before.extend(self.link.statuses(&batch).await?);
+                let silent = before.extract_if(.., |_, status| status.is_err()).last();
+                if let Some((host, _)) = silent {
+                    return Ok(Look::Healthy(format!("{host} does not answer")));
+                }
             }
-        }
+        };
+        let again = async |why: String| {
+            if waiting.again(&why).await {
+                return Ok(());
+            }
+            Err(CommandError::late(format!("no host may go down: {}", plain(&why))))
+        };
+        until_open(look, again).await
     }
 
     /// How long a host may take for the job, and to converge.
@@ -325,7 +332,13 @@ impl Roll<'_> {
                 break;
             }
             let answers = self.link.states(&running, &self.job.id, POLL_SECONDS).await;
-            lost_store = answers.map(|answers| states = answers).err();
+            match answers {
+                Ok(answers) => {
+                    states = answers;
+                    lost_store = None;
+                }
+                Err(error) => lost_store = Some(error),
+            }
         }
         lost_store.map_or(Ok(()), |error| Err(CommandError::late(error.sentence)))?;
         for host in self.hosts(Stage::Started) {

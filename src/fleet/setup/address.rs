@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 
 use crate::cluster::StartError;
 use crate::cluster::address::Url;
-use crate::cluster::shell::check_port;
+use crate::cluster::runtime::check_port;
 use crate::fleet::CommandError;
 use crate::fleet::progress::Waiting;
 

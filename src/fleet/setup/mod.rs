@@ -16,11 +16,11 @@ use super::ssh::{Input, Package, Session};
 use super::summary::{Summary, converged};
 use super::{CommandError, EXIT_HOSTS};
 use crate::agent::Surroundings;
-use crate::agent::jobs::process::{PROGRAM, controls_systemd};
-use crate::agent::status::{self, Role, State, Status, StoreState};
-use crate::cluster::shell::{state_folder, trusts};
+use crate::cluster::runtime::{state_folder, trusts};
 use crate::cluster::state_folder::StateIdentity;
 use crate::ident::HostName;
+use crate::installation::{PROGRAM, controls_systemd};
+use crate::protocol::status::{self, Role, State, Status, StoreState};
 use crate::state_file::{Survives, write};
 
 /// Holds the token until the host has its certificate.

@@ -7,12 +7,12 @@ use std::path::Path;
 
 use tokio::process::Command;
 
-use crate::agent::jobs::process::PROGRAM;
 use crate::agent::own_service::fallback;
-use crate::cluster::shell::etcd::process::{self, Found, THIS_PROGRAM};
+use crate::cluster::runtime::etcd::process::{self, Found, THIS_PROGRAM};
 use crate::fleet::CommandError;
 use crate::fleet::ask::plain;
 use crate::fleet::progress::say;
+use crate::installation::PROGRAM;
 use crate::state_file::{Survives, write};
 
 const UNIT: &str = "/usr/lib/systemd/system/quorate.service";

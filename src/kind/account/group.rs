@@ -8,7 +8,7 @@ use super::database::{Database, GROUP};
 use super::{Host, Obstacle, Plan, Step, check_name, is_present, number, watch};
 use crate::ident::ResourceId;
 use crate::kind::fields::Reader;
-use crate::kind::undo;
+use crate::kind::ledger;
 use crate::kind::{
     Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
 };
@@ -27,7 +27,7 @@ pub(in crate::kind) static KIND: Kind = Kind {
     subject: super::subject,
     consents: super::consents,
     unblocks: true,
-    undo: Some(&undo::Stays("a group keeps its ID")),
+    undo: Some(&ledger::Stays("a group keeps its ID")),
     ..Kind::new("group", FIELDS, build)
 };
 
@@ -127,7 +127,7 @@ impl Resource for Group {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        undo::record_lasting(cx).await?;
+        ledger::record_lasting(cx).await?;
         super::converge(&self.0, cx).await
     }
 }

@@ -10,7 +10,7 @@ use super::database::Database;
 use super::user::{Membership, Wanted};
 use super::{Plan, Step, TURN, run_all};
 use crate::ident::ResourceId;
-use crate::kind::undo::{self, Claim, Effect, Entry, Job, PUT_BACK, Part, Profile, Undo};
+use crate::kind::ledger::{self, Claim, Effect, Entry, Job, PUT_BACK, Part, Profile, Undo};
 use crate::kind::{Context, needs_root};
 use crate::spec::Fields;
 
@@ -42,7 +42,7 @@ pub(super) async fn record(name: &str, cx: &Context) -> Result<(), String> {
         return Ok(());
     }
     let database = Database::read()?;
-    undo::record(cx, |part| Some(value(name, part, &database))).await
+    ledger::record(cx, |part| Some(value(name, part, &database))).await
 }
 
 /// The steps that give a field its old value.

@@ -13,7 +13,7 @@ use super::{KIND, KeyEntry, Wanted, look_up, read_line};
 use crate::ident::ResourceId;
 use crate::kind::account::access::{Loss, closes_last_way};
 use crate::kind::fields::{Reader, text};
-use crate::kind::undo::{
+use crate::kind::ledger::{
     Claim, Effect, Entry, Fate, Hold, Job, PUT_BACK, Part, Profile, REMOVE, Undo,
 };
 use crate::kind::{Context, Name, edit};

@@ -4,10 +4,10 @@ use async_trait::async_trait;
 
 use super::{Cron, KIND, UnitFile, fields, own_text};
 use crate::ident::ResourceId;
-use crate::kind::svc::{Control, Startup, State, Wanted};
-use crate::kind::undo::{
+use crate::kind::ledger::{
     self, Claim, Effect, Entry, Job, PUT_BACK, Part, Patience, Profile, REMOVE, Undo,
 };
+use crate::kind::svc::{Control, Startup, State, Wanted};
 use crate::kind::{Context, Resource};
 use crate::spec::Fields;
 
@@ -18,7 +18,7 @@ impl Cron {
     }
 
     pub(super) async fn record(&self, cx: &Context) -> Result<(), String> {
-        undo::record(cx, |_| Some(self.texts().into())).await
+        ledger::record(cx, |_| Some(self.texts().into())).await
     }
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use crate::ident::ResourceId;
 use crate::kind::atomic_write::blocking;
 use crate::kind::fields::{flag, text};
-use crate::kind::undo::{
+use crate::kind::ledger::{
     self, Claim, Effect, Entry, Hold, Job, Part, Patience, Profile, Room, Stage, Undo, digest,
 };
 use crate::kind::{Context, Recorder};
@@ -37,10 +37,10 @@ impl Run {
     fn of(recorder: &Recorder, succeeded: bool) -> Run {
         let declared = &recorder.fields;
         let secret = (recorder.owner)(&Part::Result).secret;
-        let mut fields = undo::stored(declared, &SETTING);
+        let mut fields = ledger::stored(declared, &SETTING);
         // A script goes with its deploy.
         if flag(declared, "refreshonly") && !secret && !declared.contains_key("script") {
-            fields.extend(undo::stored(declared, &REFRESH));
+            fields.extend(ledger::stored(declared, &REFRESH));
         }
         Run { succeeded, fields: (!secret || Commands.acts(declared)).then_some(fields), secret }
     }
@@ -53,7 +53,7 @@ impl Run {
 /// Notes that the command starts, and returns its entry.
 pub(super) async fn record_start(cx: &Context) -> Result<Option<Entry>, String> {
     let Some(recorder) = &cx.recorder else { return Ok(None) };
-    undo::record(cx, |_| Some(json!(Run::of(recorder, false)))).await?;
+    ledger::record(cx, |_| Some(json!(Run::of(recorder, false)))).await?;
     let claims = Commands.claims(cx.in_graph.id(), &recorder.fields);
     Ok(claims.iter().find_map(|claim| recorder.entry(claim)))
 }
@@ -92,7 +92,7 @@ fn fields_for_undo(entry: &Entry) -> Fields {
         of_run.retain(|name, _| SETTING.contains(&name.as_str()));
         fields.extend(of_run);
     }
-    undo::fields_of(&fields)
+    ledger::fields_of(&fields)
 }
 
 /// The arguments in a line of commands, without the programs, the options and the logs.
@@ -180,7 +180,7 @@ impl Undo for Commands {
 
     /// Without a rollback, the program of the command has usually left too.
     fn refresher(&self, last: Option<&Entry>, is_rollback: bool) -> Option<Fields> {
-        let fields = undo::fields_of(&Run::of_entry(last?)?.fields?);
+        let fields = ledger::fields_of(&Run::of_entry(last?)?.fields?);
         (is_rollback && flag(&fields, "refreshonly")).then_some(fields)
     }
 

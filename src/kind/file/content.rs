@@ -104,7 +104,7 @@ impl<'a> Material<'a> {
     /// The digest of the content to write.
     pub(super) fn digest(&mut self, job: &Job<'_>) -> io::Result<String> {
         match self.filling(job)? {
-            Filling::Bytes(content) => Ok(crate::kind::undo::digest(content)),
+            Filling::Bytes(content) => Ok(crate::kind::ledger::digest(content)),
             Filling::Download(download, _) => Ok(download.sha256.clone()),
             Filling::File { file, .. } => super::snapshot::digest_of(file),
         }

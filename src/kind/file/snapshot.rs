@@ -14,7 +14,7 @@ use super::plan::{Attributes, Rights, kept};
 use crate::disk::Survives;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, missing};
-use crate::kind::undo::{Bytes, digest};
+use crate::kind::ledger::{Bytes, digest};
 use crate::kind::{MoveAnnouncer, Validation};
 
 /// The tokens of a missing path and of a directory, and the start of the token of a link.

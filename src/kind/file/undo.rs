@@ -17,7 +17,7 @@ use crate::kind::account::access::{self, Loss};
 use crate::kind::atomic_write::{explain, reason};
 use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::fields::{flag, text};
-use crate::kind::undo::{
+use crate::kind::ledger::{
     self, Claim, DELETE, Effect, Entry, Fate, Job, Ledger, Notes, PUT_BACK, Part, Patience,
     Profile, Room, Undo, digest,
 };
@@ -168,7 +168,7 @@ pub(super) struct Files;
 impl Undo for Files {
     fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim> {
         let path = super::path::declared_path(id.name(), fields);
-        let has = |name| undo::removes(fields) || fields.contains_key(name);
+        let has = |name| ledger::removes(fields) || fields.contains_key(name);
         let copies = ["source", "template"].into_iter().any(has);
         let replaces = flag(fields, "force") || has("fragments");
         let parts = [

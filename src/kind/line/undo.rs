@@ -5,11 +5,11 @@ use async_trait::async_trait;
 use super::Wanted;
 use crate::ident::ResourceId;
 use crate::kind::fields::flag;
-use crate::kind::lines::{self, Removed};
-use crate::kind::undo::{
+use crate::kind::ledger::{
     Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Undo, digest,
     profile_of_edit,
 };
+use crate::kind::lines::{self, Removed};
 use crate::kind::{VALIDATE, edit, line_end, str_field};
 use crate::spec::Fields;
 

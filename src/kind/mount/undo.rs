@@ -11,7 +11,7 @@ use super::{KIND, Mount, is_bind, read_entry};
 use crate::ident::ResourceId;
 use crate::kind::fields::{Reader, text};
 use crate::kind::file::clean;
-use crate::kind::undo::{
+use crate::kind::ledger::{
     self, Claim, Effect, Fate, Job, PUT_BACK, Part, Patience, Profile, Room, Stage, Undo,
 };
 use crate::kind::{Context, Outcome};
@@ -34,7 +34,7 @@ pub(super) async fn record(mount: &Mount, cx: &Context) -> Result<(), String> {
         return Ok(());
     }
     let before = serde_json::json!(state(mount, cx).await?);
-    undo::record(cx, |_| Some(before.clone())).await
+    ledger::record(cx, |_| Some(before.clone())).await
 }
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ impl Undo for Mounts {
         &["device", "type", "options", "state", "passno", "freq"]
     }
 
-    fn profile(&self, entry: &undo::Entry) -> Profile {
+    fn profile(&self, entry: &ledger::Entry) -> Profile {
         let point = clean(entry.owner.id().name());
         let above = Path::new(&point).ancestors().skip(1);
         let mut occupies: Vec<Room> = above.map(|path| Room::Below(path.to_owned())).collect();
@@ -62,7 +62,7 @@ impl Undo for Mounts {
         device(fields).into_iter().chain([Room::Below(clean(id.name()).into())]).collect()
     }
 
-    fn redo(&self, entry: &undo::Entry) -> Option<Vec<(String, Value)>> {
+    fn redo(&self, entry: &ledger::Entry) -> Option<Vec<(String, Value)>> {
         (entry.fate == Fate::Done { changed: true }).then(Vec::new)
     }
 

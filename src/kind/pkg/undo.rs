@@ -12,7 +12,7 @@ use super::{KIND, Pkg};
 use crate::ident::{ResourceId, listed};
 use crate::kind::account::access::{Loss, is_server};
 use crate::kind::atomic_write::blocking;
-use crate::kind::undo::{
+use crate::kind::ledger::{
     self, Claim, Effect, Entry, Job, Newcomer, PUT_BACK, Part, Patience, Profile, REMOVE, Room,
     Stage, Undo,
 };
@@ -59,7 +59,7 @@ fn is_there(name: &str, database: &Database) -> bool {
 }
 
 pub(super) async fn record(name: &str, database: &Database, cx: &Context) -> Result<(), String> {
-    undo::record(cx, |part| {
+    ledger::record(cx, |part| {
         Some(match part {
             Part::Existence => json!(is_there(name, database)),
             _ if *part == Part::field("hold") => json!(database.is_held(name)),
@@ -91,7 +91,7 @@ impl Undo for Packages {
     }
 
     fn wants(&self, _: &ResourceId, fields: &Fields) -> Vec<Room> {
-        if undo::removes(fields) { Vec::new() } else { vec![Room::Packages, Room::PortsUnasked] }
+        if ledger::removes(fields) { Vec::new() } else { vec![Room::Packages, Room::PortsUnasked] }
     }
 
     fn redo(&self, entry: &Entry) -> Option<Vec<(String, Value)>> {

@@ -64,7 +64,7 @@ pub(crate) fn id(reference: &str) -> ResourceId {
         return ResourceId::new(PUPPET, reference);
     }
     let start = shown_up_to(&reference.replace(char::is_control, " "), NAME_BYTES_MAX / 5);
-    ResourceId::new(PUPPET, format!("{start} {:.12}", super::undo::digest(reference)))
+    ResourceId::new(PUPPET, format!("{start} {:.12}", super::ledger::digest(reference)))
 }
 
 pub(crate) fn texts<'a>(all: impl IntoIterator<Item = (&'static str, &'a str)>) -> Fields {

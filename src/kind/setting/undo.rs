@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::{Address, Setting, ini, json, read, splice, split_mark, toml};
 use crate::ident::ResourceId;
 use crate::kind::fields::Reader;
-use crate::kind::lines::{self, Removed};
-use crate::kind::undo::{
+use crate::kind::ledger::{
     Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Undo, Verb, digest,
     profile_of_edit,
 };
+use crate::kind::lines::{self, Removed};
 use crate::kind::{VALIDATE, edit, line_end};
 use crate::spec::Fields;
 

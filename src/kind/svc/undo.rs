@@ -6,10 +6,10 @@ use super::{KIND, Svc, unit_name};
 use crate::ident::ResourceId;
 use crate::kind::account::access::{Loss, is_server};
 use crate::kind::fields::text;
-use crate::kind::systemd::{Error, FileState, Load, Phase, Scope, Unit, UnitName, unit_with_alias};
-use crate::kind::undo::{
+use crate::kind::ledger::{
     self, Claim, Effect, Entry, Fate, Job, Owner, Part, Patience, Profile, Room, Stage, Undo,
 };
+use crate::kind::systemd::{Error, FileState, Load, Phase, Scope, Unit, UnitName, unit_with_alias};
 use crate::kind::{Context, pkg};
 use crate::spec::{Fields, Value};
 
@@ -57,7 +57,7 @@ impl Svc {
             let was_on = if *part == Part::field("state") { runs } else { is_enabled };
             Some((was_on && is_old()).into())
         };
-        undo::record(cx, before).await
+        ledger::record(cx, before).await
     }
 }
 
@@ -144,7 +144,7 @@ fn is_state(entry: &Entry) -> bool {
 }
 
 /// The fields that switch the part of an entry on or off.
-fn goal(entry: &Entry, is_on: bool) -> (Vec<(String, Value)>, undo::Verb) {
+fn goal(entry: &Entry, is_on: bool) -> (Vec<(String, Value)>, ledger::Verb) {
     let (field, value, verb) = match (is_state(entry), is_on) {
         (true, true) => ("state", "running", ["start", "started"]),
         (true, false) => ("state", "stopped", ["stop", "stopped"]),

@@ -8,8 +8,8 @@ use serde_json::json;
 use super::{KIND, Sysctl, folded, read};
 use crate::ident::ResourceId;
 use crate::kind::Context;
+use crate::kind::ledger::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
 use crate::kind::setting::Setting;
-use crate::kind::undo::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
 use crate::spec::{Fields, Value};
 
 impl Sysctl {
@@ -18,7 +18,7 @@ impl Sysctl {
     }
 
     pub(super) async fn record(&self, cx: &Context) -> Result<(), String> {
-        undo::record(cx, |_| Some(json!(self.in_kernel()?))).await
+        ledger::record(cx, |_| Some(json!(self.in_kernel()?))).await
     }
 }
 

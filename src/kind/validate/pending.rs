@@ -18,7 +18,7 @@ use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::file::entry::DirEntry;
 use crate::kind::file::snapshot::Snapshot;
-use crate::kind::undo::{Bytes, digest};
+use crate::kind::ledger::{Bytes, digest};
 use crate::kind::{COPY_BYTES_MAX, Replaced, edit};
 use crate::state_file;
 

@@ -304,10 +304,6 @@ impl<'a> Evaluator<'a> {
 
 /// The entry for a setting whose value is not known yet.
 fn unknown_entry(entry: &syntax::Entry, value: Value) -> Entry {
-    let key = if let Setting::Value(key, _) = &entry.setting {
-        key.clone()
-    } else {
-        Key::Unknown
-    };
+    let key = if let Setting::Value(key, _) = &entry.setting { key.clone() } else { Key::Unknown };
     Entry { key, value, span: entry.span }
 }

@@ -10,8 +10,6 @@
 //! close a cycle is left out, so an earlier rule wins.
 
 mod sequence;
-#[cfg(test)]
-mod tests;
 mod waiting;
 mod way;
 
@@ -23,7 +21,7 @@ use super::{History, Owners, Progress};
 use crate::graph::{Graph, add_sets, add_unless_cyclic};
 use crate::ident::ResourceId;
 use crate::kind;
-use crate::kind::undo::{
+use crate::kind::ledger::{
     self, Entries, Entry, Fate, Ledger, Obstacles, Owner, Profile, Reason, SECRET, Step, UNDO,
 };
 use crate::spec::{Fields, Value};
@@ -59,7 +57,7 @@ pub(crate) type Replacements = HashMap<ResourceId, Takeover>;
 #[derive(Clone, Default)]
 pub(crate) struct Takeover {
     pub(crate) obstacles: Vec<Obstacles>,
-    /// See [`undo::Newcomer::wants_ports`].
+    /// See [`ledger::Newcomer::wants_ports`].
     pub(crate) wants_ports: bool,
 }
 
@@ -94,7 +92,7 @@ fn reason(entry: &Entry, history: &History) -> Reason {
 
 fn placed<'a>(step: Step, entries: Vec<&'a Entry>, history: &History) -> Placed<'a> {
     let mut profile = Profile::default();
-    entries.iter().for_each(|entry| profile.add(undo::profile(entry)));
+    entries.iter().for_each(|entry| profile.add(ledger::profile(entry)));
     let has = |wanted| entries.iter().any(|entry| reason(entry, history) == wanted);
     let reason = [Reason::Rollback, Reason::Confirmed].into_iter().find(|it| has(*it));
     let reason = reason.unwrap_or(Reason::Gone);
@@ -197,7 +195,7 @@ impl Order<'_> {
             return edges;
         }
         // A resource that has run lets all pass, so each group gets its own.
-        let group = Value::Str(undo::digest(format!("{earlier:?} {later:?}")));
+        let group = Value::Str(ledger::digest(format!("{earlier:?} {later:?}")));
         let joint = id_of(name);
         self.graph.add(joint.clone(), Fields::from([("group", group)]), kind::idle(&joint));
         edges.extend(earlier.iter().map(|from| (from.clone(), joint.clone())));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Edges, Order, Placed};
 use crate::graph::add_unless_cyclic;
 use crate::ident::ResourceId;
-use crate::kind::undo::{self, Entry, Owner, Patience, Stage};
+use crate::kind::ledger::{self, Entry, Owner, Patience, Stage};
 use crate::kind::{self, str_field};
 
 impl Placed<'_> {
@@ -95,8 +95,8 @@ impl<'a> Order<'a> {
         last: Option<&Entry>,
     ) -> Option<()> {
         let kind = kind::find(id.kind())?;
-        let fields = undo::of(id.kind())?.refresher(last, from.is_rollback())?;
-        if let Some(last) = last.filter(|last| last.claim.aspect == undo::Part::Result) {
+        let fields = ledger::of(id.kind())?.refresher(last, from.is_rollback())?;
+        if let Some(last) = last.filter(|last| last.claim.aspect == ledger::Part::Result) {
             let command = str_field(&fields, "cmd").unwrap_or(id.name());
             if [from.owner, &last.owner].iter().any(|owner| self.going.makes_moot(command, owner)) {
                 return None;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use super::{Edges, Order, Placed, backwards, forwards, reached};
 use crate::graph::{Origin, Vertex};
 use crate::ident::ResourceId;
-use crate::kind::undo::{Patience, Reason, Stage, UNDO};
+use crate::kind::ledger::{Patience, Reason, Stage, UNDO};
 use crate::kind::validate::set_of;
 use crate::kind::{self, VALIDATE};
 use crate::spec::Fields;

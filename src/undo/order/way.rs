@@ -10,7 +10,7 @@ use super::{Edges, Order, Placed, backwards, forwards, id_of, reached};
 use crate::graph::{Origin, Vertex};
 use crate::ident::ResourceId;
 use crate::kind::VALIDATE;
-use crate::kind::undo::{self, Fate, Hindrance, Obstacles, Reason, Refusal, Room, Step};
+use crate::kind::ledger::{self, Fate, Hindrance, Obstacles, Reason, Refusal, Room, Step};
 use crate::kind::validate::set_of;
 use crate::spec::{Fields, Value};
 use crate::undo::steps::AtPath;
@@ -144,7 +144,7 @@ impl<'a> Order<'a> {
     ) -> HashMap<Room, Vec<&'a Vertex>> {
         let mut all: HashMap<Room, Vec<&Vertex>> = HashMap::new();
         for vertex in self.base.vertices.values().filter(|it| it.origin == Origin::Local) {
-            let Some(undo) = undo::of(vertex.id.kind()) else { continue };
+            let Some(undo) = ledger::of(vertex.id.kind()) else { continue };
             for room in undo.wants(&vertex.id, &vertex.fields) {
                 // Any service may have got a port, but all else is needed only at first.
                 let is_wanted = room == Room::Ports || self.is_new(&vertex.id);

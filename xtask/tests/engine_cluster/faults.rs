@@ -7,7 +7,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::{Named, ask, ask_text, delays, eventually, need_engine, wait_for};
+use super::{Named, ask, ask_text, delays, need_engine, wait_for};
 
 pub(super) const PUT: &str = "ETCDCTL_API=3 etcdctl --endpoints http://$(hostname):2379 \
                    --command-timeout=2s put";

@@ -367,7 +367,11 @@ fn engine_only_one_command_creates_a_cluster() {
     wait_for("the first command creates something", || !demo.left().is_empty());
     let text = demo.expect(5, &["up"]);
     let wanted = [
-        format!("error: another xtask (pid {}) has been working on cluster {}", first.id(), demo.name),
+        format!(
+            "error: another xtask (pid {}) has been working on cluster {}",
+            first.id(),
+            demo.name
+        ),
         " s. Wait, or use another --name.\n".to_owned(),
     ];
     let between = text.strip_prefix(&wanted[0]).and_then(|text| text.strip_suffix(&wanted[1]));

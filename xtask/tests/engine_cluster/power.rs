@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::faults::{PUT};
+use super::faults::PUT;
 use super::{Named, eventually, need_engine, skip, wait_for, within};
 
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];

@@ -7,7 +7,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use super::faults::{meddle};
+use super::faults::meddle;
 use super::{Named, ask, need_engine};
 
 fn address(demo: &Named, node: &str) -> String {

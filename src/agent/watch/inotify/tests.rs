@@ -10,8 +10,8 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use super::*;
+use crate::agent::test_run::context;
 use crate::ident::ResourceId;
-use crate::kind::test_run::context;
 use crate::kind::{self, Context, Resource};
 use crate::spec::Value;
 

@@ -77,7 +77,8 @@ pub(crate) fn pack_layers(
     key: &str,
     tags: &[String],
 ) -> anyhow::Result<Vec<u8>> {
-    let digests: Vec<String> = layers.iter().map(|layer| hex::encode(Sha256::digest(layer))).collect();
+    let digests: Vec<String> =
+        layers.iter().map(|layer| hex::encode(Sha256::digest(layer))).collect();
     let ids: Vec<String> = digests.iter().map(|digest| format!("sha256:{digest}")).collect();
     let paths: Vec<String> = digests.iter().map(|digest| format!("{digest}/layer.tar")).collect();
     let mut labels: serde_json::Map<String, serde_json::Value> =

@@ -1,0 +1,350 @@
+//! The agent's loop: waits for the next event and passes it to the responsible component.
+//!
+//! Only the files of this folder see the whole [`Agent`]. Each has the handlers of one subject. The
+//! components in the folder above know neither the agent nor its loop.
+
+mod apply;
+mod catalog;
+mod control;
+mod convergence;
+mod expansion;
+mod sealed_values;
+mod secret_content;
+pub(super) mod startup;
+mod status;
+mod undos;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use self::convergence::Convergence;
+use super::deploys::{DeployEvent, DeployFollower};
+use super::desired::DesiredState;
+use super::exchange::{Exchange, ExchangeEvent};
+use super::executor::{Executor, ExecutorEvent, ExecutorNews};
+use super::graph_file::{GraphFile, Loaded};
+use super::live::Live;
+use super::own_service::OwnService;
+use super::pause::Pausing;
+use super::requests::Requests;
+use super::requests::operator::Control;
+use super::requests::socket::Request;
+use super::settings::Settings;
+use super::shutdown::signals::{SignalMeaning, Signals};
+use super::shutdown::stages::ShutdownStage;
+use super::shutdown::{Shutdown, TimeLimit};
+use super::systemd;
+use super::undo::Undos;
+use crate::cluster::ClusterStatus;
+use crate::cluster::runtime::AgentOrder;
+use crate::deadline::until;
+use crate::engine::Event;
+use crate::events::Cause;
+use crate::facts::Facts;
+use crate::protocol::EXIT_FAILED;
+use crate::store::Store;
+
+/// How many events the loop handles before it yields. The loop must yield because its thread may
+/// also have to run resources.
+const ROUNDS: u32 = 64;
+/// How long the agent waits for this host's labels at startup. It waits only if the graph has
+/// templates, which need the labels. The wait is usually short, because the labels are cached in
+/// the state directory.
+const SITE_PATIENCE: Duration = Duration::from_secs(1);
+
+/// A running agent: its components and their shared data. No component owns another.
+struct Agent {
+    settings: Settings,
+    state_dir: Arc<Path>,
+    /// A random ID that is kept in the state directory. It distinguishes this agent from another
+    /// agent with the same host name.
+    instance: String,
+    store: Arc<dyn Store>,
+    cluster: Option<watch::Receiver<ClusterStatus>>,
+    /// The current facts of this host.
+    facts: watch::Receiver<Arc<Facts>>,
+
+    live: Live,
+    graph_file: GraphFile,
+    exchange: Exchange,
+    /// Watches the store for new deploys. Set only if the agent is in a cluster and has no graph
+    /// file of its own.
+    deploys: Option<DeployFollower>,
+    desired: DesiredState,
+    undos: Undos,
+    own_service: Arc<OwnService>,
+    executor: Executor,
+    convergence: Convergence,
+    shutdown: Shutdown,
+    requests: Requests,
+
+    signals: Signals,
+    pause: Pausing,
+    /// Commands to stop or restart, from other hosts and from operators.
+    orders: mpsc::Receiver<AgentOrder>,
+}
+
+enum LoopEvent {
+    Executor(ExecutorEvent),
+    FileRead(Box<Loaded>),
+    Deploy(DeployEvent),
+    Exchange(ExchangeEvent),
+    Facts,
+    Answers,
+    Cluster,
+    Request(Request),
+    Control(Control),
+    Order(AgentOrder),
+    Signal(SignalMeaning),
+    Due,
+}
+
+impl Agent {
+    /// Handles events until the executor has stopped, or until the shutdown reaches the stage
+    /// `Killed`.
+    async fn run(&mut self) {
+        self.executor.set_paused(self.pause.ends.is_some()).await;
+        if self.exchange.knows_site_within(self.graph_file.program(), SITE_PATIENCE).await {
+            self.site_changed().await;
+        }
+        self.apply_desired().await;
+        // Until the agent has a graph, it must not count as converged.
+        self.report_completeness().await;
+        let mut rounds = 0;
+        while !self.executor.has_stopped() && self.shutdown.stage != ShutdownStage::Killed {
+            let due = self.next_due();
+            // All branches are cancel-safe: an event that is not selected stays for the next round.
+            let event = tokio::select! {
+                event = self.executor.next() => LoopEvent::Executor(event),
+                loaded = self.graph_file.next() => LoopEvent::FileRead(Box::new(loaded)),
+                event = next_deploy(&mut self.deploys) => LoopEvent::Deploy(event),
+                event = self.exchange.next() => LoopEvent::Exchange(event),
+                Ok(()) = self.facts.changed() => LoopEvent::Facts,
+                () = self.live.next(), if self.live.is_used() => LoopEvent::Answers,
+                () = changed(&mut self.cluster) => LoopEvent::Cluster,
+                Some(request) = self.requests.socket.requests.recv() => LoopEvent::Request(request),
+                Some(order) = self.requests.socket.controls.recv() => LoopEvent::Control(order),
+                Some(order) = self.orders.recv() => LoopEvent::Order(order),
+                signal = self.signals.next() => LoopEvent::Signal(signal),
+                () = until(due) => LoopEvent::Due,
+            };
+            let only_reads = matches!(event, LoopEvent::Request(_));
+            self.handle(event).await;
+            self.review_undos().await;
+            self.executor.sync_at_rest();
+            self.report_deploy_activity();
+            self.report_completeness().await;
+            let end = self.log_convergence();
+            self.feed_all(end).await;
+            self.publish_convergence();
+            if !only_reads {
+                self.requests.note_change();
+            }
+            rounds = (rounds + 1) % ROUNDS;
+            if rounds == 0 {
+                tokio::task::yield_now().await;
+            }
+        }
+        if self.executor.has_stopped() {
+            self.end_undos();
+        }
+    }
+
+    /// The cause of the graph that this event may lead to.
+    fn cause(&self, event: &LoopEvent) -> Option<Cause> {
+        match event {
+            LoopEvent::Deploy(DeployEvent::Prepared(new)) if new.is_resumed => Some(Cause::Start),
+            LoopEvent::Deploy(DeployEvent::Prepared(_)) => Some(Cause::Deploy),
+            // A site that has to wait for the labels keeps its cause.
+            _ if self.executor.running.generation == 0 || self.graph_file.waiting.is_some() => None,
+            LoopEvent::FileRead(_) => Some(Cause::Edit),
+            LoopEvent::Answers | LoopEvent::Facts | LoopEvent::Executor(_) => Some(Cause::Fact),
+            LoopEvent::Exchange(ExchangeEvent::Site) => Some(Cause::Label),
+            _ => Some(Cause::Export),
+        }
+    }
+
+    /// Reads the graph file again, and retries the resources that have failed.
+    async fn retry(&mut self) {
+        self.undos.plan_again();
+        self.live.retry_failed();
+        self.compile_catalog_again().await;
+        self.graph_file.read_again();
+        if !self.graph_file.revives_after_read() {
+            self.feed(Event::Revive).await;
+        }
+    }
+
+    async fn handle(&mut self, event: LoopEvent) {
+        if let Some(cause) = self.cause(&event) {
+            self.executor.causes.input = cause;
+        }
+        match event {
+            LoopEvent::Executor(mut event) => {
+                if let ExecutorEvent::RunsEnded(ended) = &mut event {
+                    self.forget_secret_content(ended);
+                    self.take_outputs(ended).await;
+                    self.take_catalog(ended).await;
+                }
+                self.executor.take(event).await;
+                self.follow_up().await;
+            }
+            LoopEvent::FileRead(loaded) => self.take_file(*loaded).await,
+            LoopEvent::Facts => self.facts_changed().await,
+            LoopEvent::Answers => self.answers_changed().await,
+            LoopEvent::Deploy(DeployEvent::Prepared(prepared)) => self.take_deploy(*prepared).await,
+            LoopEvent::Exchange(ExchangeEvent::Exports) => self.exports_changed().await,
+            LoopEvent::Exchange(ExchangeEvent::Site) => self.site_changed().await,
+            // These events need no handler. They only affect whether the agent has converged, and
+            // the loop checks for convergence after every event.
+            LoopEvent::Exchange(ExchangeEvent::Published)
+            | LoopEvent::Cluster
+            | LoopEvent::Deploy(DeployEvent::Saved | DeployEvent::RolledBack(_)) => {}
+            LoopEvent::Request(request) => {
+                if !request.answer.is_closed() && status::answer(self, request) {
+                    self.exports_changed().await;
+                }
+            }
+            LoopEvent::Control(control) => self.take_control(control).await,
+            LoopEvent::Order(order) => self.take_order(order).await,
+            LoopEvent::Signal(SignalMeaning::End(signal)) => {
+                if systemd::is_service() {
+                    systemd::ask_for_time();
+                    tokio::spawn(crate::kind::end_waits_for_the_agent());
+                    self.shutdown.limit_wait(Instant::now() + systemd::LONGEST_WAIT);
+                }
+                let event = self.shutdown.signal(signal);
+                self.feed_all(event).await;
+            }
+            LoopEvent::Signal(SignalMeaning::Reload) => {
+                tracing::info!(
+                    "SIGHUP received: reloading the graph file and retrying the resources that \
+                     failed"
+                );
+                self.retry().await;
+            }
+            LoopEvent::Due => self.time_came().await,
+        }
+    }
+
+    /// The time when the next timer of any component expires.
+    fn next_due(&self) -> Option<Instant> {
+        let look = self.desired.next_look(self.executor.clock.start);
+        let waits = self.convergence.waits_due;
+        let reload = self.graph_file.waits_until.filter(|_| self.exchange.site.complete);
+        [self.executor.next_due(), look, waits, reload, self.shutdown.deadline(), self.pause.ends]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    async fn time_came(&mut self) {
+        let now = Instant::now();
+        self.shutdown.explain_wait(now, self.executor.engine.running());
+        match self.shutdown.limit_reached(now) {
+            Some(TimeLimit::MaxRuntime) => {
+                let event = self.shutdown.out_of_time(now);
+                self.feed_all(event).await;
+            }
+            Some(TimeLimit::Stop) => {
+                let event = self.shutdown.waited_too_long(now);
+                self.feed(event).await;
+            }
+            Some(TimeLimit::Runs) => self.executor.abandon(),
+            None => {}
+        }
+        if self.desired.next_look(self.executor.clock.start).is_some_and(|at| at <= now) {
+            self.exports_changed().await;
+        }
+        if self.graph_file.waits_until.is_some_and(|at| at <= now) {
+            self.take_waiting().await;
+        }
+        if self.pause.ends.is_some_and(|at| at <= now) {
+            drop(self.set_pause(None).await);
+        }
+        self.executor.time_came(now).await;
+        self.follow_up().await;
+    }
+
+    async fn take_order(&mut self, order: AgentOrder) {
+        let event = match order {
+            AgentOrder::Leave => self.shutdown.ordered(),
+            AgentOrder::Fail => self.shutdown.end(EXIT_FAILED),
+            order if self.shutdown.is_running() => Some(self.shutdown.restart_for(order)),
+            _ => {
+                tracing::info!("ignoring a request to restart: the agent is already stopping");
+                None
+            }
+        };
+        self.feed_all(event).await;
+    }
+
+    /// Passes the executor's results on to the other components.
+    async fn follow_up(&mut self) {
+        self.publish_turns();
+        let news = self.executor.take_news();
+        let ExecutorNews { removed, is_graph_file_touched, .. } = &news;
+        if *is_graph_file_touched {
+            self.graph_file.read_again();
+        }
+        // Suppose the agent is set to exit once it has converged. After a failed disk sync, it
+        // never converges and would run for ever. So exit with an error now.
+        let exits = self.settings.converged.is_some_and(|one| one.exit);
+        if news.has_watcher_ended || (news.has_sync_failed && exits) {
+            let event = self.shutdown.end(EXIT_FAILED);
+            self.feed_all(event).await;
+        }
+        if !removed.is_empty() {
+            self.executor.causes.input = Cause::Export;
+            self.desired.removed(removed);
+            self.apply_desired().await;
+        }
+    }
+
+    /// Sends an event to the engine.
+    async fn feed(&mut self, event: Event) {
+        self.executor.feed(event).await;
+        self.publish_turns();
+    }
+
+    async fn feed_all(&mut self, event: Option<Event>) {
+        if let Some(event) = event {
+            self.feed(event).await;
+        }
+    }
+
+    /// Publishes each waiting export whose resource has now started to run on this host.
+    ///
+    /// A resource with `export: true` is both exported and run on this host. The export must wait
+    /// until the resource's dependencies have succeeded. The resource waits for the same
+    /// dependencies before it runs. So the start of the run is the signal to publish the export.
+    fn publish_turns(&mut self) {
+        let turns = self.executor.take_turns();
+        if !turns.is_empty() {
+            self.exchange.turns_came(&turns);
+            self.executor.report_turns(self.exchange.awaited() > 0);
+        }
+    }
+}
+
+/// Waits for the next deploy. Never returns if the agent does not follow deploys.
+async fn next_deploy(deploys: &mut Option<DeployFollower>) -> DeployEvent {
+    match deploys {
+        Some(deploys) => deploys.next().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Waits until the cluster status changes. Never returns on a standalone agent.
+async fn changed(cluster: &mut Option<watch::Receiver<ClusterStatus>>) {
+    if let Some(cluster) = cluster
+        && cluster.changed().await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
+}

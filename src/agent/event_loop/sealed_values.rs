@@ -1,0 +1,36 @@
+//! Adds the values of sealed fields to the secrets of this host, on both ends of an export.
+
+use std::sync::Arc;
+
+use super::Agent;
+use crate::exchange::{Content, sealing};
+use crate::secrets;
+use crate::spec::Value;
+
+fn keep(owner: &impl std::fmt::Debug, field: &str, value: Option<&Value>) {
+    if let Some(Value::Str(text)) = value {
+        secrets::keep(&format!("{owner:?} {field}"), text);
+    }
+}
+
+impl Agent {
+    /// Call this before a new graph runs.
+    pub(super) fn keep_sealed_values(&mut self) {
+        for spec in &self.graph_file.program().resources {
+            let Some(terms) = spec.export.as_ref().map(|export| &export.terms) else { continue };
+            for field in &terms.seal {
+                keep(&spec.id, field, terms.set.get(field).or(spec.fields.get(field)));
+            }
+        }
+        let before = std::mem::take(&mut self.executor.opened_exports);
+        for export in self.exchange.tasks.exports.borrow().exports.iter() {
+            let Content::Sealed(sealed) = &export.content else { continue };
+            if before.get(&export.address) != Some(export)
+                && let Ok(fields) = sealing::open(export, sealed, &self.exchange.me)
+            {
+                sealed.seal.fields.iter().for_each(|it| keep(&export.address, it, fields.get(it)));
+            }
+            self.executor.opened_exports.insert(export.address.clone(), Arc::clone(export));
+        }
+    }
+}

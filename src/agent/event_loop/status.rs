@@ -1,0 +1,276 @@
+//! Answers requests for the agent's status, its running graph and the exports.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use crate::agent::event_loop::Agent;
+use crate::agent::exchange;
+use crate::agent::executor::disk_sync::DiskSync;
+use crate::agent::own_service::fallback;
+use crate::agent::requests::socket::Request;
+use crate::agent::settings::Input;
+use crate::cluster::{ClusterStatus, Role};
+use crate::engine::{Timestamp, VertexView};
+use crate::exchange::requests::document;
+use crate::graph::Origin;
+use crate::ident::ResourceId;
+use crate::kind::Outcome;
+use crate::metrics;
+use crate::metrics::{Cluster, Reading};
+use crate::protocol::socket::{Accepted, Topic};
+use crate::protocol::status::StoreState;
+use crate::protocol::status::{
+    self, GraphStatus, Health, Mode, ResourceStatus, Status, StoreStatus,
+};
+use crate::{desired, picture, secrets};
+
+/// The time limit for reading all exports. After a timeout, the answer contains only the exports
+/// that this host already knows.
+const READ: Duration = Duration::from_secs(3);
+
+/// Answers a client's request. For [`Topic::Exports`] and [`Topic::Collect`], all exports must
+/// first be read from the store. A separate task does that and replies later.
+///
+/// Returns true if the caller must rebuild the graph. Only [`Topic::AcceptRule`] can cause a
+/// rebuild. If too many exports disappear at once, a collect rule with `max_drop` keeps its
+/// previous exports. An operator sends `AcceptRule` to let the rule drop the missing exports.
+pub(super) fn answer(agent: &mut Agent, request: Request) -> bool {
+    let Request { topic, name, answer } = request;
+    match topic {
+        Topic::AcceptRule => {
+            let held = name.is_some_and(|rule| agent.desired.planner.accept(&rule));
+            reply(answer, json!(Accepted { doubted: held, v: 1 }).to_string());
+            return held;
+        }
+        Topic::AcceptStore => {
+            let doubted = agent.exchange.tasks.exports.borrow().doubt.is_some();
+            agent.exchange.tasks.follower.accept.send_modify(|count| *count += 1);
+            reply(answer, json!(Accepted { doubted, v: 1 }).to_string());
+        }
+        Topic::Exports | Topic::Collect => answer_with_all_exports(agent, topic, answer),
+        Topic::Graph => reply(answer, agent.picture().to_string()),
+        Topic::Metrics => reply(answer, agent.metrics()),
+        Topic::Status => reply(answer, agent.status().to_json().to_string()),
+    }
+    false
+}
+
+fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<String>) {
+    let (store, source) = (agent.store.clone(), Arc::clone(&agent.graph_file.source));
+    let (me, grants) = (agent.exchange.me.clone(), Arc::clone(&agent.exchange.site));
+    let known = agent.exchange.tasks.exports.borrow().exports.clone();
+    let collected = agent.desired.planner.collected().to_vec();
+    tokio::spawn(async move {
+        // If the store does not answer, use the exports that this host knows.
+        let exports = match timeout(READ, exchange::read_all(&*store)).await {
+            Ok(Ok(exports)) => exports,
+            _ => known,
+        };
+        let text = match topic {
+            Topic::Exports => document::write(&exports),
+            _ => {
+                let site = (&me, &grants);
+                json!(desired::explain(&source.program, &exports, &collected, site)).to_string()
+            }
+        };
+        reply(answer, text);
+    });
+}
+
+impl Agent {
+    /// Returns the agent's status.
+    fn status(&self) -> Status {
+        let status = self.own_status();
+        if self.cluster.is_none() {
+            return status;
+        }
+        // Each host reports in the store whether it has converged. This host's stored report may be
+        // from before a restart, so replace it with the current one.
+        let mut reports = self.exchange.heard.borrow().clone();
+        let current = self.exchange.tasks.convergence.borrow().clone();
+        reports.extend(current.map(|report| (self.settings.host.clone(), report)));
+        let exports = self.exchange.tasks.exports.borrow();
+        let mut status =
+            status.with_reports(&exports.hosts, &reports, &self.desired.exports_digest);
+        if exports.state != StoreState::Live {
+            status.cluster_converged = Some(false);
+        }
+        status
+    }
+
+    /// Returns the status without the reports of other hosts.
+    pub(super) fn own_status(&self) -> Status {
+        // Call these methods first, because they borrow the same `watch` channels as the code
+        // below. Each borrow holds a read lock, and nested read locks can deadlock if a writer is
+        // waiting.
+        let (converged, waits_for) = (self.has_settled(), self.waits_for());
+        let deploy = self.cluster.is_some().then(|| self.deploy_status());
+        let held = self.export_problems();
+        let published = self.exchange.tasks.published.borrow();
+        let exports = self.exchange.tasks.exports.borrow();
+        let lost = self.executor.disk_sync.as_ref().and_then(DiskSync::failure);
+        let undos = self.undos.message();
+        let delay = self.undos.delay();
+        let messages: Vec<&String> = (self.desired.messages)
+            .iter()
+            .chain(&published.messages)
+            .chain(lost)
+            .chain(&exports.doubt)
+            .chain(&undos)
+            .chain(&delay)
+            .collect();
+        let is_stale = self.graph_file.source.stale().next().is_some();
+        let degraded = held > 0 || exports.doubt.is_some() || is_stale || undos.is_some();
+        let mode = if self.settings.cluster.is_some() { Mode::Cluster } else { Mode::Standalone };
+        let resources = self.executor.engine.vertices().map(|view| self.resource(&view));
+        let settings = fallback::error().map(|error| status::ResourceStatus {
+            id: fallback::RESOURCE.to_owned(),
+            state: status::State::Failed.into(),
+            error: Some(error),
+            ..Default::default()
+        });
+        let status = Status {
+            v: status::VERSION,
+            host: self.settings.host.to_string(),
+            instance: self.instance.clone(),
+            pid: std::process::id(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            state_dir: self.state_dir.display().to_string(),
+            mode: mode.into(),
+            role: Role::Standalone.into(),
+            graph: GraphStatus {
+                name: Some(self.executor.running.graph.name.clone()),
+                file: match &self.settings.input {
+                    Input::Yaml(path) | Input::Puppet(path) | Input::Mcl(path) => {
+                        Some(path.display().to_string())
+                    }
+                    Input::Empty => None,
+                },
+                generation: self.executor.running.generation,
+                error: self.graph_file.error.clone(),
+                stale: self.graph_file.source.stale().cloned().collect(),
+            },
+            converged,
+            paused: self.pause.current.borrow().clone(),
+            drift: self.executor.engine.count(status::State::WouldChange),
+            waits_for,
+            resources: settings.into_iter().chain(resources).collect(),
+            exports: published.exports,
+            collected: self.desired.planner.collected().len(),
+            judged: self.desired.planner.judged(),
+            messages: messages.into_iter().map(|text| secrets::hide(text).into()).collect(),
+            health: if degraded { Health::Degraded } else { Health::Ok }.into(),
+            held,
+            held_undos: undos.as_ref().map(|_| self.undos.held),
+            store: StoreStatus {
+                state: exports.state.into(),
+                revision: exports.revision,
+                stale_since: exports.since,
+            },
+            deploy,
+            ..Status::default()
+        };
+        let Some(own) = &self.cluster else { return status };
+        let ClusterStatus { role, reason, instance, etcd, cluster } = own.borrow().clone();
+        Status { role: role.into(), reason, instance, cluster, etcd: Some(etcd), ..status }
+    }
+
+    /// Returns the status of one resource.
+    fn resource(&self, view: &VertexView<'_>) -> ResourceStatus {
+        let id = &view.id.resource;
+        ResourceStatus {
+            id: id.to_string(),
+            border: id.kind() == crate::kind::puppet::PUPPET
+                && self
+                    .executor
+                    .running
+                    .graph
+                    .vertices
+                    .get(id)
+                    .is_some_and(|it| it.resource.is_border()),
+            state: view.state.into(),
+            error: view.error.map(str::to_owned),
+            blocked_by: view.blocked_by.iter().map(ToString::to_string).collect(),
+            from: self.exporters(id),
+            outcome: view.outcome.and_then(Outcome::status_text),
+            note: self.executor.notes.of(id),
+            since_ms: Some(self.unix_ms(view.since)),
+            next_retry_ms: view.retry.map(|next| self.unix_ms(next.at)),
+            changed_back: self.executor.runs.flapping.changed_back(id, Instant::now()),
+            retries_left: view.retry.and_then(|next| next.left),
+        }
+    }
+
+    /// Converts a time to Unix milliseconds. The status uses absolute times, because a relative
+    /// time such as "5 s ago" would change constantly.
+    fn unix_ms(&self, at: Timestamp) -> u64 {
+        u64::try_from(self.executor.clock.start_unix.saturating_add(at.0).as_millis())
+            .unwrap_or(u64::MAX)
+    }
+
+    /// Returns the running graph.
+    fn picture(&self) -> Value {
+        let states: BTreeMap<&ResourceId, &str> = self
+            .executor
+            .engine
+            .vertices()
+            .map(|one| (&one.id.resource, one.state.as_str()))
+            .collect();
+        let state = |id: &ResourceId| states.get(id).map(|state| (*state).to_owned());
+        let picture = picture::of(self.graph_file.program(), &self.executor.running.graph, state);
+        serde_json::to_value(picture).unwrap_or_else(|why| json!({"error": why.to_string()}))
+    }
+
+    /// The hosts that export a collected resource. Empty for local resources.
+    fn exporters(&self, id: &ResourceId) -> Vec<String> {
+        match self.executor.running.graph.vertices.get(id).map(|vertex| &vertex.origin) {
+            Some(Origin::Collected { from, .. }) => from.iter().map(ToString::to_string).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the metrics as text.
+    pub(super) fn metrics(&self) -> String {
+        let mut now = Reading {
+            generation: self.executor.running.generation,
+            graph_since: self.executor.running.since,
+            refused: self.graph_file.error.is_some(),
+            converged: self.has_settled(),
+            paused: self.pause.ends.is_some(),
+            drift: self.executor.engine.count(crate::engine::State::WouldChange),
+            exports: self.exchange.tasks.published.borrow().exports,
+            collected: self.desired.planner.collected().len(),
+            ..Reading::default()
+        };
+        for one in self.executor.engine.vertices() {
+            let key = (one.id.resource.kind().to_owned(), one.state.as_str());
+            *now.resources.entry(key).or_default() += 1;
+        }
+        now.cluster = self.cluster.as_ref().map(|status| {
+            let status = status.borrow();
+            let mut cluster = Cluster { role: status.role.as_str(), ..Cluster::default() };
+            if let Some(view) = &status.cluster {
+                cluster.voters_wanted = view.desired;
+                cluster.quorum = view.quorum;
+                for member in &view.members {
+                    let Some(role) = member.role.known() else { continue };
+                    *cluster.members.entry((role.as_str(), member.up)).or_default() += 1;
+                }
+            }
+            cluster
+        });
+        metrics::render(env!("CARGO_PKG_VERSION"), &self.executor.counters, &now)
+    }
+}
+
+/// Sends an answer. The client may already have disconnected.
+fn reply(answer: oneshot::Sender<String>, text: String) {
+    if answer.send(text).is_err() {
+        tracing::debug!("a client disconnected before it got its answer");
+    }
+}

@@ -1,0 +1,17 @@
+//! Lets the agent's tests run a resource.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::ident::{HostName, ResourceId};
+use crate::kind::{Context, InGraph};
+use crate::store::memory::MemoryStore;
+
+/// A context that allows changes. It has a new store in memory.
+pub(super) fn context() -> Context {
+    let id = ResourceId::new("test", "test");
+    let in_graph = InGraph { id, graph: Arc::new(crate::graph::Graph::default()), notes: Default::default() };
+    let host = HostName::parse("h1").unwrap();
+    let state_dir = Path::new("/nonexistent/state").into();
+    Context { apply: true, ..Context::dry(Arc::new(MemoryStore::new()), host, state_dir, in_graph) }
+}

@@ -1,0 +1,98 @@
+//! The flags that choose a cluster, or the local agent.
+
+use std::path::PathBuf;
+
+use super::agents::Which;
+use crate::fleet::CommandError;
+use crate::fleet::connection::{Connected, Login, Target, parse_name};
+
+/// The flags that choose a cluster.
+#[derive(clap::Args)]
+pub(super) struct Connection {
+    // Do not declare that `--seeds` conflicts with `--hostname` or `--prefix`. Environment
+    // variables can set those two options, so clap could report a conflict with an option that the
+    // user never typed.
+    #[command(flatten)]
+    pub(super) which: Which,
+    /// Name of a cluster that this machine remembers; needed if there are several. With --seeds,
+    /// gives the cluster this name [default: the host in --seeds]
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    cluster: Option<String>,
+    /// Client URLs of the cluster, if no agent runs on this machine. They are remembered together
+    /// with a certificate
+    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    seeds: Vec<String>,
+    /// File with a token from `quorate cluster token --deployer` or `--reader`. This machine needs
+    /// it only the first time, to get its certificate
+    #[arg(long, value_name = "FILE", requires = "seeds", conflicts_with = "cert_file")]
+    token_file: Option<PathBuf>,
+    /// Port on which the cluster issues certificates [default: the port in --seeds plus 2]
+    #[arg(long, value_name = "PORT", requires = "seeds")]
+    join_port: Option<u16>,
+    /// Client certificate for the connection to the cluster
+    #[arg(long, value_name = "FILE", requires = "seeds", requires = "key_file")]
+    cert_file: Option<PathBuf>,
+    /// Private key of the client certificate
+    #[arg(long, value_name = "FILE", requires = "cert_file")]
+    key_file: Option<PathBuf>,
+    /// CA certificate for verifying the cluster's certificates
+    #[arg(long, value_name = "FILE", requires = "seeds")]
+    trusted_ca_file: Option<PathBuf>,
+}
+
+impl Connection {
+    /// Returns the options for connecting through a local agent. The parameter `which` selects the
+    /// agent.
+    pub(super) fn here(which: Which) -> Self {
+        let (seeds, token_file, join_port) = (Vec::new(), None, None);
+        let (cert_file, key_file, trusted_ca_file) = (None, None, None);
+        Connection {
+            which,
+            cluster: None,
+            seeds,
+            token_file,
+            join_port,
+            cert_file,
+            key_file,
+            trusted_ca_file,
+        }
+    }
+
+    /// The options of a command that has only `--cluster`.
+    pub(super) fn to(cluster: Option<String>) -> Self {
+        Connection { cluster, ..Connection::here(Which::default()) }
+    }
+
+    pub(super) fn login(&self) -> Login {
+        Login {
+            cluster: self.cluster.clone(),
+            seeds: self.seeds.clone(),
+            token_file: self.token_file.clone(),
+            cert_file: self.cert_file.clone(),
+            key_file: self.key_file.clone(),
+            trusted_ca_file: self.trusted_ca_file.clone(),
+        }
+    }
+
+    /// Connects to the store of [`Connection::target`].
+    pub(super) async fn open(&self) -> Result<Connected, CommandError> {
+        self.login().open(self.target()?).await
+    }
+
+    /// Chooses whom to talk to. `--seeds` and `--cluster` come first, then a local agent, and
+    /// then the chosen or the only cluster that this machine remembers.
+    pub(super) fn target(&self) -> Result<Target, CommandError> {
+        if !self.seeds.is_empty() {
+            return Ok(Target::Cluster(self.seeds.clone(), self.join_port));
+        }
+        let mut no_agent = None;
+        if self.cluster.is_none() {
+            match self.which.folder() {
+                Ok(folder) => return Ok(Target::Agent(folder)),
+                Err(why) if self.which.means_an_agent() => return Err(CommandError::failed(why)),
+                Err(why) => no_agent = Some(why),
+            }
+        }
+        self.login().remembered(no_agent)
+    }
+}

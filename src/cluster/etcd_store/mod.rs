@@ -1,0 +1,496 @@
+//! The [`Store`] of a cluster, served by etcd. [`Endpoints`] selects the member that receives the
+//! requests. Every call has a time limit and accepts only answers from the expected cluster.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use etcd_client::{
+    Client, Compare as EtcdCompare, CompareOp, Error as EtcdError, GetOptions, KeyValue,
+    PutOptions, ResponseHeader, Txn as EtcdTxn, TxnOp, TxnOpResponse,
+};
+use futures_util::future::try_join_all;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use crate::store::{
+    Committed, Compare, Entry, LeaseId, Op, Rejection, Snapshot, Store, StoreError, Txn,
+    WatchReceiver,
+};
+
+mod access;
+mod connections;
+mod endpoints;
+mod error;
+mod watching;
+
+pub(crate) use access::Exported;
+pub use access::{Access, ChannelOptions};
+pub(crate) use connections::Connections;
+pub(crate) use endpoints::read_cluster_key;
+pub use endpoints::{Bound, Endpoints};
+pub(crate) use error::{Cause, RequestError, reports_full_database, requires_root};
+use error::{Failure, classify};
+use watching::Manner;
+
+/// Number of entries on the first page of a range. Even with records of maximum size, such a page
+/// fits into the usual message limit of 4 MiB.
+const FIRST_PAGE: i64 = 60;
+/// The maximum number of entries per page, so that no single answer takes too long.
+const MAX_PAGE: i64 = 4_000;
+/// The maximum number of entries per prefix when several prefixes are read in one request. Most
+/// clusters have no more hosts than this limit, so a prefix with one record per host usually fits.
+/// Even if all records have the maximum size, the answer holds only 16 MiB per prefix.
+const SHARED_PAGE: i64 = 256;
+/// For etcd, a limit of 0 means all entries.
+const NO_LIMIT: i64 = 0;
+/// The target size of a page, in bytes. Large ranges of keys are read in pages. An etcd request can
+/// limit the number of entries, but not the number of bytes. So the client uses the entry sizes on
+/// the previous page to estimate how many entries fit.
+const PAGE_BYTES: usize = 2 << 20;
+/// How long a call may take before it fails. This is longer than the time needed to detect a failed
+/// leader and elect a new one.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a single attempt may take before another endpoint is tried. During an election, a
+/// member can block a write for 7 s. The short limit lets the call retry instead of waiting that
+/// long.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
+/// How many attempts of a call use the short time limit [`ATTEMPT_TIMEOUT`]. Together, these
+/// attempts take about as long as a leader election. So the call reaches a new leader quickly. For
+/// each later attempt, the time limit doubles, in case the store is just slow.
+const SHORT_ATTEMPTS: u32 = 4;
+/// The maximum size of an answer from etcd. The client library's default limit of 4 MiB is too low:
+/// although large ranges of keys are read in pages, even a single page can exceed 4 MiB.
+const MAX_MESSAGE_BYTES: usize = 256 << 20;
+/// The delay after an attempt that failed.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// A [`Store`] that is served by an etcd cluster.
+#[derive(Clone)]
+pub struct EtcdStore {
+    endpoints: Arc<Endpoints>,
+    /// If set, every request is delayed until this channel holds `true`.
+    ready: Option<watch::Receiver<bool>>,
+}
+
+impl EtcdStore {
+    /// Creates a store that uses these endpoints.
+    pub fn new(endpoints: Arc<Endpoints>) -> Self {
+        EtcdStore { endpoints, ready: None }
+    }
+
+    /// Creates a store that delays every request until the value in the channel `turn` is `true`.
+    pub fn new_when_ready(endpoints: Arc<Endpoints>, turn: watch::Receiver<bool>) -> Self {
+        EtcdStore { endpoints, ready: Some(turn) }
+    }
+
+    async fn acquire(&self) -> Bound {
+        if let Some(turn) = &self.ready {
+            // Ignore the error: `wait_for` fails only if the channel's sender was dropped. The
+            // request then goes ahead.
+            drop(turn.clone().wait_for(|ours| *ours).await);
+        }
+        self.endpoints.acquire().await
+    }
+
+    /// The endpoints of this store.
+    pub fn endpoints(&self) -> &Arc<Endpoints> {
+        &self.endpoints
+    }
+
+    /// Reads the entries below each prefix, all at the same revision. This also works while the
+    /// database of etcd is full.
+    ///
+    /// # Errors
+    /// See [`StoreError`].
+    pub async fn read_many(
+        &self,
+        prefixes: &[String],
+    ) -> Result<(Vec<Vec<Entry>>, i64), StoreError> {
+        self.read_together(prefixes, NO_LIMIT).await
+    }
+
+    /// Reads all prefixes with one request. A prefix with more than `limit` entries is read again,
+    /// in pages.
+    async fn read_together(
+        &self,
+        prefixes: &[String],
+        limit: i64,
+    ) -> Result<(Vec<Vec<Entry>>, i64), StoreError> {
+        let (lists, revision) = match self.read_in_transaction(prefixes, limit).await {
+            // With a full database, old versions of etcd (up to 3.4.19 and 3.5.6) reject all
+            // transactions, even read-only ones (etcd-io/etcd#13429).
+            Err(StoreError::Refused(Rejection::DatabaseFull(_))) => {
+                return self.read_one_by_one(prefixes).await;
+            }
+            answer => answer?,
+        };
+        let whole = prefixes.iter().zip(lists).map(|(prefix, list)| async move {
+            match list {
+                Some(entries) => Ok(entries),
+                None => {
+                    self.pages(prefix, GetOptions::new(), revision).await.map(|all| all.entries)
+                }
+            }
+        });
+        Ok((try_join_all(whole).await?, revision))
+    }
+
+    /// Reads like [`EtcdStore::read_many`], but with one request per prefix.
+    ///
+    /// # Errors
+    /// See [`StoreError`].
+    pub async fn read_one_by_one(
+        &self,
+        prefixes: &[String],
+    ) -> Result<(Vec<Vec<Entry>>, i64), StoreError> {
+        let (mut lists, mut revision) = (Vec::new(), 0);
+        for prefix in prefixes {
+            let found = self.pages(prefix, GetOptions::new(), revision).await?;
+            revision = found.revision;
+            lists.push(found.entries);
+        }
+        Ok((lists, revision))
+    }
+
+    /// Reads all prefixes in one transaction. The result has `None` for each prefix with more than
+    /// `limit` entries.
+    async fn read_in_transaction(
+        &self,
+        prefixes: &[String],
+        limit: i64,
+    ) -> Result<(Vec<Option<Vec<Entry>>>, i64), StoreError> {
+        tracing::trace!(?prefixes, "reading prefixes in one transaction");
+        self.call(async |client: Client| {
+            let gets: Vec<TxnOp> = prefixes
+                .iter()
+                .map(|p| {
+                    TxnOp::get(p.as_str(), Some(GetOptions::new().with_prefix().with_limit(limit)))
+                })
+                .collect();
+            let mut kv = client.kv_client().max_decoding_message_size(MAX_MESSAGE_BYTES);
+            let answer = kv.txn(EtcdTxn::new().and_then(gets)).await?;
+            let lists = answer
+                .op_responses()
+                .into_iter()
+                .map(|response| match response {
+                    TxnOpResponse::Get(get) if !get.more() => {
+                        Some(get.kvs().iter().map(entry).collect())
+                    }
+                    _ => None,
+                })
+                .collect();
+            Ok((answer.header().cloned(), (lists, revision(answer.header()))))
+        })
+        .await
+    }
+
+    /// Reads all entries below `prefix` in pages, at `revision`. Revision 0 means the current
+    /// revision.
+    async fn pages(
+        &self,
+        prefix: &str,
+        options: GetOptions,
+        revision: i64,
+    ) -> Result<Snapshot, StoreError> {
+        tracing::trace!(prefix, revision, "loaded the keys under a prefix");
+        let mut snapshot = Snapshot { revision, entries: Vec::new() };
+        let end = prefix_end(prefix.as_bytes());
+        // Do not request a sort order. Keys are sorted anyway, and an explicit order makes etcd
+        // read the whole range again for each page.
+        let options = options.with_range(end);
+        let mut start = prefix.as_bytes().to_vec();
+        let mut limit = FIRST_PAGE;
+        loop {
+            let options = options.clone().with_limit(limit).with_revision(snapshot.revision);
+            let page = self.call(|client: Client| {
+                let (from, options) = (start.clone(), options.clone());
+                async move {
+                    let mut kv = client.kv_client().max_decoding_message_size(MAX_MESSAGE_BYTES);
+                    let answer = kv.get(from, Some(options)).await?;
+                    Ok((answer.header().cloned(), answer))
+                }
+            });
+            let page = page.await?;
+            if snapshot.revision == 0 {
+                snapshot.revision = self::revision(page.header());
+            }
+            limit = next_page_size(page.kvs().iter().map(|kv| kv.key().len() + kv.value().len()));
+            snapshot.entries.extend(page.kvs().iter().map(entry));
+            match page.kvs().last() {
+                Some(last) if page.more() => {
+                    start = last.key().to_vec();
+                    start.push(0);
+                }
+                _ => return Ok(snapshot),
+            }
+        }
+    }
+
+    /// Tries one endpoint after another until one answers or [`CALL_TIMEOUT`] has passed.
+    ///
+    /// If the answer to a write is lost, the write is sent again. This is safe: a write is either
+    /// idempotent or guarded by the comparisons of a transaction. However, a repeated transaction
+    /// can fail its comparisons because its first attempt has already changed the keys. The caller
+    /// then gets `applied: false`, and must read the keys to learn the outcome.
+    async fn call<T, F, R>(&self, request: F) -> Result<T, StoreError>
+    where
+        F: Fn(Client) -> R,
+        R: Future<Output = Result<(Option<ResponseHeader>, T), EtcdError>>,
+    {
+        let deadline = Instant::now() + CALL_TIMEOUT;
+        let (mut limit, mut tries) = (ATTEMPT_TIMEOUT, 0);
+        let mut last = None;
+        while Instant::now() < deadline {
+            let Ok(bound) = timeout_at(deadline, self.acquire()).await else { break };
+            let until = deadline.min(Instant::now() + limit);
+            let failure = match timeout_at(until, request(bound.client())).await {
+                Ok(Ok((header, value))) if bound.owns(header.as_ref()) => return Ok(value),
+                Ok(Ok(_)) => {
+                    Failure::Switch("a different etcd server now answers at this address".into())
+                }
+                Ok(Err(error)) => classify(&error),
+                Err(_) => Failure::Switch("the request timed out".into()),
+            };
+            match failure {
+                Failure::Final(error) => return Err(error),
+                Failure::Switch(why) => {
+                    tracing::debug!(
+                        endpoint = bound.url(),
+                        why,
+                        "a store endpoint failed, trying the next one"
+                    );
+                    last = Some((why, bound.url().to_owned()));
+                    self.endpoints.fail(&bound);
+                    tries += 1;
+                    if tries >= SHORT_ATTEMPTS {
+                        // Double the time limit for the next attempt. If every attempt fails
+                        // immediately, this line runs about 200 times for one request. Without the
+                        // cap, the limit would then overflow.
+                        limit = (limit * 2).min(CALL_TIMEOUT);
+                    }
+                    // Without this delay, the loop would spin if the only remaining endpoint
+                    // rejects connections.
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+        let mut urls = self.endpoints.urls();
+        Err(StoreError::Unavailable(match last {
+            None if urls.is_empty() => "its address is not known yet".to_owned(),
+            None => format!("no connection to {}", urls.join(" or ")),
+            Some((why, url)) => {
+                urls.retain(|other| *other != url);
+                match urls.is_empty() {
+                    true => format!("{why} (endpoint: {url})"),
+                    false => {
+                        format!("{why} (endpoint: {url}; other endpoints: {})", urls.join(", "))
+                    }
+                }
+            }
+        }))
+    }
+
+    async fn open_watch(
+        &self,
+        prefix: &str,
+        from: i64,
+        manner: Manner,
+    ) -> Result<WatchReceiver, StoreError> {
+        tracing::trace!(prefix, from, "watching a prefix in the store");
+        let deadline = Instant::now() + CALL_TIMEOUT;
+        let mut last = StoreError::Unavailable("no connection".into());
+        while Instant::now() < deadline {
+            let Ok(bound) = timeout_at(deadline, self.acquire()).await else { break };
+            match watching::open(&self.endpoints, &bound, prefix, from, manner).await {
+                Ok(watched) => return Ok(watched),
+                Err(Failure::Final(error)) => return Err(error),
+                Err(Failure::Switch(why)) => {
+                    last = StoreError::Unavailable(format!("{why} (endpoint: {})", bound.url()));
+                    self.endpoints.fail(&bound);
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+            }
+        }
+        Err(last)
+    }
+}
+
+#[async_trait]
+impl Store for EtcdStore {
+    async fn range(&self, prefix: &str) -> Result<Snapshot, StoreError> {
+        self.pages(prefix, GetOptions::new(), 0).await
+    }
+
+    async fn ranges(&self, prefixes: &[String]) -> Result<Vec<Snapshot>, StoreError> {
+        let (lists, revision) = self.read_together(prefixes, SHARED_PAGE).await?;
+        Ok(lists.into_iter().map(|entries| Snapshot { entries, revision }).collect())
+    }
+
+    async fn keys(&self, prefix: &str) -> Result<Snapshot, StoreError> {
+        self.pages(prefix, GetOptions::new().with_keys_only(), 0).await
+    }
+
+    async fn changed(&self, prefix: &str, since: i64) -> Result<Snapshot, StoreError> {
+        self.pages(prefix, GetOptions::new().with_min_mod_revision(since), 0).await
+    }
+
+    fn identity(&self) -> Option<u64> {
+        self.endpoints.expected()
+    }
+
+    async fn watch(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError> {
+        self.open_watch(prefix, from, Manner::Probing).await
+    }
+
+    async fn watch_quietly(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError> {
+        self.open_watch(prefix, from, Manner::Quiet).await
+    }
+
+    async fn txn(&self, txn: Txn) -> Result<Committed, StoreError> {
+        // Do not log the values, which can be secrets.
+        tracing::trace!(changes = txn.then.len(), "writing a transaction to the store");
+        let request = transaction(&txn);
+        let tries = AtomicU32::new(0);
+        self.call(|mut client: Client| {
+            let request = request.clone();
+            let repeated = tries.fetch_add(1, Ordering::Relaxed) > 0;
+            async move {
+                let answer = client.txn(request).await?;
+                let revision = revision(answer.header());
+                let committed = Committed { applied: answer.succeeded(), repeated, revision };
+                Ok((answer.header().cloned(), committed))
+            }
+        })
+        .await
+    }
+
+    async fn grant(&self, ttl: Duration) -> Result<LeaseId, StoreError> {
+        // Round up to whole seconds, the unit of etcd, so that the lease is never too short.
+        let seconds = i64::try_from(ttl.as_secs_f64().ceil() as u64).unwrap_or(i64::MAX).max(1);
+        self.call(|mut client: Client| async move {
+            let answer = client.lease_grant(seconds, None).await?;
+            Ok((answer.header().cloned(), LeaseId(answer.id())))
+        })
+        .await
+    }
+
+    async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError> {
+        self.call(|mut client: Client| async move {
+            // `lease_keep_alive` renews the lease once and waits for etcd's answer. The library
+            // does not expose the response header, so this closure returns `None` in place of a
+            // header.
+            client.lease_keep_alive(lease.0).await?;
+            Ok((None, ()))
+        })
+        .await
+    }
+
+    async fn revoke(&self, lease: LeaseId) -> Result<(), StoreError> {
+        self.call(|mut client: Client| async move {
+            let answer = client.lease_revoke(lease.0).await?;
+            Ok((answer.header().cloned(), ()))
+        })
+        .await
+    }
+}
+
+fn transaction(txn: &Txn) -> EtcdTxn {
+    let when: Vec<EtcdCompare> = txn
+        .when
+        .iter()
+        .map(|compare| match compare {
+            Compare::Missing(key) => {
+                EtcdCompare::create_revision(key.as_str(), CompareOp::Equal, 0)
+            }
+            Compare::Revision(key, revision) => {
+                EtcdCompare::mod_revision(key.as_str(), CompareOp::Equal, *revision)
+            }
+        })
+        .collect();
+    let then: Vec<TxnOp> = txn
+        .then
+        .iter()
+        .map(|op| match op {
+            Op::Put { key, value, lease } => {
+                let options = lease.map(|lease| PutOptions::new().with_lease(lease.0));
+                TxnOp::put(key.as_str(), value.clone(), options)
+            }
+            Op::Delete { key } => TxnOp::delete(key.as_str(), None),
+        })
+        .collect();
+    EtcdTxn::new().when(when).and_then(then)
+}
+
+fn revision(header: Option<&ResponseHeader>) -> i64 {
+    header.map_or(0, ResponseHeader::revision)
+}
+
+/// Converts an etcd key-value pair to an [`Entry`]. Invalid UTF-8 in a key becomes U+FFFD. A key
+/// with that character matches none of quorate's own keys.
+pub(crate) fn entry(kv: &KeyValue) -> Entry {
+    Entry {
+        key: String::from_utf8_lossy(kv.key()).into_owned(),
+        value: kv.value().to_vec(),
+        revision: kv.mod_revision(),
+        lease: (kv.lease() != 0).then_some(LeaseId(kv.lease())),
+    }
+}
+
+/// Returns how many entries to request for the next page, given the entry sizes on this page.
+fn next_page_size(sizes: impl Iterator<Item = usize>) -> i64 {
+    let largest = sizes.max().unwrap_or(0).max(1);
+    i64::try_from(PAGE_BYTES / largest).unwrap_or(MAX_PAGE).clamp(1, MAX_PAGE)
+}
+
+/// Returns the exclusive upper bound for keys with the given prefix. Returns `\0` if there is no
+/// upper bound; for etcd, this value means "up to the last key".
+fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if last < u8::MAX {
+            end.push(last + 1);
+            return end;
+        }
+    }
+    vec![0]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prefix_end_is_the_first_key_after_the_prefix() {
+        assert_eq!(prefix_end(b"/a/"), b"/a0");
+        assert_eq!(prefix_end(&[1, 255]), [2]);
+        assert_eq!(prefix_end(&[255, 255]), [0]);
+        assert_eq!(prefix_end(b""), [0]);
+    }
+
+    #[test]
+    fn next_page_aims_at_two_mebibytes() {
+        assert_eq!(next_page_size([1_024, 200].into_iter()), 2_048);
+        assert_eq!(next_page_size([64 << 10; 60].into_iter()), 32);
+        assert_eq!(next_page_size([3 << 20].into_iter()), 1);
+        assert_eq!(next_page_size(std::iter::empty()), MAX_PAGE);
+        assert!(FIRST_PAGE as usize * (64 << 10) < 4 << 20);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn error_lists_the_endpoints_if_none_answers() {
+        // These listeners never accept a connection.
+        let silent = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let [a, b] = silent.each_ref().map(|one| format!("http://{}", one.local_addr().unwrap()));
+        for (urls, wanted) in [
+            (vec![], "its address is not known yet".to_owned()),
+            (vec![a.clone()], format!("no connection to {a}")),
+            (vec![a.clone(), b.clone()], format!("no connection to {a} or {b}")),
+        ] {
+            let store = EtcdStore::new(Endpoints::new(urls, None, true));
+            assert_eq!(store.range("/a/").await.unwrap_err(), StoreError::Unavailable(wanted));
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! Creates a new cluster from a snapshot or from a learner's data. The cluster gets a new UUID and
+//! a new `--initial-cluster-token`, so members of the old cluster can never connect. A restore is
+//! rejected if the old cluster is reachable and still has a leader.
+//!
+//! The new data is prepared beside the old data, so a restore that fails changes nothing.
+
+use std::path::{Path, PathBuf};
+
+use super::draft::Draft;
+use super::{protections, records, remember, whole};
+use crate::cluster::etcd::flags;
+use crate::cluster::etcd_store::EtcdStore;
+use crate::cluster::protections::Protections;
+use crate::cluster::recovery::Failure;
+use crate::cluster::runtime::etcd::private::{Private, access_of};
+use crate::cluster::runtime::etcd::process;
+use crate::cluster::runtime::etcd::rpc::Rpc;
+use crate::cluster::runtime::state_folder::StateFolder;
+use crate::cluster::runtime::tls;
+use crate::cluster::state_folder::{Phase, StateIdentity};
+use crate::cluster::time;
+
+/// The etcd programs that can restore a snapshot, in order of preference. From etcd 3.6 on, only
+/// `etcdutl` can do this.
+const PROGRAMS: [&str; 2] = ["etcdutl", "etcdctl"];
+/// The flags for restoring etcd's database file, which has no hash, unlike a snapshot.
+pub(super) const NO_HASH: &[&str] = &["--skip-hash-check"];
+
+/// The warning for a restore that cannot carry the protections over.
+const NOT_CARRIED: &str = "Warning: this host's old data cannot be read, so revocations and \
+    authentication are those of the snapshot. If you ran `quorate cluster expel`, `auth revoke` \
+    or `auth enable` after the snapshot was saved, run them again. ";
+
+pub(super) async fn run(
+    folder: &StateFolder,
+    etcd: &process::Program,
+    file: &Path,
+) -> Result<String, Failure> {
+    whole(file)?;
+    alive(folder).await?;
+    let own = folder.identity().cluster_uuid;
+    let replaced = protections::of_own_data(folder, etcd).await;
+    let Created { uuid, former, carried } =
+        found(folder, etcd, (file, &[]), &[], Some(&replaced)).await?;
+    let warning = if own.is_some() && !replaced.are_known() { NOT_CARRIED } else { "" };
+    // A snapshot does not contain the CA, so this host keeps its own CA. If the snapshot comes from
+    // another cluster, that cluster's hosts may have certificates from a different CA. Those hosts
+    // then need new certificates.
+    let other_ca = own != Some(former) && tls::given(folder.path()).authority.exists();
+    let next = if other_ca { RESET } else { REJOIN };
+    let at = file.file_name().and_then(|name| name.to_str());
+    let at = at.and_then(crate::cluster::etcd::snapshot::parse).map(|(at, _)| time::date(at));
+    Ok(format!(
+        "restored the snapshot {}{}. The new cluster has the ID {uuid}. The old data is in \
+         archive/. {carried}{warning}{next}",
+        file.display(),
+        at.map(|at| format!(" (saved {at})")).unwrap_or_default()
+    ))
+}
+
+/// The message that tells the operator what to do on the other hosts.
+pub(super) const REJOIN: &str = "On other hosts of the old cluster, run `quorate cluster rejoin`.";
+
+/// The message that is shown instead of [`REJOIN`] if the other hosts need new certificates.
+const RESET: &str = "On other hosts of the old cluster, run `quorate state reset` and start them \
+                     with a new join token.";
+
+/// A cluster that was created from an existing database.
+struct Created {
+    /// The UUID of the new cluster.
+    uuid: String,
+    /// The UUID of the old cluster, from which the data came.
+    former: String,
+    /// Sentences about the protections that were carried over.
+    carried: String,
+}
+
+/// Creates a new cluster from the data of a learner. Returns the UUID of the new cluster. If `peer`
+/// is empty, the host keeps its peer URLs.
+///
+/// A recovery normally keeps the old cluster, with this member as the only voter. But etcd cannot
+/// make a learner the only voter. So this function restores the learner's database like a
+/// snapshot.
+pub(super) async fn from_own_data(
+    folder: &StateFolder,
+    etcd: &process::Program,
+    peer: &[String],
+) -> Result<String, Failure> {
+    alive(folder).await?;
+    let identity = folder.identity();
+    let member = identity.member.ok_or("the state directory contains no member ID".to_owned())?;
+    let end = folder.end_of_log().unwrap_or_default();
+    // Start etcd once, so that it applies the rest of its write-ahead log to the database.
+    let private = Private::start(folder, etcd, &[]).await?;
+    let replayed = private.replays(member, end.index).await;
+    private.end().await;
+    replayed?;
+    let database = folder.etcd_dir().join("member/snap/db");
+    Ok(found(folder, etcd, (&database, NO_HASH), peer, None).await?.uuid)
+}
+
+/// Creates the cluster from the database `file`. `further` holds extra flags for the restore
+/// program. If `peer` is empty, the host keeps its peer URLs. `replaced` holds the protections to
+/// carry over, and is `None` if `file` is this host's current data.
+async fn found(
+    folder: &StateFolder,
+    etcd: &process::Program,
+    (file, further): (&Path, &[&str]),
+    peer: &[String],
+    replaced: Option<&Protections>,
+) -> Result<Created, Failure> {
+    let mut identity = folder.identity();
+    if !peer.is_empty() {
+        identity.peer = peer.to_vec();
+    }
+    if identity.peer.is_empty() {
+        return Err(Failure::Refused(format!(
+            "the new cluster needs this host's peer URLs, but none are saved in {}. To save them, \
+             start the agent once with `--client-urls` and `--peer-urls`, and omit `--seeds`. Then \
+             stop the agent and repeat this command.",
+            folder.path().display()
+        )));
+    }
+    folder.keep().map_err(|why| why.to_string())?;
+    let (uuid, token) = (uuid::Uuid::new_v4().to_string(), uuid::Uuid::new_v4().to_string());
+    identity.phase = Phase::Member;
+    identity.cluster_uuid = Some(uuid.clone());
+    identity.token = Some(token.clone());
+    identity.initial_cluster = Vec::new();
+    identity.etcd = Some(etcd.version.to_string());
+    let draft = Draft::new(folder, "etcd.restored")?;
+    unpack(&identity, etcd, (file, further), draft.path()).await?;
+    let private = Private::start_on(folder, etcd, (&identity, draft.path()), &[]).await?;
+    let prepared = async {
+        let probe = private.leads().await?;
+        let store = EtcdStore::new(private.endpoints(probe.cluster));
+        let former = records::renew(&store, Some((uuid.clone(), token))).await?;
+        let carried = match replaced {
+            Some(replaced) => protections::carry_over(&private, &store, replaced).await?,
+            None => String::new(),
+        };
+        Ok::<_, String>((probe, Created { uuid, former, carried }))
+    };
+    let prepared = prepared.await;
+    private.end().await;
+    let (probe, created) = prepared.map_err(|why| format!("{why}; nothing was changed"))?;
+    identity.cluster_id = Some(probe.cluster);
+    identity.member = Some(probe.member);
+    tls::resume(folder.path()).map_err(|why| why.to_string())?;
+    let installed = draft.install(folder, identity);
+    installed.map_err(|why| format!("cannot replace {}: {why}", folder.etcd_dir().display()))?;
+    remember(folder, probe.member);
+    Ok(created)
+}
+
+/// Rejects the restore while the old cluster has a leader.
+async fn alive(folder: &StateFolder) -> Result<(), Failure> {
+    let rpc = Rpc::new(access_of(folder));
+    let ours = folder.identity().cluster_id;
+    for url in folder.remembered_endpoints() {
+        if let Some(probe) = rpc.probe(&url).await
+            && probe.leader != 0
+            && ours.is_none_or(|ours| ours == probe.cluster)
+        {
+            return Err(Failure::Refused(format!(
+                "the old cluster still answers at {url}. Stop its agents first, or the restore \
+                 would create a second cluster"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Runs `etcdutl` or `etcdctl` to create a data directory from the snapshot.
+pub(super) async fn unpack(
+    identity: &StateIdentity,
+    etcd: &process::Program,
+    (file, further): (&Path, &[&str]),
+    made: &Path,
+) -> Result<(), String> {
+    let name = flags::member_name(identity);
+    let peers: Vec<String> = identity.peer.iter().map(|url| format!("{name}={url}")).collect();
+    let token = identity.token.as_deref().unwrap_or_default();
+    let program = find(etcd)?;
+    let mut command = process::scrubbed(tokio::process::Command::new(&program));
+    command
+        .env("ETCDCTL_API", "3")
+        .args(["snapshot", "restore"])
+        .arg(file)
+        .args(further)
+        .args(["--name", &name, "--initial-cluster", &peers.join(",")])
+        .args(["--initial-cluster-token", token])
+        .args(["--initial-advertise-peer-urls", &identity.peer.join(",")])
+        .arg("--data-dir")
+        .arg(made);
+    let output = command.output().await;
+    let output = output.map_err(|why| format!("{}: {why}", program.display()))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let said = String::from_utf8_lossy(&output.stderr);
+    let last = said.lines().last().unwrap_or("no error message").to_owned();
+    Err(format!("{} cannot restore the snapshot: {last}", program.display()))
+}
+
+/// Finds `etcdutl` or `etcdctl`, which can restore a snapshot. Searches the directory of the etcd
+/// program first, and then `PATH`.
+fn find(etcd: &process::Program) -> Result<PathBuf, String> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let beside = etcd.path.parent().map(Path::to_path_buf);
+    let places: Vec<PathBuf> = beside.into_iter().chain(std::env::split_paths(&path)).collect();
+    let only_newer = (etcd.version.major, etcd.version.minor) >= (3, 6);
+    let programs = if only_newer { &PROGRAMS[..1] } else { &PROGRAMS[..] };
+    let all = programs.iter().flat_map(|name| places.iter().map(move |dir| dir.join(name)));
+    all.into_iter().find(|file| file.is_file()).ok_or_else(|| {
+        format!(
+            "restoring data for etcd {} needs {}, but there is none next to the etcd program or \
+             on PATH (Debian, Ubuntu: apt install etcd-client)",
+            etcd.version,
+            if only_newer { "etcdutl" } else { "etcdutl or etcdctl" },
+        )
+    })
+}

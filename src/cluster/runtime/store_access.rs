@@ -1,0 +1,83 @@
+//! Lets a command connect to the store with the URLs and credentials of the local agent.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use zeroize::Zeroizing;
+
+use super::etcd::rpc::Rpc;
+use super::requests::READ;
+use super::{Context, now_seconds, topology};
+use crate::cluster::etcd_store::{Access, Endpoints, EtcdStore, Exported};
+use crate::cluster::member_id::show_id;
+use crate::cluster::report::{self, Facts, Report};
+use crate::cluster::requests::StoreAccess;
+use crate::cluster::tls::Secret;
+use crate::cluster::topology::records::Records;
+use crate::cluster::{ClusterStatus, ClusterView, Role};
+use crate::store::Store;
+
+/// Returns this agent's store URLs and credentials, for use by a CLI command.
+pub(super) fn of(agent: &Context) -> StoreAccess {
+    let Exported { tls, user, alias } = agent.tls.access.export();
+    let secret = |text: &str| Secret::from(text);
+    let (authority, certificate) = tls.map_or((None, None), |(authority, own)| {
+        (Some(authority), own.map(|(cert, key)| (cert, secret(&key))))
+    });
+    StoreAccess {
+        host: agent.host.clone(),
+        urls: agent.endpoints.urls_active_first(),
+        cluster: agent.endpoints.expected(),
+        ours: agent.endpoints.are_run_by_agents(),
+        alias,
+        authority,
+        certificate,
+        user: user.map(|(name, password)| (name, secret(&password))),
+    }
+}
+
+/// Creates a store client. Creating the client always succeeds, even if no etcd member answers. In
+/// that case, the client's later requests fail.
+pub fn connect(access: StoreAccess) -> Arc<dyn Store> {
+    Arc::new(open(access).0)
+}
+
+/// Makes the report of `quorate cluster status` on a machine without an agent. Returns `None` if no
+/// member answers.
+pub async fn report(access: StoreAccess) -> Option<Report> {
+    let urls = access.urls.clone();
+    let (store, credentials) = open(access);
+    let rpc = Rpc::new(credentials);
+    let lists = join_all(urls.iter().map(|url| rpc.members(url))).await;
+    let (cluster, mut members) = lists.into_iter().flatten().next()?;
+    let probes = members.iter().map(|member| async { rpc.probe(member.client.first()?).await });
+    for (status, member) in join_all(probes).await.into_iter().zip(&mut members) {
+        member.status = status.filter(|it| it.cluster == cluster && it.member == member.id);
+    }
+    let records = topology::records(&store, &Records::for_requests(), READ).await.ok();
+    let (mut view, now) = (ClusterView::of(&members), now_seconds());
+    view.remember(&ClusterView::default(), now);
+    records.iter().for_each(|records| view.add_records(records));
+    view.note = view.missing();
+    let status = ClusterStatus { cluster: Some(view), ..ClusterStatus::new(Role::Client, "") };
+    let answers = members.into_iter().filter_map(|it| Some((show_id(it.id), it.status?))).collect();
+    let records = records.as_ref();
+    Some(report::assemble(&Facts { now, host: "", status: &status, members: &answers, records }))
+}
+
+fn open(access: StoreAccess) -> (EtcdStore, Arc<Access>) {
+    let StoreAccess { urls, cluster, ours, alias, authority, certificate, user, .. } = access;
+    let password =
+        |(name, password): (String, Secret)| (name, Zeroizing::new(password.expose().to_owned()));
+    let credentials = Access::new(user.map(password));
+    if let Some(authority) = authority {
+        let own = certificate.as_ref().map(|(cert, key)| (cert.as_str(), key.expose()));
+        credentials.set_tls(&authority, own);
+    }
+    if let Some((url, host)) = alias {
+        credentials.set_alias(&url, &host);
+    }
+    let endpoints = Endpoints::with_access(urls, cluster, ours, credentials.clone());
+    endpoints.prefer_first();
+    (EtcdStore::new(endpoints), credentials)
+}

@@ -1,0 +1,149 @@
+//! Writes the list of revoked certificates. etcd reads this list at each TLS handshake.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rcgen::{
+    CertificateParams, CertificateRevocationListParams, Issuer, KeyIdMethod, KeyPair,
+    RevokedCertParams, SerialNumber,
+};
+use tokio::sync::Notify;
+
+use super::{Credentials, authority};
+use crate::cluster::records::keys;
+use crate::cluster::runtime::{Context, now_seconds, topology};
+use crate::cluster::tls::Secret;
+use crate::cluster::tls::lifetime::AUTHORITY;
+use crate::store::Store;
+
+/// The file name of the revocation list in `STATE/tls`.
+const FILE: &str = "revoked.crl";
+/// The largest size of a serial number in bytes.
+const SERIAL: usize = 20;
+/// The pause before retrying a failed update of the revocation list.
+const AGAIN: Duration = Duration::from_secs(1);
+
+impl Credentials {
+    /// Returns the path of etcd's certificate revocation list, or `None` if the cluster has no CA
+    /// of its own.
+    pub(in crate::cluster::runtime) fn revocations(&self) -> Option<PathBuf> {
+        self.by_authority().then(|| self.folder.join(FILE))
+    }
+
+    /// Creates an empty revocation list if the file is missing. Without the file, etcd rejects
+    /// every connection.
+    pub(in crate::cluster::runtime) fn prepare_revocations(&self) -> io::Result<()> {
+        match self.revocations() {
+            Some(file) if !file.exists() => self.write_revocations(&[]),
+            _ => Ok(()),
+        }
+    }
+
+    fn write_revocations(&self, keys: &[String]) -> io::Result<()> {
+        let Some(file) = self.revocations() else { return Ok(()) };
+        // etcd reads the serial numbers from the list without verifying the list's signature. So
+        // any key can sign the list.
+        let own = match &self.asking {
+            Some(asking) => asking.key.clone(),
+            None => authority::key().map_err(io::Error::other)?,
+        };
+        let list = list(&own, keys, now_seconds()).map_err(io::Error::other)?;
+        crate::state_file::write_durably(&file, &list)
+    }
+}
+
+/// Keeps the revocation list in sync with the store until this future is dropped.
+pub(super) async fn follow(agent: &Arc<Context>) {
+    let wake = Arc::new(Notify::new());
+    let prefix = keys::revocations();
+    let watched = topology::rouse(Arc::clone(&agent.store), prefix.clone(), Arc::clone(&wake));
+    let written = async {
+        let mut before = Vec::new();
+        loop {
+            wake.notified().await;
+            let Ok(found) = agent.store.range(&prefix).await else {
+                tokio::time::sleep(AGAIN).await;
+                wake.notify_one();
+                continue;
+            };
+            let revoked = found.entries.iter().filter_map(|one| one.key.strip_prefix(&prefix));
+            let revoked: Vec<String> = revoked.map(str::to_owned).collect();
+            if revoked == before {
+                continue;
+            }
+            match agent.tls.write_revocations(&revoked) {
+                Ok(()) => before = revoked,
+                Err(why) => {
+                    tracing::warn!("cannot write the list of revoked certificates: {why}");
+                    tokio::time::sleep(AGAIN).await;
+                    wake.notify_one();
+                }
+            }
+        }
+    };
+    tokio::select! {
+        () = watched => {}
+        () = written => {}
+    }
+}
+
+/// Creates the revocation list from the SHA-256 of each revoked public key. The list is in DER
+/// format, the only format that etcd 3.6 reads.
+fn list(signer: &Secret, keys: &[String], now: u64) -> Result<Vec<u8>, String> {
+    let key = KeyPair::from_pem(signer.expose()).map_err(|why| why.to_string())?;
+    let params = CertificateParams::new(Vec::new()).map_err(|why| why.to_string())?;
+    let date = |seconds| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
+    let revoked = |serial_number| RevokedCertParams {
+        serial_number,
+        revocation_time: date(now),
+        reason_code: None,
+        invalidity_date: None,
+    };
+    let list = CertificateRevocationListParams {
+        this_update: date(now),
+        next_update: date(now.saturating_add(AUTHORITY)),
+        crl_number: SerialNumber::from(now),
+        issuing_distribution_point: None,
+        revoked_certs: keys.iter().filter_map(|key| Some(revoked(serial(key)?))).collect(),
+        key_identifier_method: KeyIdMethod::Sha256,
+    };
+    let signed = list.signed_by(&Issuer::new(params, key)).map_err(|why| why.to_string())?;
+    Ok(signed.der().to_vec())
+}
+
+/// Computes a certificate's serial number from the SHA-256 of its public key, as `rcgen` does. All
+/// certificates for the same key therefore have the same number.
+fn serial(key: &str) -> Option<SerialNumber> {
+    let mut bytes = hex::decode(key).ok().filter(|bytes| bytes.len() >= SERIAL)?;
+    bytes.truncate(SERIAL);
+    if let Some(first) = bytes.first_mut() {
+        // Clear the sign bit, because a serial number must not be negative.
+        *first &= 0x7f;
+    }
+    Some(SerialNumber::from(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::tls::lifetime::Validity;
+    use crate::cluster::tls::token::digest;
+
+    #[test]
+    fn serial_number_is_that_of_the_issued_certificate() {
+        let (certificate, key) = authority::make(now_seconds()).unwrap();
+        let authority = authority::Authority::load(certificate, &key).unwrap();
+        let host = authority::key().unwrap();
+        let public = authority::public(&host).unwrap();
+        let validity = Validity::new(now_seconds(), 60);
+        let issued = authority.issue("h1", &[], &public, validity).unwrap();
+        let der = super::super::check::certificates(issued.as_bytes()).unwrap();
+        let serial = serial(&digest(&public)).unwrap();
+        let (wanted, found) = (serial.to_bytes(), der[0].to_vec());
+        assert!(found.windows(SERIAL).any(|part| part == wanted), "{wanted:?}");
+        let listed = list(&host, &[digest(&public)], 1_000_000).unwrap();
+        assert!(listed.windows(SERIAL).any(|part| part == wanted));
+    }
+}

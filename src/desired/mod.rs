@@ -1,0 +1,402 @@
+//! Computes the desired graph from the graph file, the site settings and the exports of all hosts.
+//! The planner has no side effects and reads no clock: callers pass the time to [`Planner::step`].
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use crate::diag::Diagnostic;
+use crate::exchange::collector::{self, Collector, KnownExports, Problems, trace};
+use crate::exchange::publish::plan;
+use crate::exchange::publish::plan::WantedExport;
+use crate::exchange::{Collection, Export, Policy, Site};
+use crate::graph::{self, Collected, Compiled, EdgeSpec, Graph, Program, ResourceSpec};
+use crate::ident::ResourceId;
+use crate::matching::ThisHost;
+use crate::spec::{CollectRule, Meta, Semaphore};
+
+/// Command-line settings that apply to every resource.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Overrides {
+    /// Whether resources are only checked and never changed.
+    pub(crate) noop: bool,
+    /// The same for the resources of these kinds.
+    pub(crate) noop_kinds: Vec<String>,
+    /// One semaphore that all resources share. It limits how many of them run at the same time.
+    pub(crate) lock: Option<Semaphore>,
+}
+
+impl Overrides {
+    fn is_usual(&self) -> bool {
+        !self.noop && self.noop_kinds.is_empty() && self.lock.is_none()
+    }
+
+    fn apply(&self, kind: &str, meta: &mut Meta) {
+        meta.noop |= self.noop || self.noop_kinds.iter().any(|name| name == kind);
+        if let Some(lock) = &self.lock {
+            meta.hold(lock.clone());
+        }
+    }
+}
+
+/// The input from which the planner computes a graph.
+#[derive(Clone, Copy)]
+pub(crate) struct Input<'a> {
+    /// The graph file.
+    pub(crate) program: &'a Arc<Program>,
+    /// This host, with its labels.
+    pub(crate) me: &'a ThisHost,
+    /// The site data: host labels, decommissioned hosts and the export policy.
+    pub(crate) site: &'a Arc<Site>,
+    /// The exports of all hosts.
+    pub(crate) exports: &'a [Arc<Export>],
+    /// Whether the agent has read all exports from the store.
+    pub(crate) known: KnownExports,
+    /// Command-line settings that apply to every resource.
+    pub(crate) overrides: &'a Overrides,
+}
+
+/// The desired graph, and messages about anything that was left out.
+pub(crate) struct Plan {
+    /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
+    pub(crate) graph: Arc<Graph>,
+    /// Whether the graph is complete enough for a purge, which deletes unmanaged files. False if a
+    /// problem, such as a conflict, keeps an export out of the graph. This host may still have
+    /// files from that export, and a purge would delete them.
+    pub(crate) is_whole: bool,
+    /// True if the planner updated the previous graph instead of compiling a new one. In that case,
+    /// only the fields and meta parameters of collected resources can have changed. The graph file
+    /// is unchanged, and so are the resources that this host exports.
+    pub(crate) is_amended: bool,
+    /// One line for each warning, and one for each export that is not applied.
+    pub(crate) messages: Vec<String>,
+    /// The problems that `messages` reports.
+    pub(crate) problems: Problems,
+    /// Automatic edges that were omitted, with the reasons.
+    pub(crate) notes: Vec<String>,
+    /// The collected resources that must be removed when their exports are withdrawn. An export may
+    /// be withdrawn while the agent is stopped. So the agent saves this list on disk, and uses it
+    /// after a restart to remove such resources.
+    pub(crate) pending_removals: Vec<Collected>,
+}
+
+/// Computes each [`Plan`]. It reuses the results of the previous plan to avoid repeating work for
+/// unchanged input.
+#[derive(Clone, Default)]
+pub(crate) struct Planner {
+    collector: Collector,
+    made_of: Option<MadeOf>,
+    graph: Arc<Graph>,
+    /// The warning to show if a `hosts` list names this host in the wrong case, such as `Web1` for
+    /// `web1`.
+    misnamed: Option<String>,
+    /// The resources that this host has collected from other hosts and now applies.
+    collected: Vec<Collected>,
+    /// The collected resources that the agent has removed from this host since the last call to
+    /// [`Planner::step`].
+    removed: Vec<ResourceId>,
+    /// The collect rules that were passed to [`Planner::accept`]. The next call to
+    /// [`Planner::step`] ignores their `max_drop` limit.
+    accepted: Vec<Arc<str>>,
+    /// Whether some exports have not been read from the store yet. [`Planner::step`] updates this
+    /// field and the three below, even if compiling the graph fails.
+    is_unread: bool,
+    is_waiting: bool,
+    next_look: Option<Duration>,
+    judged: usize,
+}
+
+/// The input from which the last graph was computed. The exports are not stored here.
+#[derive(Clone)]
+struct MadeOf {
+    /// The parsed graph file. The pointer is weak, so that the agent can update the `Program` in
+    /// place when the file is edited. A second `Arc` would force the agent to copy the `Program`.
+    program: Weak<Program>,
+    me: ThisHost,
+    site: Arc<Site>,
+    overrides: Overrides,
+}
+
+impl MadeOf {
+    fn new(input: &Input<'_>) -> Self {
+        MadeOf {
+            program: Arc::downgrade(input.program),
+            me: input.me.clone(),
+            site: Arc::clone(input.site),
+            overrides: input.overrides.clone(),
+        }
+    }
+
+    fn is(&self, input: &Input<'_>) -> bool {
+        std::ptr::eq(self.program.as_ptr(), Arc::as_ptr(input.program))
+            && Arc::ptr_eq(&self.site, input.site)
+            && self.me == *input.me
+            && self.overrides == *input.overrides
+    }
+}
+
+impl Planner {
+    /// Creates a planner. The agent saves [`Plan::pending_removals`] on disk, and passes that list
+    /// here after a restart. Each listed resource is removed from this host once its export has
+    /// been withdrawn.
+    pub(crate) fn new(pending_removals: Vec<Collected>) -> Self {
+        Planner { collector: Collector::new(pending_removals), ..Planner::default() }
+    }
+
+    /// Plans the graph that should run now. If the program has mistakes, the planner returns them
+    /// and keeps its previous graph and collected resources.
+    pub(crate) fn step(
+        &mut self,
+        now: Duration,
+        input: Input<'_>,
+    ) -> Result<Plan, Vec<Diagnostic>> {
+        let Input { program, me, site, exports, known, overrides } = input;
+        let is_same = self.made_of.as_ref().is_some_and(|before| before.is(&input));
+        if !is_same {
+            // Reject duplicate resources before evaluating the collect rules. Evaluation changes
+            // state such as timers, and an invalid program must not change any state.
+            declared_twice(&program.on_host(me))?;
+        }
+        let removed = std::mem::take(&mut self.removed);
+        let accepted = std::mem::take(&mut self.accepted);
+        let (applied, removed, accepted) = (&self.collected, &removed, &accepted);
+        let collection = self.collector.step(
+            now,
+            collector::Input { program, me, site, exports, known, applied, removed, accepted },
+        );
+        (self.is_unread, self.is_waiting) = (!known.once, collection.is_waiting);
+        (self.next_look, self.judged) = (collection.next_look, collection.judged);
+        let amended = is_same.then(|| self.amend_collected(program, &collection, overrides));
+        let amended = amended.flatten();
+        let is_amended = amended.is_some();
+        let mut messages = collection.messages;
+        let mut problems = collection.problems;
+        let (graph, notes) = match amended {
+            Some(graph) => (graph, Vec::new()),
+            None => {
+                let here = self.collector.program_here(program);
+                let resources = &collection.resources;
+                let (mut compiled, invalid) =
+                    compile(&here, resources, &collection.edges, overrides)?;
+                compiled.graph.keep(&self.graph);
+                messages.extend(compiled.messages);
+                problems.count += invalid;
+                self.misnamed = misnamed(program, me);
+                let is_other = compiled.graph != *self.graph;
+                let graph = match is_other {
+                    true => Arc::new(compiled.graph),
+                    false => Arc::clone(&self.graph),
+                };
+                (graph, compiled.notes)
+            }
+        };
+        messages.extend(self.misnamed.clone());
+        self.made_of = Some(MadeOf::new(&input));
+        self.graph = Arc::clone(&graph);
+        self.collected = collection.resources;
+        let (is_whole, pending_removals) = (!collection.is_withheld, collection.pending_removals);
+        Ok(Plan { graph, is_whole, is_amended, messages, problems, notes, pending_removals })
+    }
+
+    /// Updates the collected resources in the current graph. Returns `None` if the whole graph must
+    /// be compiled again.
+    fn amend_collected(
+        &self,
+        program: &Program,
+        collection: &Collection,
+        overrides: &Overrides,
+    ) -> Option<Arc<Graph>> {
+        let collected = &collection.resources;
+        let same = collected.iter().map(|one| &one.id).eq(self.collected.iter().map(|one| &one.id));
+        if !same
+            || program.collect.iter().any(asks_for_order)
+            || crate::graph::catalog::collects(program)
+        {
+            return None;
+        }
+        if overrides.is_usual() {
+            return graph::amend_collected(&self.graph, collected);
+        }
+        let mut applied = collected.clone();
+        applied
+            .iter_mut()
+            .for_each(|one| overrides.apply(one.id.kind(), Arc::make_mut(&mut one.meta)));
+        graph::amend_collected(&self.graph, &applied)
+    }
+
+    /// Replaces local resources in the current graph by their edited versions. Returns `None` if
+    /// the edit may affect other resources; the caller must then use [`Planner::step`]. Do not call
+    /// this method if the graph file has collect rules. Editing a local resource can change what
+    /// those rules collect.
+    pub(crate) fn amend(
+        &mut self,
+        resources: &[ResourceSpec],
+        overrides: &Overrides,
+    ) -> Option<Arc<Graph>> {
+        let amended = if overrides.is_usual() {
+            graph::amend(&self.graph, resources)
+        } else {
+            let mut resources = resources.to_vec();
+            resources
+                .iter_mut()
+                .for_each(|one| overrides.apply(one.id.kind(), Arc::make_mut(&mut one.meta)));
+            graph::amend(&self.graph, &resources)
+        };
+        self.graph = amended?;
+        Some(Arc::clone(&self.graph))
+    }
+
+    /// Records that the agent has removed a collected resource because no host exports it any more.
+    /// The next plan then does not remove the resource again.
+    pub(crate) fn removed(&mut self, id: &ResourceId) {
+        self.collected.retain(|one| one.id != *id);
+        self.removed.push(id.clone());
+        // The resource is gone from `collected`, but is still in the graph. Force the next call to
+        // `step` to compile a new graph.
+        self.made_of = None;
+    }
+
+    /// Whether the last plan was computed from `program` and `me`. `program` is compared by
+    /// pointer, and `me` by value.
+    pub(crate) fn is_of(&self, program: &Arc<Program>, me: &ThisHost) -> bool {
+        let same = |of: &MadeOf| std::ptr::eq(of.program.as_ptr(), Arc::as_ptr(program));
+        self.made_of.as_ref().is_some_and(|of| same(of) && of.me == *me)
+    }
+
+    /// Replaces the planner's pointer to the parsed graph file with `program`. The old and the new
+    /// program must have the same content.
+    ///
+    /// Call this after parsing an unchanged graph file into a new `Arc`. The planner compares
+    /// programs by pointer, so the new `Arc` would otherwise count as a change.
+    pub(crate) fn is_now(&mut self, program: &Arc<Program>) {
+        self.collector.program_is_now(program);
+        if let Some(of) = &mut self.made_of {
+            of.program = Arc::downgrade(program);
+        }
+    }
+
+    /// Makes the next plan ignore the `max_drop` limit of a collect rule.
+    ///
+    /// `max_drop` limits how many exports may disappear at once. If more disappear, the rule keeps
+    /// using its previous exports. After this call, the rule uses the current exports again.
+    /// Returns true if `max_drop` was blocking the rule.
+    pub(crate) fn accept(&mut self, rule: &str) -> bool {
+        let holds = self.collector.holds(rule);
+        self.accepted.extend(holds.then(|| rule.into()));
+        holds
+    }
+
+    /// The resources that this host has collected from other hosts and now applies.
+    pub(crate) fn collected(&self) -> &[Collected] {
+        &self.collected
+    }
+
+    /// The time at which [`Planner::step`] must be called again, even if the input is unchanged.
+    /// The time is on the same clock as the parameter `now` of `step`.
+    pub(crate) fn next_look(&self) -> Option<Duration> {
+        self.next_look
+    }
+
+    /// Whether the agent still has to read some exports that its rules could select.
+    pub(crate) fn is_unread(&self) -> bool {
+        self.is_unread
+    }
+
+    /// Whether a collect rule with `wait` is delaying an update. After an export has changed, such
+    /// a rule waits in case more exports change.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.is_waiting
+    }
+
+    /// The number of exports that were checked against the rules in the last step. Unchanged
+    /// exports are not checked again.
+    pub(crate) fn judged(&self) -> usize {
+        self.judged
+    }
+}
+
+/// Compiles the whole graph. The parameter `here` is the part of the program that applies on this
+/// host.
+fn compile(
+    here: &Arc<Program>,
+    collected: &[Collected],
+    edges: &[EdgeSpec],
+    overrides: &Overrides,
+) -> Result<(Compiled, usize), Vec<Diagnostic>> {
+    if edges.is_empty() && overrides.is_usual() {
+        return graph::compile_counting(here, collected);
+    }
+    let mut program = Program::clone(here);
+    program.edges.extend(edges.iter().cloned());
+    if overrides.is_usual() {
+        return graph::compile_counting(&program, collected);
+    }
+    let mut collected = collected.to_vec();
+    let resources = program.resources.iter_mut().map(|one| (&one.id, &mut one.meta));
+    let metas = resources.chain(collected.iter_mut().map(|one| (&one.id, &mut one.meta)));
+    metas.for_each(|(id, meta)| overrides.apply(id.kind(), Arc::make_mut(meta)));
+    graph::compile_counting(&program, &collected)
+}
+
+/// Returns the exports that this host should publish.
+pub(crate) fn exports(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedExport> {
+    plan::wanted(program, me, policy)
+}
+
+/// Explains for each export whether this host collects it, and why. `collected` lists the collected
+/// resources that this host currently applies.
+pub(crate) fn explain(
+    program: &Arc<Program>,
+    exports: &[Arc<Export>],
+    collected: &[Collected],
+    (me, site): (&ThisHost, &Arc<Site>),
+) -> Vec<trace::Explained> {
+    let input = collector::Input::new(program, me, site, exports);
+    trace::explain(collector::Input { applied: collected, ..input })
+}
+
+/// Returns a warning if this host's name has the wrong capitalization in a `hosts` list. An example
+/// is `Web1` instead of `web1`.
+fn misnamed(program: &Program, me: &ThisHost) -> Option<String> {
+    let host = &me.host;
+    program.name_in_other_case(me).map(|name| {
+        format!(
+            "`hosts` lists `{name}`, but this host is called `{host}`; names are case-sensitive"
+        )
+    })
+}
+
+/// Reports resources that are declared twice on this host. The parser rejects most duplicates, but
+/// allows them if one of the declarations has a `hosts` key. Only those duplicates can reach this
+/// function.
+fn declared_twice(program: &Program) -> Result<(), Vec<Diagnostic>> {
+    if program.resources.iter().all(|one| one.hosts.is_none()) {
+        return Ok(());
+    }
+    let applied =
+        program.resources.iter().filter(|one| !one.export.as_ref().is_some_and(|it| it.hidden));
+    let mut seen = BTreeSet::new();
+    let again = applied.filter(|one| !seen.insert(&one.id));
+    let found: Vec<Diagnostic> = again
+        .map(|one| {
+            let message = format!("{} is declared twice for this host", one.id);
+            let found = Diagnostic::error(one.span, message);
+            found.with_help("change `hosts` so that no host matches both declarations")
+        })
+        .collect();
+    if found.is_empty() { Ok(()) } else { Err(found) }
+}
+
+/// Whether a rule has `before`, `after` or `notify`. Such a rule adds edges to the graph, and these
+/// edges can change whenever the exports change.
+fn asks_for_order(rule: &CollectRule) -> bool {
+    match rule {
+        CollectRule::Legacy { .. } => false,
+        CollectRule::Full(rule) => {
+            !(rule.before.is_empty() && rule.after.is_empty() && rule.notify.is_empty())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

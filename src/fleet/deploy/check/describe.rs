@@ -1,0 +1,212 @@
+//! Describes the change of a resource in a few words.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use similar::TextDiff;
+
+use super::Checked;
+use super::parts::PLACE;
+use crate::deploy::preview::{Difference, ResourceChange};
+use crate::expand::without_stamps;
+use crate::fleet::deploy::source::shown_path;
+use crate::ident::{HostName, ResourceId, shown, shown_up_to};
+use crate::spec::Value;
+
+/// The maximum number of changed files that a plan lists for one directory. Removed files come
+/// first.
+const NAMED_FILES: usize = 5;
+/// The maximum length of a line in a diff, in characters.
+const LINE_MAX: usize = 500;
+
+/// After this time, a diff gives up on being short.
+const DIFF_TIME: Duration = Duration::from_secs(1);
+
+const PURGES: &str = "deletes all unmanaged files in this directory";
+
+impl Checked {
+    /// Describes a change of a resource: a mark (`+`, `-` or `~`), the resource's name, and the
+    /// difference.
+    pub(crate) fn describe(&self, change: &ResourceChange) -> [String; 3] {
+        let id = |id: &ResourceId| shown_path(&id.to_string());
+        let is_class = change.id.kind() == crate::kind::puppet::PUPPET;
+        let (mark, what) = match &change.what {
+            Difference::Added { .. } if is_class => ("+", "compiled on the host".to_owned()),
+            Difference::Changed(_) if is_class => ("~", "compiled on the host".to_owned()),
+            Difference::Added { purges: false } => ("+", String::new()),
+            Difference::Added { purges: true } => ("+", PURGES.to_owned()),
+            Difference::Deleted { by, is_certain: true } => ("-", format!("deleted by {}", id(by))),
+            Difference::Deleted { by, is_certain: false } => {
+                ("-", format!("deleted by {}, unless its `source` has this file", id(by)))
+            }
+            Difference::Reordered => ("~", "edges differ".to_owned()),
+            Difference::Replaced(by) => ("-", format!("now managed as {}", id(by))),
+            Difference::Refreshed(by) => ("~", format!("refreshed by {}", id(by))),
+            Difference::Dropped => ("-", "no longer managed, but left in place".to_owned()),
+            Difference::Undone { is_partial: false } => ("-", "will be undone".to_owned()),
+            Difference::Undone { is_partial: true } => {
+                ("-", "what it no longer declares will be undone".to_owned())
+            }
+            Difference::PartLeft => ("-", "what it no longer declares is left in place".to_owned()),
+            Difference::Removed => ("-", "removed, because no host exports it".to_owned()),
+            Difference::Changed(fields) if fields.is_empty() => {
+                ("~", "meta parameters differ".to_owned())
+            }
+            Difference::Changed(fields) => {
+                let fields = fields.iter().map(|(name, old, new)| match (name.as_str(), new) {
+                    ("purge", Some(Value::Bool(true))) => format!("purge: {PURGES}"),
+                    _ => format!("{name}: {}", self.difference(old.as_ref(), new.as_ref())),
+                });
+                ("~", fields.collect::<Vec<_>>().join("; "))
+            }
+        };
+        [mark.to_owned(), id(&change.id), what]
+    }
+
+    /// The changed lines of a resource, with two lines around them. Each line starts with `+`, `-`
+    /// or a space.
+    pub(crate) fn diff(&self, host: &HostName, change: &ResourceChange) -> Vec<String> {
+        let sides: Vec<[Option<&Value>; 2]> = match &change.what {
+            Difference::Changed(fields) => {
+                fields.iter().map(|(_, old, new)| [old.as_ref(), new.as_ref()]).collect()
+            }
+            Difference::Added { .. } => {
+                let added = self.added.get(host).map_or(&[][..], Vec::as_slice);
+                let at = added.binary_search_by(|(id, _)| id.cmp(&change.id));
+                let fields = at.into_iter().flat_map(|at| added[at].1.iter());
+                let is_text = |(name, value): &(&str, &Value)| {
+                    *name == "content"
+                        || matches!(value, Value::Str(path) if self.inputs.contains_key(path))
+                };
+                fields.filter(is_text).map(|(_, value)| [None, Some(value)]).collect()
+            }
+            _ => Vec::new(),
+        };
+        let mut lines = Vec::new();
+        for sides in sides {
+            let is_directory = |value: &Value| match value {
+                Value::Str(path) => path.starts_with(PLACE) && path.ends_with('/'),
+                _ => false,
+            };
+            if sides.into_iter().flatten().any(is_directory) {
+                continue;
+            }
+            let [old, new] =
+                sides.map(|value| value.map(|it| self.lines_of(it)).unwrap_or_default());
+            if old.contains('\0') || new.contains('\0') {
+                continue;
+            }
+            let diff = TextDiff::configure().timeout(DIFF_TIME).diff_lines(&old, &new);
+            for (number, group) in diff.grouped_ops(2).iter().enumerate() {
+                lines.extend((number > 0).then(|| "  …".to_owned()));
+                lines.extend(group.iter().flat_map(|op| diff.iter_changes(op)).map(|line| {
+                    let text = line.value().trim_end_matches(['\r', '\n']).replace('\t', "    ");
+                    format!("{} {}", line.tag(), shown_up_to(&text, LINE_MAX))
+                }));
+            }
+        }
+        lines
+    }
+
+    /// A value as lines. The path of a deployed file stands for the file's content.
+    fn lines_of(&self, value: &Value) -> String {
+        match value {
+            Value::Str(text) => match self.inputs.get(text) {
+                Some(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+                None => without_stamps(text).into_owned(),
+            },
+            Value::Bool(value) => value.to_string(),
+            Value::Int(number) => number.to_string(),
+            Value::List(items) => items.iter().map(|item| self.lines_of(item) + "\n").collect(),
+            Value::Map(map) => {
+                map.iter().map(|(key, it)| format!("{key}: {}\n", self.lines_of(it))).collect()
+            }
+        }
+    }
+
+    fn difference(&self, old: Option<&Value>, new: Option<&Value>) -> String {
+        let text = |value: Option<&Value>| {
+            value.filter(|it| matches!(it, Value::Str(_))).map(|it| self.lines_of(it))
+        };
+        let is_file = |value: Option<&Value>| match value {
+            Some(Value::Str(path)) => path.starts_with(PLACE),
+            _ => false,
+        };
+        if let (Some(Value::Str(old)), Some(Value::Str(new))) = (old, new)
+            && let Some(files) = differing_files(&self.inputs, old, new)
+        {
+            return files;
+        }
+        match (old, new, text(old), text(new)) {
+            (None, ..) => "new".to_owned(),
+            (_, None, ..) => "removed".to_owned(),
+            (.., Some(old_text), Some(new_text))
+                if is_file(old) || is_file(new) || old_text.contains('\n') =>
+            {
+                match differing_lines(&old_text, &new_text) {
+                    0 => "differs".to_owned(),
+                    1 => "1 line differs".to_owned(),
+                    n => format!("{n} lines differ"),
+                }
+            }
+            (.., Some(old), Some(new)) if old.len() + new.len() < 60 && old != new => {
+                format!("{} -> {}", shown(&old), shown(&new))
+            }
+            _ => "differs".to_owned(),
+        }
+    }
+}
+
+/// Compares two deployed directories, and names the files that were added, changed or removed.
+/// Returns `None` if `old` or `new` is not a directory in `inputs`.
+fn differing_files(inputs: &BTreeMap<String, Vec<u8>>, old: &str, new: &str) -> Option<String> {
+    let files = |directory: &str| {
+        let prefix = format!("{}/", directory.trim_end_matches('/'));
+        let below = inputs.range(prefix.clone()..);
+        let files: BTreeMap<&str, &Vec<u8>> =
+            below.map_while(|(path, bytes)| Some((path.strip_prefix(&prefix)?, bytes))).collect();
+        (directory.starts_with(PLACE) && !files.is_empty()).then_some(files)
+    };
+    let (old, new) = (files(old)?, files(new)?);
+    let removed = old.keys().filter(|path| !new.contains_key(*path)).map(|path| (path, "removed"));
+    let written = new.iter().filter_map(|(path, bytes)| match old.get(path) {
+        None => Some((path, "added")),
+        Some(before) => (before != bytes).then_some((path, "changed")),
+    });
+    let mut all = removed.chain(written).map(|(path, what)| format!("{} {what}", shown(path)));
+    let named = all.by_ref().take(NAMED_FILES).collect::<Vec<_>>().join(", ");
+    Some(match all.count() {
+        // No file was added, changed or removed. So either the directory was renamed, or a file's
+        // executable bit changed.
+        _ if named.is_empty() => "differs".to_owned(),
+        0 => named,
+        more => format!("{named}, and {more} more"),
+    })
+}
+
+/// Counts the lines in which two texts differ. A changed line counts once.
+fn differing_lines(old: &str, new: &str) -> usize {
+    let mut counts: BTreeMap<&str, i64> = BTreeMap::new();
+    old.lines().for_each(|line| *counts.entry(line).or_default() -= 1);
+    new.lines().for_each(|line| *counts.entry(line).or_default() += 1);
+    let more: i64 = counts.values().filter(|count| **count > 0).sum();
+    let fewer: i64 = counts.values().filter(|count| **count < 0).sum();
+    usize::try_from(more.max(-fewer)).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changed_line_counts_once() {
+        for (old, new, wanted) in [
+            ("a\nb\nc\n", "a\nx\nc\n", 1),
+            ("a\n", "a\nb\nc\n", 2),
+            ("a\na\n", "a\n", 1),
+            ("a\n", "a\n", 0),
+        ] {
+            assert_eq!(differing_lines(old, new), wanted, "{old:?} {new:?}");
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Finds the `gather` templates of a site that will fail on a host.
+
+use std::collections::BTreeSet;
+
+use crate::deploy::preview::Scene;
+use crate::diag::Diagnostic;
+use crate::exchange::ReasonCode;
+use crate::expand::without_stamps;
+use crate::graph::{Program, ResourceSpec};
+use crate::spec::{CollectRule, Value};
+use crate::template::Bindings;
+
+/// The kinds of the exports in which a placeholder stands for a secret or an output.
+pub(super) fn kinds_with_placeholders(scene: &Scene) -> BTreeSet<&str> {
+    let is_stamped = |value: &Value| matches!(value, Value::Str(it) if without_stamps(it) != **it);
+    let has_placeholder = |spec: &&ResourceSpec| {
+        spec.export.as_ref().is_some_and(|export| {
+            spec.fields.values().chain(export.terms.set.values()).any(is_stamped)
+        })
+    };
+    let resources = scene.hosts.values().flat_map(|programs| &programs.after.resources);
+    resources.filter(has_placeholder).map(|spec| spec.id.kind()).collect()
+}
+
+/// Turns a problem of the preview into an error, if it is the failure of a `gather` in a site. A
+/// failure that a placeholder may have caused stays a problem.
+pub(super) fn error(
+    problem: &str,
+    program: &Program,
+    with_placeholders: &BTreeSet<&str>,
+) -> Option<Diagnostic> {
+    program.collect.iter().find_map(|rule| {
+        let CollectRule::Full(rule) = rule else { return None };
+        let id = &rule.gather.as_ref()?.id;
+        let rest = problem.strip_prefix(&format!("{} {id} is ", ReasonCode::Xc05))?;
+        let (_, cause) = rest.split_once("template error: ")?;
+        let is_exact = !Bindings::of(rule)?.is_hidden
+            && !rule.kinds.iter().any(|kind| with_placeholders.contains(kind.as_str()));
+        let is_unset = cause.starts_with("vars.") || cause.starts_with("params.");
+        let message = format!("the `gather` template of {id} fails: {cause}");
+        (is_exact || is_unset).then(|| Diagnostic::error(rule.span, message))
+    })
+}

@@ -1,0 +1,285 @@
+//! Checks a deploy or a rollback before it is stored. The check covers the hosts that get their
+//! graph from deploys. It compiles the graph of each such host, and computes what would change.
+
+mod describe;
+mod gather;
+mod parallel;
+mod parts;
+mod undos;
+mod warnings;
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use self::parts::Parts;
+pub(crate) use self::warnings::host_named;
+use super::source::Source;
+use crate::deploy::preview::{
+    self, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
+};
+use crate::deploy::progress::grouped;
+use crate::deploy::{Changes, Deploys};
+use crate::diag::Diagnostic;
+use crate::facts::Ability;
+use crate::fleet::CommandError;
+use crate::fleet::deploy::names;
+use crate::fleet::findings::{Findings, Mistake};
+use crate::fleet::known::{Known, read_directory};
+use crate::ident::{HostName, ResourceId, shown_up_to};
+use crate::matching::ThisHost;
+use crate::spec::Fields;
+use crate::store::Store;
+
+/// The maximum length of a problem with an export, in characters. It can quote another host.
+const PROBLEM_MAX: usize = 400;
+
+/// The result of a check.
+#[derive(Default)]
+pub(crate) struct Checked {
+    /// The hosts that the checked deploy or rollback is meant for.
+    pub(crate) hosts: Vec<HostName>,
+    pub(crate) mistakes: Vec<Mistake>,
+    /// The mistakes as text for a terminal.
+    pub(crate) report: String,
+    /// The warnings as text for a terminal.
+    pub(crate) warnings: String,
+    /// Filled for [`Depth::Changes`].
+    pub(crate) changes: BTreeMap<HostName, Vec<ResourceChange>>,
+    /// The fields of the resources that each host begins to manage. Filled for [`Depth::Changes`].
+    added: BTreeMap<HostName, Vec<(ResourceId, Fields)>>,
+    /// What each host tries by taking the deploy. Filled for [`Depth::Steps`].
+    pub(crate) tries: BTreeMap<HostName, Changes>,
+    /// The deploys whose files are damaged.
+    pub(crate) damaged: BTreeSet<u64>,
+    /// The host that undoes the most resources, and their number.
+    pub(crate) most_undone: Option<(usize, HostName)>,
+    /// The resources of which each host undoes at least a part.
+    pub(crate) undone: BTreeMap<HostName, Vec<ResourceId>>,
+    /// Whether a host gets a site with the keys for undoing.
+    pub(crate) records: bool,
+    inputs: Inputs,
+}
+
+/// A change to check: a new deploy or a rollback.
+pub(crate) struct Change<'a> {
+    pub(crate) after: &'a Deploys,
+    /// The new deploy, which is not in the store yet: its deploy number and its files.
+    pub(crate) new: Option<(u64, &'a Source)>,
+    pub(crate) depth: Depth,
+}
+
+/// What a check computes. Only a comparison needs the files of the previous deploys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Depth {
+    Mistakes,
+    /// Also compares the graphs, for the user.
+    Changes,
+    /// Also compares the graphs, to select the hosts of each step. The comparison ignores the
+    /// deploy `begun`, which is an unfinished rollout of the same files.
+    Steps {
+        begun: Option<u64>,
+    },
+}
+
+/// The deploys of a host before and after the change.
+struct Switch {
+    before: Option<u64>,
+    after: Option<u64>,
+    /// Whether the change gives the host another deploy.
+    is_target: bool,
+}
+
+/// Checks a deploy or rollback, by compiling the graph that each host would run afterwards.
+///
+/// An old deploy never makes the check fail: the new one may be its correction.
+pub(crate) async fn check(
+    store: &dyn Store,
+    known: &Known,
+    change: Change<'_>,
+) -> Result<Checked, CommandError> {
+    let follows = known.hosts.iter().filter(|(_, host)| host.follows());
+    let hosts: Vec<HostName> = follows.map(|(host, _)| host.clone()).collect();
+    let switches = hosts.iter().map(|host| (host, switch(known, &change, host)));
+    let switches: BTreeMap<&HostName, Switch> = switches.collect();
+    let needed = |(host, switch): (&&HostName, &Switch)| {
+        let gets_none = change.new.is_some_and(|(_, new)| new.directory.graph_file(host).is_none());
+        let records = |id: &u64| known.deploys.get(*id).is_some_and(|it| it.allow_undo.is_some());
+        [
+            switch.before.filter(|id| records(id) || gets_none || change.depth != Depth::Mistakes),
+            switch.after,
+        ]
+    };
+    let parts = |id: u64, directory, local| {
+        let users = switches.iter().filter(|switch| needed(*switch).contains(&Some(id)));
+        let users: Vec<&HostName> = users.map(|(host, _)| *host).collect();
+        (id, Parts::of(directory, local, &hosts, &users, known))
+    };
+    let new = change
+        .new
+        .map(|(id, source)| parts(id, source.directory.clone(), Some(source.path.as_path())));
+    let mut deploys: BTreeMap<u64, Parts> = new.into_iter().collect();
+    let (mut unreadable, mut damaged) = (String::new(), BTreeSet::new());
+    for id in switches.iter().flat_map(needed).flatten().collect::<BTreeSet<u64>>() {
+        if deploys.contains_key(&id) {
+            continue;
+        }
+        match read_directory(store, &known.deploys, id).await? {
+            Ok(directory) => deploys.extend([parts(id, directory, None)]),
+            Err(why) => {
+                unreadable += &format!("warning: cannot compare with deploy {id}: {why}\n");
+                damaged.insert(id);
+            }
+        }
+    }
+    let mut checked = compare(known, &change, &switches, &deploys);
+    checked.warnings.insert_str(0, &unreadable);
+    Ok(Checked { damaged, ..checked })
+}
+
+fn switch(known: &Known, change: &Change<'_>, name: &HostName) -> Switch {
+    let (host, assigned) = (&known.hosts[name], |all: &Deploys| Some(all.of_host(name)?.0));
+    let is_target = assigned(change.after) != assigned(&known.deploys);
+    // The store may have another deploy under the number of a lost one.
+    let lost = host.lost_deploy(&known.deploys);
+    let has = host.has(name, &known.deploys).filter(|id| Some(*id) != lost);
+    let before = match change.depth {
+        Depth::Steps { begun: Some(id) } if is_target && has == Some(id) => {
+            assigned(&known.deploys.without(&[id]))
+        }
+        _ => has,
+    };
+    Switch { before, after: if is_target { assigned(change.after) } else { has }, is_target }
+}
+
+fn compare(
+    known: &Known,
+    change: &Change<'_>,
+    switches: &BTreeMap<&HostName, Switch>,
+    deploys: &BTreeMap<u64, Parts>,
+) -> Checked {
+    let part = |id: Option<u64>, host| deploys.get(&id?)?.of_host(host);
+    let program = |id, host| part(id, host).and_then(|it| it.program.clone()).unwrap_or_default();
+    let (site, exports) = (known.site.clone(), known.exports.clone());
+    let inputs = deploys.values().flat_map(|parts| parts.inputs.clone()).collect();
+    let mut scene = Scene { site, exports, inputs, ..Scene::default() };
+    let (mut checked, mut found) = (Checked::default(), Findings::default());
+    let mut emptied = Vec::new();
+    for (&host, &Switch { before, after, is_target }) in switches {
+        if is_target || change.new.is_none() {
+            checked.hosts.push(host.clone());
+        }
+        // Without the host's files, the preview uses the exports that the host has published.
+        if after.is_some_and(|id| !deploys.contains_key(&id)) {
+            continue;
+        }
+        let programs = Programs { before: program(before, host), after: program(after, host) };
+        scene.hosts.insert(host.clone(), programs);
+        let Some(parts) = after.and_then(|id| deploys.get(&id)).filter(|_| is_target) else {
+            continue;
+        };
+        let me = ThisHost { labels: known.site.labels(host), ..ThisHost::new(host.clone()) };
+        match parts.of_host(host) {
+            Some(part) => {
+                let reviewed = parts.review(part, &me, known);
+                found.add(Some(host), &part.sources, part.findings.iter().chain(&reviewed));
+            }
+            None => emptied.extend(part(before, host).map(|_| host.clone())),
+        }
+    }
+    let (mut problems, mut today) = (Vec::new(), None);
+    let mut forgotten = undos::Forgotten::default();
+    let with_placeholders = LazyCell::new(|| gather::kinds_with_placeholders(&scene));
+    for (host, result) in previews(&scene, change.depth) {
+        let Switch { before, after, is_target } = switches[&host];
+        let [old, new] = [before, after].map(|id| deploys.get(&id?)?.of_host(&host));
+        let fates = old
+            .filter(|_| is_target)
+            .map(|old| undos::of(old, new, change.new.is_none()))
+            .unwrap_or_default();
+        if fates.len() > checked.most_undone.as_ref().map_or(0, |(count, _)| *count) {
+            checked.most_undone = Some((fates.len(), host.clone()));
+        }
+        if !fates.is_empty() {
+            checked.undone.insert(host.clone(), fates.iter().map(|it| it.id.clone()).collect());
+        }
+        if let Some(new) = new.filter(|_| is_target) {
+            forgotten.add(old, new);
+        }
+        match (result, new) {
+            (Ok(HostPreview { mut changes, problems: texts, added }), part) => {
+                let part = part.filter(|_| is_target && change.new.is_some());
+                let program = &scene.hosts[&host].after;
+                for text in texts {
+                    match part.zip(gather::error(&text, program, &with_placeholders)) {
+                        Some((part, error)) => found.add(Some(&host), &part.sources, [&error]),
+                        None => problems.push((host.to_string(), text)),
+                    }
+                }
+                checked.added.insert(host.clone(), added);
+                undos::merge(&mut changes, fates);
+                checked.changes.insert(host, changes);
+            }
+            // Another host's errors count only if the new exports cause them.
+            (Err(_), _) if !is_target && fails_today(&mut today, &scene, switches, &host) => {}
+            (Err(mistakes), Some(part)) => {
+                // A missing input file would otherwise be reported twice.
+                let is_known = |one: &&Diagnostic| {
+                    part.findings.iter().any(|other| other.is_error() && other.span == one.span)
+                };
+                found.add(Some(&host), &part.sources, mistakes.iter().filter(|one| !is_known(one)));
+            }
+            (Err(_), None) => {}
+        }
+    }
+    if matches!(change.depth, Depth::Steps { .. }) {
+        let new = change.new.and_then(|(id, _)| deploys.get(&id));
+        scene.signatures = new.map(|parts| parts.signatures(known)).unwrap_or_default();
+        checked.tries = preview::own_changes(&scene);
+    }
+    (checked.mistakes, checked.report) = found.report(Diagnostic::is_error);
+    if let Some((id, source)) = change.new {
+        checked.records =
+            deploys[&id].sites.values().any(|it| it.needs().abilities.contains(&Ability::Undo));
+        checked.warnings = found.report(|one| !one.is_error()).1;
+        checked.warnings += &warnings::of(&deploys[&id], &source.private, known);
+        checked.warnings += &forgotten.warnings();
+        if !emptied.is_empty() {
+            checked.warnings += &format!(
+                "warning: the directory has no graph file for {}; such a host stops managing its \
+                 resources, and withdraws its exports\n",
+                names(&emptied)
+            );
+        }
+    }
+    for (hosts, problem) in grouped(problems) {
+        checked.warnings +=
+            &format!("warning: on {hosts}: {}\n", shown_up_to(&problem, PROBLEM_MAX));
+    }
+    Checked { inputs: scene.inputs, ..checked }
+}
+
+/// Previews the change on each host, in the order of their names.
+fn previews(scene: &Scene, depth: Depth) -> Vec<(HostName, HostChanges)> {
+    let (preview, hosts) = (Preview::of(scene), Vec::from_iter(scene.hosts.keys()));
+    parallel::map(&hosts, |(): &mut (), &host| match depth {
+        Depth::Changes => (host.clone(), preview.changes(host)),
+        Depth::Mistakes | Depth::Steps { .. } => (host.clone(), preview.problems(host)),
+    })
+}
+
+/// Whether the graph of a host that keeps its deploy has errors without the change. `cache` keeps
+/// the hosts for which this is so.
+fn fails_today(
+    cache: &mut Option<BTreeSet<HostName>>,
+    scene: &Scene,
+    switches: &BTreeMap<&HostName, Switch>,
+    host: &HostName,
+) -> bool {
+    let failing = cache.get_or_insert_with(|| {
+        let mut today = scene.clone();
+        today.hosts.retain(|host, _| !switches[host].is_target);
+        let results = preview::problems(&today).into_iter();
+        results.filter_map(|(host, result)| result.is_err().then_some(host)).collect()
+    });
+    failing.contains(host)
+}

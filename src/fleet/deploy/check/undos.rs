@@ -1,0 +1,99 @@
+//! Finds the resources that a deploy or a rollback undoes on a host, and those that it leaves.
+
+use std::collections::BTreeSet;
+
+use super::parts::Part;
+use crate::deploy::preview::{Difference, ResourceChange};
+use crate::graph::Program;
+use crate::ident::shown;
+use crate::kind::ledger;
+use crate::spec::UndoWhen;
+use crate::undo::Coverage;
+
+/// The resources of `before` with a part that `after` does not claim, each with its fate.
+pub(super) fn of(before: &Part, after: Option<&Part>, is_rollback: bool) -> Vec<ResourceChange> {
+    let Some(old) =
+        before.program.as_ref().filter(|_| is_rollback || !before.undo.resources.is_empty())
+    else {
+        return Vec::new();
+    };
+    let nothing = Program::default();
+    let Some(new) = after.map_or(Some(&nothing), |part| part.program.as_deref()) else {
+        return Vec::new();
+    };
+    let leaving = Coverage::of_program(new).left_of(old).into_iter();
+    let fates = leaving
+        .filter(|it| ledger::of(it.id.kind()).is_some_and(|undo| undo.acts(&it.fields)))
+        .filter_map(|spec| {
+            let is_undone = before.undo.resources.get(&spec.id).is_some_and(|terms| {
+                let is_due = match terms.when {
+                    UndoWhen::Never => false,
+                    UndoWhen::RolledBack => is_rollback,
+                    UndoWhen::Gone => is_rollback || !ledger::removes(&spec.fields),
+                };
+                is_due
+                    && !after.is_some_and(|it| it.undo.forgets(&spec.id.to_string(), &terms.roles))
+            });
+            let what = if is_undone {
+                Difference::Undone { is_partial: true }
+            } else {
+                Difference::PartLeft
+            };
+            (is_undone || is_rollback).then(|| ResourceChange { id: spec.id.clone(), what })
+        });
+    fates.collect()
+}
+
+/// The entries of `forget` in a new deploy, and those that are known to mean something.
+#[derive(Default)]
+pub(super) struct Forgotten {
+    entries: BTreeSet<String>,
+    known: BTreeSet<String>,
+}
+
+impl Forgotten {
+    /// Takes the files of one host. An entry that an earlier deploy had waits for other hosts.
+    pub(super) fn add(&mut self, before: Option<&Part>, after: &Part) {
+        let entries = &after.undo.forget;
+        if entries.is_empty() {
+            return;
+        }
+        let Some(before) = before else { return };
+        self.entries.extend(entries.iter().cloned());
+        self.known.extend(before.undo.forget.iter().cloned());
+        for part in [before, after] {
+            let resources = part.program.iter().flat_map(|program| &program.resources);
+            let roles = part.undo.resources.values().flat_map(|terms| terms.roles.iter().cloned());
+            let names = resources.map(|spec| spec.id.to_string()).chain(roles);
+            self.known.extend(names.filter(|name| entries.contains(name)));
+        }
+    }
+
+    pub(super) fn warnings(&self) -> String {
+        let warning = |entry: &String| {
+            let entry = shown(entry);
+            format!(
+                "warning: `forget` has {entry}, but no host runs or gets that; check its spelling\n"
+            )
+        };
+        self.entries.difference(&self.known).map(warning).collect()
+    }
+}
+
+/// Adds the result of [`of`] to the sorted changes of a host.
+pub(super) fn merge(changes: &mut Vec<ResourceChange>, fates: Vec<ResourceChange>) {
+    let mut more = Vec::new();
+    for fate in fates {
+        let at = changes.partition_point(|change| change.id < fate.id);
+        let Some(own) = changes.get_mut(at).filter(|change| change.id == fate.id) else { continue };
+        match (&own.what, &fate.what) {
+            (Difference::Dropped, Difference::Undone { .. }) => {
+                own.what = Difference::Undone { is_partial: false }
+            }
+            (Difference::Changed(_) | Difference::Replaced(_), _) => more.push(fate),
+            _ => {}
+        }
+    }
+    changes.extend(more);
+    changes.sort_by(|left, right| left.id.cmp(&right.id));
+}

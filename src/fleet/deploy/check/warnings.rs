@@ -1,0 +1,192 @@
+//! Warns about parts of a new deploy that are valid, but probably not what the user wants.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::parts::{Part, Parts, paths_in};
+use crate::deploy::SITE_FILE;
+use crate::deploy::sealed::SEALED_FILE;
+use crate::fleet::deploy::source::{paths, shown_path};
+use crate::fleet::known::Known;
+use crate::graph::ResourceSpec;
+use crate::ident::{HostName, counted, shown};
+use crate::matching::ThisHost;
+use crate::spec::{HostSelector, Value};
+
+/// Returns the warnings as lines for a terminal. `private` lists the files that other users cannot
+/// read on this machine.
+pub(super) fn of(parts: &Parts, private: &BTreeSet<String>, known: &Known) -> String {
+    let graphs = parts.files.values();
+    let graphs = graphs.flat_map(|part| [unused_entries(part, known), exposed_secret(part)]);
+    let read = parts.sites.values().flat_map(|site| site.paths());
+    let used = parts.origins.values().flatten().chain(read).map(String::as_str);
+    let used: BTreeSet<&str> = used.chain([SEALED_FILE]).collect();
+    let is_unused = |path: &&str| !used.contains(path) && !parts.files.contains_key(*path);
+    let unused: Vec<&str> = parts.directory.paths().filter(is_unused).collect();
+    let files = [
+        opened_files(parts, private),
+        stored_secrets(parts, &unused, private),
+        unknown_hosts(parts, known),
+    ];
+    let unused = unused.iter().map(|path| unused_graph(parts, path, known));
+    graphs.chain(files).chain(unused).flatten().collect()
+}
+
+/// Warns about resources whose `hosts` field selects no known host. This is not a mistake, because
+/// a matching host may join later. But the cause is often a misspelt name or label.
+fn unused_entries(part: &Part, known: &Known) -> Option<String> {
+    let hosts: Vec<ThisHost> = (known.hosts.keys())
+        .map(|host| ThisHost { labels: known.site.labels(host), ..ThisHost::new(host.clone()) })
+        .collect();
+    let resources = part.program.as_ref()?.resources.iter();
+    let mut unused = resources.filter(|one| !hosts.iter().any(|host| one.exists_on(host)));
+    let first = unused.next()?;
+    let others = match unused.count() {
+        0 => String::new(),
+        count => format!(" and of {}", counted(count, "other resource")),
+    };
+    let (line, id) = (first.place(None).line, shown(&first.id.to_string()));
+    Some(format!(
+        "warning: {}:{line}: no host matches the `hosts` setting of {id}{others}; see `quorate \
+         host list`\n",
+        shown(&part.name)
+    ))
+}
+
+/// Warns about the names in the groups and in `export.to` of a site that no host has.
+fn unknown_hosts(parts: &Parts, known: &Known) -> Option<String> {
+    let groups = parts.sites.values().flat_map(|site| site.groups()).flat_map(|(_, names)| names);
+    let programs = parts.expanded.values().filter_map(|part| part.program.as_ref());
+    let exports = programs.flat_map(|it| &it.resources).filter_map(|spec| spec.export.as_ref());
+    let recipients = exports.flat_map(|export| match &export.terms.to {
+        HostSelector::Names(names) => names.as_slice(),
+        HostSelector::Labels(_) => &[],
+    });
+    // A pattern is no host name. A host that is offline may be known only by its facts.
+    let is_unknown = |name: &&String| {
+        HostName::parse(name)
+            .is_ok_and(|it| !known.hosts.contains_key(&it) && !known.facts.contains_key(&it))
+    };
+    let names: BTreeSet<&String> = groups.chain(recipients).filter(is_unknown).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "warning: a group or `export.to` names an unknown host: {}; see `quorate host list`\n",
+            paths(names)
+        )
+    })
+}
+
+/// Returns a warning for the first resource that uses `seal` to encrypt exported fields. In a
+/// deploy, `seal` protects nothing: the graph file contains the values in plain text, and every
+/// host can read that file.
+fn exposed_secret(part: &Part) -> Option<String> {
+    let mut resources = part.program.as_ref()?.resources.iter();
+    let first =
+        resources.find(|one| one.export.as_ref().is_some_and(|it| !it.terms.seal.is_empty()))?;
+    Some(format!(
+        "warning: {}:{}: `seal` does not protect {} here, because every host can read every file \
+         of a deploy; use `language: 3` with `secrets` or an `output`\n",
+        shown(&part.name),
+        first.place(None).line,
+        shown(&first.id.to_string())
+    ))
+}
+
+/// Warns about private files whose content every user of a host could read.
+fn opened_files(parts: &Parts, private: &BTreeSet<String>) -> Option<String> {
+    let programs = parts
+        .files
+        .values()
+        .chain(parts.expanded.values())
+        .filter_map(|part| part.program.as_ref());
+    let resources = programs.flat_map(|program| &program.resources).filter(|_| !private.is_empty());
+    let closed = resources.clone().filter(|one| is_closed(one));
+    let closed: BTreeSet<&Path> = closed.map(path_of).collect();
+    let is_open = |one: &&ResourceSpec| !path_of(one).ancestors().any(|it| closed.contains(it));
+    let fields = ["source", "template", "fragments"];
+    let mut opened = BTreeSet::new();
+    for (_, path) in resources.filter(is_open).flat_map(|one| paths_in(one, &fields)) {
+        let is_meant =
+            |place: &str| place == path || (path.ends_with('/') && place.starts_with(path));
+        let inputs = parts.origins.range(path.clone()..).take_while(|(place, _)| is_meant(place));
+        opened.extend(inputs.flat_map(|(_, files)| files).filter(|file| private.contains(*file)));
+    }
+    (!opened.is_empty()).then(|| {
+        format!(
+            "warning: private here, but readable by all users on the hosts: {}; a deploy does not \
+             keep permissions, so set `mode` on the resource\n",
+            paths(opened)
+        )
+    })
+}
+
+fn path_of(resource: &ResourceSpec) -> &Path {
+    match resource.fields.get("path") {
+        Some(Value::Str(path)) => Path::new(path),
+        _ => Path::new(resource.id.name()),
+    }
+}
+
+/// Whether the resource's `mode` keeps other users out of its file or directory.
+fn is_closed(resource: &ResourceSpec) -> bool {
+    let Some(Value::Str(mode)) = resource.fields.get("mode") else { return false };
+    let right = if path_of(resource).to_string_lossy().ends_with('/') { 0o001 } else { 0o004 };
+    u32::from_str_radix(mode.trim_start_matches("0o"), 8).is_ok_and(|mode| mode & right == 0)
+}
+
+/// Warns about private files that no resource needs. If a graph file is private too, the cause is
+/// the user's umask.
+fn stored_secrets(parts: &Parts, unused: &[&str], private: &BTreeSet<String>) -> Option<String> {
+    let secrets: Vec<&&str> = unused.iter().filter(|path| private.contains(**path)).collect();
+    let is_umask = parts.files.keys().any(|name| private.contains(name));
+    (!secrets.is_empty() && !is_umask).then(|| {
+        format!(
+            "warning: private here and not used, but every host can read it in the deploy: {}; \
+             list it in .quorateignore\n",
+            paths(secrets)
+        )
+    })
+}
+
+/// Warns if an unused file looks like a graph file.
+fn unused_graph(parts: &Parts, path: &str, known: &Known) -> Option<String> {
+    let text = std::str::from_utf8(parts.directory.read(path)?).ok()?;
+    let name = path.rsplit('/').next()?.to_lowercase();
+    let host = host_named(&name, known);
+    let is_yaml = name.contains(".yaml") || name.contains(".yml");
+    let is_start = |line: &str| {
+        let line = line.trim_start_matches('\u{feff}');
+        let line = line.strip_prefix('{').map_or(line, str::trim_start).replace('"', "");
+        ["graph:", "resources:", "collect:"].iter().any(|start| line.starts_with(start))
+    };
+    let is_graph = match host {
+        Some(_) if is_yaml && !path.contains('/') => true,
+        _ => (host.is_some() || is_yaml) && text.lines().any(is_start),
+    };
+    // Hosts that join later use `site.yaml`. And the target of a link is used under another name.
+    let is_used = path == SITE_FILE || parts.files.values().any(|part| part.text() == text);
+    if let Some(role) = crate::expand::role_of_path(path)
+        && !parts.sites.values().any(|site| site.has_role(role))
+        && !parts.sites.is_empty()
+    {
+        return Some(format!("warning: nothing uses the role {}\n", shown(role)));
+    }
+    let next = match host {
+        Some(host) if !known.hosts[host].follows() => format!("{host} runs its own graph file"),
+        Some(host) => format!("{host} looks for {host}.yaml at the top of the directory"),
+        None => "a host looks for HOST.yaml, and then for site.yaml".to_owned(),
+    };
+    let path = shown_path(path);
+    (is_graph && !is_used).then(|| format!("warning: no host uses the graph file {path}; {next}\n"))
+}
+
+/// The host that a file is named after, exactly or nearly: `db1.yml` for `db1.example.com`.
+pub(crate) fn host_named<'a>(file: &str, known: &'a Known) -> Option<&'a HostName> {
+    let stem = file.strip_suffix(".yaml").or(file.strip_suffix(".yml")).unwrap_or(file);
+    let short = |name: &str| name.split('.').next().map(str::to_lowercase);
+    let hosts = || known.hosts.keys();
+    let exact = hosts().find(|host| host.as_str().eq_ignore_ascii_case(stem));
+    // `site.yaml` is for all hosts, even if one is called `site.example.com`.
+    let near = || hosts().find(|host| short(host.as_str()) == short(stem));
+    exact.or_else(near).filter(|_| file != SITE_FILE)
+}

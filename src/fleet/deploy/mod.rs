@@ -1,0 +1,22 @@
+//! Decides what a deploy contains: reads its directory, checks it for every host, and seals its
+//! secrets.
+
+use std::io::IsTerminal as _;
+
+use crate::fleet::CommandError;
+use crate::ident::HostName;
+
+pub(crate) mod check;
+pub(crate) mod secrets;
+pub(crate) mod source;
+
+/// The text that is appended to the error message when the files to deploy contain mistakes.
+pub(crate) const NOTHING_DEPLOYED: &str = "; nothing was deployed";
+
+pub(crate) fn failed(why: impl std::fmt::Display) -> CommandError {
+    CommandError::failed(why.to_string())
+}
+
+pub(crate) fn names(hosts: &[HostName]) -> String {
+    hosts.iter().map(HostName::as_str).collect::<Vec<_>>().join(", ")
+}

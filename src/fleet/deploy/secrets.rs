@@ -1,0 +1,267 @@
+//! Seals the secrets of a site for the hosts that may read them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::Path;
+
+use serde::Serialize;
+use zeroize::Zeroizing;
+
+use super::source::{Source, shown_path};
+use crate::deploy::accepted::AcceptedKeys;
+use crate::deploy::sealed::{Sealed, Wanted};
+use crate::deploy::{DeployRecord, Deploys, Directory};
+use crate::exchange::records::keys;
+use crate::exchange::sealing::Keys;
+use crate::fleet::CommandError;
+use crate::fleet::deploy::names;
+use crate::fleet::deploy::{NOTHING_DEPLOYED, failed};
+use crate::fleet::known::{Known, read_directory, silent};
+use crate::ident::HostName;
+use crate::seal::PrivateKey;
+use crate::secrets::age;
+use crate::stderr::tell;
+use crate::store::{Compare, Op, Store, Txn};
+
+/// The secrets of a new deploy, before they are sealed.
+#[derive(Default)]
+pub(crate) struct Secrets {
+    wanted: Vec<Wanted>,
+    /// The secrets of the newest deploy.
+    earlier: Sealed,
+    /// The secrets of a later deploy that was rolled back. The same files then give the same
+    /// deploy, which the command recognises.
+    undone: Sealed,
+    accepted: AcceptedKeys,
+}
+
+/// The hosts that a deploy gives a secret for the first time.
+#[derive(Serialize)]
+pub(crate) struct NewReaders {
+    secret: String,
+    file: String,
+    hosts: Vec<String>,
+}
+
+impl fmt::Display for NewReaders {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (file, hosts) = (shown_path(&self.file), self.hosts.join(", "));
+        let readers = if self.hosts.len() == 1 { "reader" } else { "readers" };
+        writeln!(f, "secret    {} ({file}), new {readers}: {hosts}", self.secret)
+    }
+}
+
+impl Secrets {
+    /// Finds the readers of each secret, and warns about what makes the secrets unsafe or unusable.
+    pub(crate) async fn of(
+        source: &Source,
+        known: &Known,
+        store: &dyn Store,
+    ) -> Result<Self, CommandError> {
+        let sealed = async |id| sealed_in(id, known, store).await;
+        // Even a deploy without secrets can push an old one out of the store.
+        let mut accepted = stored_keys(known)?;
+        for id in accepted.to_take_over(&known.deploys) {
+            accepted.accept(sealed(Some(id)).await?.keys());
+            accepted.taken_over = id;
+        }
+        let sites = source.sites();
+        if sites.values().all(|site| site.secrets().next().is_none()) {
+            return Ok(Secrets { accepted, ..Secrets::default() });
+        }
+        let newest = known.deploys.newest().map(|(id, _)| id);
+        let last = known.deploys.iter().next_back().map(|(id, _)| id);
+        let earlier = sealed(newest).await?;
+        let undone = sealed(last.filter(|_| last != newest)).await?;
+        let keys = Keys::of(store.range(&keys::seal_keys_prefix()).await.map_err(silent)?);
+        // A reader that is offline may be known only by its facts.
+        let is_away = |host: &HostName| {
+            let is_known = known.hosts.contains_key(host) || known.site.is_decommissioned(host);
+            !is_known && known.facts.contains_key(host)
+        };
+        let follows =
+            known.hosts.iter().filter(|(_, it)| it.follows()).map(|(name, _)| name.clone());
+        let (mut wanted, mut keyless) = (BTreeMap::new(), Vec::new());
+        for host in follows.chain(accepted.hosts().filter(is_away)) {
+            let Some(site) = source.directory.graph_file(&host).and_then(|it| sites.get(it)) else {
+                continue;
+            };
+            let secrets = known.preview(&host, |host| site.secrets_of(host));
+            let key = keys.get(&host, known.auth_since).copied().or_else(|| accepted.of(&host));
+            let Some(key) = key else {
+                keyless.extend((!secrets.is_empty()).then_some(host));
+                continue;
+            };
+            for secret in secrets {
+                let new = || Wanted { secret: secret.clone(), readers: BTreeMap::new() };
+                wanted.entry(&secret.path).or_insert_with(new).readers.insert(host.clone(), key);
+            }
+        }
+        let secrets = Secrets { wanted: wanted.into_values().collect(), earlier, undone, accepted };
+        secrets.warn(known, &keyless);
+        Ok(secrets)
+    }
+
+    fn warn(&self, known: &Known, keyless: &[HostName]) {
+        if !keyless.is_empty() {
+            let hosts = names(keyless);
+            let next = "start the agent there, and deploy again";
+            tell(format_args!(
+                "warning: no secret is sealed for {hosts}: it has no key yet; {next}\n"
+            ));
+        }
+        let why = match (known.auth_since, known.unenforced.as_slice()) {
+            _ if self.new_readers().is_empty() => return,
+            (None, _) => "without authentication; run `quorate cluster auth enable`".to_owned(),
+            (Some(_), []) => return,
+            (Some(_), hosts) => format!("with the etcd on {}; upgrade it", names(hosts)),
+        };
+        tell(format_args!("warning: any host can change labels and keys to get a secret {why}\n"));
+    }
+
+    pub(crate) fn new_readers(&self) -> Vec<NewReaders> {
+        let one = |wanted: &Wanted| NewReaders {
+            secret: wanted.secret.variable.clone(),
+            file: wanted.secret.path.clone(),
+            hosts: self.earlier.new_readers(wanted).iter().map(ToString::to_string).collect(),
+        };
+        self.wanted.iter().map(one).filter(|readers| !readers.hosts.is_empty()).collect()
+    }
+
+    /// The readers whose key differs from the one that was last accepted.
+    pub(crate) fn changed_keys(&self) -> Vec<HostName> {
+        let readers = self.wanted.iter().flat_map(|wanted| &wanted.readers);
+        let changed =
+            readers.filter(|(host, key)| self.accepted.of(host).is_some_and(|it| it != **key));
+        Vec::from_iter(changed.map(|(host, _)| host.clone()).collect::<BTreeSet<_>>())
+    }
+
+    /// Stores the keys of the readers as accepted. Call this before the deploy is stored.
+    pub(crate) async fn remember_keys(
+        &self,
+        known: &Known,
+        store: &dyn Store,
+    ) -> Result<(), CommandError> {
+        let mut accepted = self.accepted.clone();
+        accepted.accept(self.wanted.iter().flat_map(|wanted| wanted.readers.clone()));
+        if accepted == stored_keys(known)? {
+            return Ok(());
+        }
+        let key = AcceptedKeys::key();
+        let is_unchanged = match &known.accepted_keys {
+            Some(entry) => Compare::Revision(key.clone(), entry.revision),
+            None => Compare::Missing(key.clone()),
+        };
+        let then = vec![Op::Put { key, value: accepted.encode(), lease: None }];
+        let done = store.txn(Txn { when: vec![is_unchanged], then }).await.map_err(silent)?;
+        if done.applied || stored_keys(&Known::read(store).await?)? == accepted {
+            return Ok(());
+        }
+        Err(failed(format!("somebody else is deploying secrets{NOTHING_DEPLOYED}; try again")))
+    }
+
+    /// Returns the directory with the sealed secrets. Decrypts only the age files that have changed
+    /// or have a new reader. `accepted` are the hosts whose key may have changed.
+    pub(crate) async fn seal(
+        &self,
+        directory: &Directory,
+        identity: Option<&Path>,
+        accepted: &[HostName],
+    ) -> Result<Directory, CommandError> {
+        let mut changed = self.changed_keys();
+        changed.retain(|host| !accepted.contains(host));
+        if !changed.is_empty() {
+            return Err(failed(format!(
+                "the key of {} has changed{NOTHING_DEPLOYED}. If you have reinstalled the host, \
+                 pass `--accept-new-key {}`. Otherwise another machine may be using its name",
+                names(&changed),
+                names(&changed).replace(' ', "")
+            )));
+        }
+        let mut sealed = Sealed::default();
+        for wanted in &self.wanted {
+            if ![&self.earlier, &self.undone].iter().any(|from| sealed.copy(from, wanted)) {
+                let (text, sender) = (decrypt(wanted, identity).await?, sender_key()?);
+                sealed.seal(wanted, &text, &sender).map_err(|host| {
+                    failed(format!("the public key of {host} is invalid{NOTHING_DEPLOYED}"))
+                })?;
+            }
+        }
+        match self.wanted.is_empty() {
+            true => Ok(directory.clone()),
+            false => sealed.add_to(directory).map_err(failed),
+        }
+    }
+}
+
+fn stored_keys(known: &Known) -> Result<AcceptedKeys, CommandError> {
+    let Some(entry) = &known.accepted_keys else { return Ok(AcceptedKeys::default()) };
+    AcceptedKeys::decode(&entry.value).ok_or_else(|| {
+        failed(format!("{} is damaged or too new; update quorate on this machine", entry.key))
+    })
+}
+
+/// The secrets of a stored deploy.
+async fn sealed_in(
+    id: Option<u64>,
+    known: &Known,
+    store: &dyn Store,
+) -> Result<Sealed, CommandError> {
+    let Some(id) = id else { return Ok(Sealed::default()) };
+    let directory = read_directory(store, &known.deploys, id).await?;
+    Ok(directory.as_ref().map(Sealed::of).unwrap_or_default())
+}
+
+/// Warns about the hosts that cannot open the secrets of the deploy that a rollback gives them.
+pub(crate) async fn warn_about_old_keys(
+    known: &Known,
+    after: &Deploys,
+    store: &dyn Store,
+) -> Result<(), CommandError> {
+    let keys = Keys::of(store.range(&keys::seal_keys_prefix()).await.map_err(silent)?);
+    let mut returning: BTreeMap<u64, Vec<HostName>> = BTreeMap::new();
+    for (name, host) in known.hosts.iter().filter(|(_, host)| host.follows()) {
+        let may_have_secrets = |it: &DeployRecord| it.files_sha256.as_ref() != Some(&it.sha256);
+        if let Some((id, record)) = after.of_host(name)
+            && may_have_secrets(record)
+            && host.runs() != Some(id)
+        {
+            returning.entry(id).or_default().push(name.clone());
+        }
+    }
+    for (id, mut hosts) in returning {
+        let sealed = sealed_in(Some(id), known, store).await?.keys();
+        hosts.retain(|host| {
+            sealed.get(host).zip(keys.get(host, known.auth_since)).is_some_and(|(a, b)| a != b)
+        });
+        if !hosts.is_empty() {
+            tell(format_args!(
+                "warning: the secrets of deploy {id} are sealed for an earlier key of {}; deploy \
+                 its files again, which `quorate deploy get` fetches\n",
+                names(&hosts)
+            ));
+        }
+    }
+    Ok(())
+}
+
+async fn decrypt(
+    wanted: &Wanted,
+    identity: Option<&Path>,
+) -> Result<Zeroizing<String>, CommandError> {
+    let (path, encrypted) = (shown_path(&wanted.secret.path), wanted.secret.encrypted.clone());
+    let identity = identity.map(Path::to_owned).ok_or_else(|| {
+        let why = "is new, has changed or has a new reader";
+        failed(format!("{path} {why}{NOTHING_DEPLOYED}; pass `--age-identity FILE`"))
+    })?;
+    // `age` may wait for a passphrase or a hardware key, and Ctrl-C must work meanwhile.
+    let text = tokio::task::spawn_blocking(move || age::decrypt(&encrypted, &identity)).await;
+    let text = text.map_err(|why| why.to_string()).flatten();
+    text.map(Zeroizing::new).map_err(|why| failed(format!("cannot decrypt {path}: {why}")))
+}
+
+fn sender_key() -> Result<PrivateKey, CommandError> {
+    let mut seed = Zeroizing::new([0; 32]);
+    getrandom::fill(&mut *seed).map_err(|why| failed(format!("cannot generate a key: {why}")))?;
+    Ok(PrivateKey::new(seed))
+}

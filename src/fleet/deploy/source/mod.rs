@@ -1,0 +1,201 @@
+//! Reads the directory to deploy. `walk` lists its entries, with the patterns from `ignores` and
+//! the facts from `git`. This file then reads the contents.
+
+mod git;
+mod ignores;
+mod walk;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use self::git::Tracked;
+pub(crate) use self::git::{checkout, lacks};
+use self::walk::{Entry, Listing};
+use crate::deploy::contents::{Gap, Unwanted};
+use crate::deploy::{BYTES_MAX, Directory, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits};
+use crate::expand;
+use crate::fleet::CommandError;
+use crate::fleet::deploy::{NOTHING_DEPLOYED, failed};
+use crate::ident::{HostName, counted, shown_up_to};
+
+/// How many paths one message names. Nobody reads more.
+const NAMED_MAX: usize = 200;
+
+/// The files to deploy.
+pub(crate) struct Source {
+    pub(crate) directory: Directory,
+    /// The files that other users cannot read on this machine.
+    pub(crate) private: BTreeSet<String>,
+    /// The directory or the single file, as the user has named it.
+    pub(crate) path: PathBuf,
+}
+
+/// Why a private key is rejected.
+const IS_KEY: &str = "it is a private key, and every host can read a deploy; move it out of the \
+                      directory";
+
+/// Whether a file has a private key of age.
+fn has_age_key(bytes: &[u8]) -> bool {
+    let is_key = |line: &[u8]| {
+        let is_word = line.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
+        is_word && (line.starts_with(b"AGE-SECRET-KEY-") || line.starts_with(b"AGE-PLUGIN-"))
+    };
+    bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).any(is_key)
+}
+
+impl Source {
+    /// Fails if the deploy contains the file of `--age-identity`, or a copy of it.
+    pub(crate) fn must_lack(&self, identity: &Path) -> Result<(), CommandError> {
+        // A pipe can be read only once, and `age` needs it.
+        let key = identity.is_file().then(|| content(identity).ok()).flatten().unwrap_or_default();
+        let is_key = |path: &&str| !key.is_empty() && self.directory.read(path) == Some(&key[..]);
+        let copies = self.directory.paths().filter(is_key);
+        rejection(&copies.map(|path| (path.to_owned(), IS_KEY.to_owned())).collect())
+            .map_or(Ok(()), Err)
+    }
+
+    /// The graph files that are sites without errors, by name. Their input files are not checked.
+    pub(crate) fn sites(&self) -> BTreeMap<&str, expand::Source> {
+        crate::fleet::select::sites(&self.directory)
+    }
+}
+
+/// Rejects a mistyped path. Unlike [`read`], this needs no answer from the cluster.
+pub(crate) fn must_exist(path: &Path) -> Result<(), CommandError> {
+    fs::metadata(path).map_err(|why| unreadable(path, &why))?;
+    crate::fleet::paths::must_be_in_a_site(path).map_err(failed)
+}
+
+/// Reads a directory, or a single graph file. `notes` gets the lines for the user about entries
+/// that are left out or doubtful, also if the result is an error.
+pub(crate) fn read<'a>(
+    path: &Path,
+    hosts: impl Iterator<Item = &'a HostName>,
+    allow_incomplete: bool,
+    notes: &mut String,
+) -> Result<Source, CommandError> {
+    must_exist(path)?;
+    let about = fs::metadata(path).map_err(|why| unreadable(path, &why))?;
+    if !about.is_dir() {
+        check_limits([(SITE_FILE, about.len().max(1))].into_iter()).map_err(failed)?;
+        let bytes = content(path).map_err(|why| unreadable(path, &why))?;
+        let file = SourceFile { path: SITE_FILE.to_owned(), executable: false, bytes };
+        let directory = Directory::new(vec![file]).map_err(failed)?;
+        return Ok(Source { directory, private: BTreeSet::new(), path: path.to_owned() });
+    }
+    let root = path.canonicalize().map_err(|why| unreadable(path, &why))?;
+    let listing = Listing::of(root.clone(), hosts);
+    notes.push_str(&left_out(&listing));
+    let sizes = listing.entries.iter().filter_map(|(path, entry)| match entry {
+        Entry::File { size, .. } => Some((path.as_str(), *size)),
+        _ => None,
+    });
+    let mut rejected = listing.rejected.clone();
+    // The files of an oversized directory are never loaded.
+    if let Err(why) = check_limits(sizes) {
+        let others = rejection(&rejected).map(|it| format!("{}\nerror: ", it.sentence));
+        return Err(failed(format!("{}{why}", others.unwrap_or_default())));
+    }
+    let (mut files, mut private) = (Vec::new(), BTreeSet::new());
+    for (path, entry) in &listing.entries {
+        let gap = match entry {
+            Entry::File { real, mode, .. } => {
+                let bytes = content(&root.join(real)).unwrap_or_else(|why| {
+                    rejected.insert(path.clone(), format!("cannot read it: {why}"));
+                    Vec::new()
+                });
+                let gap = match listing.index.get(real) {
+                    Some(Tracked::Conflict) => Some(Gap::Conflict),
+                    tracked => Gap::of_content(&bytes, tracked == Some(&Tracked::Link)),
+                };
+                let mut folders = real.match_indices('/').map(|(at, _)| &real[..at]);
+                if mode & 0o004 == 0 || folders.any(|folder| listing.closed.contains(folder)) {
+                    private.insert(path.clone());
+                }
+                files.push(SourceFile { path: path.clone(), executable: mode & 0o100 != 0, bytes });
+                gap
+            }
+            Entry::Gap(gap) => Some(*gap),
+            Entry::Link(_) => None,
+        };
+        match gap {
+            Some(gap) if !allow_incomplete && listing.uses().needs(path) => {
+                rejected.insert(path.clone(), format!("it {gap}, or pass --allow-incomplete"));
+            }
+            Some(gap) => notes.push_str(&format!("warning: {} {gap}\n", shown_path(path))),
+            None => {}
+        }
+    }
+    let is_site = |file: &SourceFile| {
+        !file.path.contains('/') && str::from_utf8(&file.bytes).is_ok_and(expand::is_site)
+    };
+    if files.iter().any(is_site) {
+        let keys = files.iter().filter(|file| has_age_key(&file.bytes));
+        rejected.extend(keys.map(|file| (file.path.clone(), IS_KEY.to_owned())));
+    }
+    rejection(&rejected).map_or(Ok(()), Err)?;
+    Ok(Source { directory: Directory::new(files).map_err(failed)?, private, path: path.to_owned() })
+}
+
+/// Reads at most one byte more than a deploy may have. A pipe has no size to check beforehand.
+fn content(path: &Path) -> io::Result<Vec<u8>> {
+    let file = File::open(path)?;
+    let size = file.metadata()?.len().min(BYTES_MAX as u64);
+    let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or_default());
+    file.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn left_out(listing: &Listing) -> String {
+    let mut groups: BTreeMap<Unwanted, Vec<&String>> = BTreeMap::new();
+    listing.left_out.iter().for_each(|(path, why)| groups.entry(*why).or_default().push(path));
+    let line = |(why, all): (Unwanted, Vec<&String>)| format!("left out  {} ({why})\n", paths(all));
+    let mut lines: String = groups.into_iter().map(line).collect();
+    if !listing.ignored.is_empty() {
+        lines.push_str(&format!(
+            "warning: deploying {} that git ignores, as part of a directory that a resource uses: \
+             {}; to leave a file out, list it in .quorateignore\n",
+            counted(listing.ignored.len(), "file"),
+            paths(&listing.ignored)
+        ));
+    }
+    lines
+}
+
+fn rejection(rejected: &BTreeMap<String, String>) -> Option<CommandError> {
+    let line = |(path, why): (&String, &String)| format!("{}: {why}", shown_path(path));
+    match &rejected.iter().map(line).collect::<Vec<_>>()[..] {
+        [] => None,
+        [one] => Some(failed(format!("cannot deploy {one}"))),
+        all => Some(failed(format!(
+            "cannot deploy {} entries{NOTHING_DEPLOYED}\n  {}",
+            all.len(),
+            all.join("\n  ")
+        ))),
+    }
+}
+
+/// Prepares a path of a deploy for a terminal.
+pub(crate) fn shown_path(path: &str) -> String {
+    shown_up_to(path, PATH_BYTES_MAX)
+}
+
+/// Lists paths of a deploy for a terminal.
+pub(crate) fn paths<T: AsRef<str>>(all: impl IntoIterator<Item = T>) -> String {
+    let mut all = all.into_iter();
+    let named = all.by_ref().take(NAMED_MAX).map(|path| shown_path(path.as_ref()));
+    let named = named.collect::<Vec<_>>().join(", ");
+    match all.count() {
+        0 => named,
+        more => format!("{named}, and {more} more"),
+    }
+}
+
+fn unreadable(path: &Path, why: &io::Error) -> CommandError {
+    failed(format!("cannot read {}: {why}", shown_path(&path.display().to_string())))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,116 @@
+//! Restarts all agents one at a time, for `cluster roll` and `cluster authority change`. A restart
+//! is no job: it needs only the socket of the local agent, and reaches every host.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use super::link::Link;
+use super::turn::Turn;
+use super::wait::{Look, until_open};
+use crate::cluster::report::Report;
+use crate::cluster::requests::roll::{self, NextRestart};
+use crate::cluster::requests::{Answer, Request};
+use crate::cluster::runtime::store_access;
+use crate::fleet::connection::Connected;
+use crate::fleet::{CommandError, lock};
+
+/// How often to poll the cluster. Polling is needed because there is no event that signals when the
+/// members are healthy and in sync with the leader.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A restart on its way over the agents.
+pub(crate) struct Restart<'a> {
+    /// Sends a request to the local agent.
+    pub(crate) ask: &'a dyn Fn(&Request) -> Result<Answer, CommandError>,
+    /// Gets each line about the progress.
+    pub(crate) tell: &'a dyn Fn(&str),
+    /// How long the cluster must have been healthy before each restart.
+    pub(crate) pause: Duration,
+    /// How long to wait for one host.
+    pub(crate) timeout: Duration,
+    /// Whether a cluster of one or two voters may stop for a while.
+    pub(crate) allow_gap: bool,
+}
+
+impl Restart<'_> {
+    /// Returns the host names in the order of the restarts.
+    pub(crate) async fn run(&self, connected: &Connected) -> Result<Vec<String>, CommandError> {
+        let store = store_access::connect(connected.with_all_voters().await?);
+        let link = Link { store, ssh: BTreeMap::new() };
+        let turn = Turn::take(&link, &connected.by, self.timeout).await?;
+        let first = self.report()?;
+        roll::may_begin(&first, self.allow_gap).map_err(CommandError::refused)?;
+
+        let done = self.restart_each(&turn, &roll::before(&first)).await;
+        lock::release().await;
+        done
+    }
+
+    async fn restart_each(
+        &self,
+        turn: &Turn<'_>,
+        before: &BTreeMap<String, u64>,
+    ) -> Result<Vec<String>, CommandError> {
+        let mut done = Vec::new();
+        let mut told = String::new();
+        while let Some(host) = self.next_host(before, &done, &mut told).await? {
+            turn.confirm().await?;
+            (self.tell)(&format!("restarting {host}"));
+            (self.ask)(&Request::Restart { host: host.clone() })?;
+            done.push(host);
+        }
+        Ok(done)
+    }
+
+    /// Waits until another host may restart. `told` is the last reason that the user has seen.
+    async fn next_host(
+        &self,
+        before: &BTreeMap<String, u64>,
+        done: &[String],
+        told: &mut String,
+    ) -> Result<Option<String>, CommandError> {
+        let start = Instant::now();
+        let again = async |why: String| {
+            if start.elapsed() >= self.timeout {
+                let (seconds, done) = (self.timeout.as_secs(), done.join(", "));
+                let why = format!("no progress for {seconds} s: {why}; restarted so far: {done}");
+                return Err(CommandError::late(why));
+            }
+            if why != *told {
+                (self.tell)(&why);
+                *told = why;
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            Ok(())
+        };
+        until_open(async |calm| Ok(self.look(before, done.last(), calm)), again).await
+    }
+
+    fn look(
+        &self,
+        before: &BTreeMap<String, u64>,
+        last: Option<&String>,
+        calm: Duration,
+    ) -> Look<Option<String>> {
+        // The report comes from this host's agent, which cannot answer during its own restart.
+        let Ok(report) = self.report() else {
+            return Look::Unhealthy("the agent of this host has not restarted yet".into());
+        };
+        let is_well = roll::well(&report, self.allow_gap).is_ok();
+        let is_calm = is_well && calm >= self.pause;
+        let why = match roll::next(&report, before, is_calm, self.allow_gap) {
+            NextRestart::Done => return Look::Open(None),
+            NextRestart::Restart(host) if last != Some(&host) => return Look::Open(Some(host)),
+            NextRestart::Restart(host) => format!("{host} has not stopped yet"),
+            NextRestart::Wait(why) => why,
+        };
+        if is_well { Look::Healthy(why) } else { Look::Unhealthy(why) }
+    }
+
+    fn report(&self) -> Result<Report, CommandError> {
+        match (self.ask)(&Request::Status)? {
+            Answer::Status(report) => Ok(*report),
+            _ => Err(CommandError::unexpected()),
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! What all kinds share in order to undo their changes.
+//!
+//! At its first run, a resource tells the `recorder` how it has found each part that it manages.
+//! The `ledger` keeps these entries. When no resource claims a part any more, a `step` hands the
+//! entry back to its kind's [`Undo`]. The module `crate::undo` decides when that happens,
+//! from the `profile` that the kind gives. An undo spares what `needs` finds. An object that is in
+//! the way of a new resource goes and returns in a `replacement`.
+
+mod entry;
+mod file;
+mod needs;
+mod profile;
+mod recorder;
+mod replacement;
+mod step;
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use sha2::{Digest, Sha256};
+
+pub(crate) use self::entry::{
+    Basis, Claim, Deploy, Entry, Fate, Hold, Owner, Part, Reason, fields_of, stored,
+};
+pub(crate) use self::file::{Entries, Ledger, Revision};
+pub(crate) use self::needs::Needs;
+pub(crate) use self::profile::{Patience, Profile, Room, Stage};
+pub use self::recorder::Recorder;
+pub(super) use self::recorder::{Notes, record, record_lasting};
+pub(crate) use self::replacement::{Hindrance, Obstacles, Replacement};
+pub(crate) use self::step::{Refusal, Report, SECRET, Step, UNDO, Verdict};
+use super::account::access::{self, Loss};
+use super::{Context, Kind, Outcome, Replaced, str_field};
+use crate::ident::ResourceId;
+use crate::spec::{Fields, Value};
+
+/// How a kind undoes its changes.
+#[async_trait]
+pub(crate) trait Undo: Debug + Sync {
+    /// The parts of the host that a resource with these fields manages.
+    fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim>;
+
+    /// The fields that [`Undo::undo`] needs. The ledger has them as they were last declared.
+    fn fields(&self) -> &'static [&'static str] {
+        &[]
+    }
+
+    /// Whether an undo may change anything. Otherwise it only reports what stays.
+    fn acts(&self, _fields: &Fields) -> bool {
+        true
+    }
+
+    /// What the plan must know in order to place the undo of an entry.
+    fn profile(&self, _entry: &Entry) -> Profile {
+        Profile::default()
+    }
+
+    /// Why an operator must decide about this entry.
+    fn hold(&self, _entry: &Entry) -> Option<Hold> {
+        None
+    }
+
+    /// What a resource with these fields needs, and an old object may take up.
+    fn wants(&self, _id: &ResourceId, _fields: &Fields) -> Vec<Room> {
+        Vec::new()
+    }
+
+    /// The unit that a resource with these fields needs to be able to start.
+    fn unit(&self, _id: &ResourceId, _fields: &Fields) -> Option<String> {
+        None
+    }
+
+    /// The fields of a resource that only takes refreshes, in the place of one that has left.
+    /// `last` is an entry of that one.
+    fn refresher(&self, _last: Option<&Entry>, _is_rollback: bool) -> Option<Fields> {
+        None
+    }
+
+    /// The fields that bring back the object of an entry that is done, besides those in the ledger.
+    /// Paths come back without this.
+    fn redo(&self, _entry: &Entry) -> Option<Vec<(String, Value)>> {
+        None
+    }
+
+    /// Whether the object must go for a resource. The question comes before the run of that
+    /// resource, and again if it has failed.
+    async fn is_in_the_way(&self, _job: &Job, _new: &Newcomer, has_failed: bool) -> bool {
+        has_failed
+    }
+
+    /// Undoes one entry, unless this is a dry run.
+    async fn undo(&self, job: &Job) -> Result<Effect, String>;
+}
+
+/// A resource that may need the place of an old object.
+#[derive(Clone)]
+pub(crate) struct Newcomer {
+    pub(crate) id: ResourceId,
+    pub(crate) fields: Fields,
+    /// Whether it may start a service.
+    pub(crate) wants_ports: bool,
+}
+
+/// The undo of one entry.
+#[derive(Clone)]
+pub(crate) struct Job {
+    pub(super) entry: Entry,
+    pub(super) cx: Context,
+    pub(super) needs: Arc<Needs>,
+}
+
+/// A change as a plan and as a result, such as `delete` and `deleted`.
+pub(super) type Verb = [&'static str; 2];
+pub(super) const DELETE: Verb = ["delete", "deleted"];
+pub(super) const REMOVE: Verb = ["remove", "removed"];
+pub(super) const PUT_BACK: Verb = ["put back", "put back"];
+
+/// The result of undoing one entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// The part is as it was before.
+    Nothing,
+    Undone(Verb),
+    /// The part stays, for this reason.
+    Kept(String),
+    /// The undo could lock the administrators out, so it needs a confirmation.
+    Held,
+}
+
+impl Effect {
+    pub(super) fn kept(why: &str) -> Effect {
+        Effect::Kept(why.to_owned())
+    }
+
+    /// The part is no longer as the agent has left it.
+    pub(super) fn changed_by_others() -> Effect {
+        Effect::kept("changed by others")
+    }
+}
+
+impl Job {
+    pub(super) fn is_rollback(&self) -> bool {
+        self.entry.fate == Fate::Due(Reason::Rollback)
+    }
+
+    /// Whether the undo must be held, because this loss would close the last way into the host. An
+    /// operator and a rollback may do that.
+    pub(super) fn locks_out(&self, loss: Loss<'_>) -> Result<bool, String> {
+        if matches!(self.entry.fate, Fate::Due(Reason::Rollback | Reason::Confirmed)) {
+            return Ok(false);
+        }
+        access::closes_last_way(loss, &self.cx)
+    }
+
+    /// The effect of a run that leads to the old state.
+    pub(super) fn effect(&self, outcome: Outcome, verb: Verb) -> Result<Effect, String> {
+        match outcome {
+            Outcome::Unchanged => Ok(Effect::Nothing),
+            Outcome::NotYet(why) if self.cx.apply => Err(why),
+            _ => Ok(Effect::Undone(verb)),
+        }
+    }
+
+    /// Runs the entry's resource once, with the fields of the ledger and with `more`.
+    pub(super) async fn run_with(
+        &self,
+        kind: &Kind,
+        more: Vec<(String, Value)>,
+        verb: Verb,
+    ) -> Result<Effect, String> {
+        let mut fields = self.entry.owner.fields();
+        fields.extend(more);
+        let Ok(resource) = kind.build(&self.entry.owner.id(), &fields) else {
+            return Ok(Effect::kept("quorate cannot set the old value"));
+        };
+        self.effect(resource.run(&self.cx).await?, verb)
+    }
+
+    /// Hands content that the undo removes to `quorate copy`, unless it may have a secret.
+    pub(super) fn keep_copy(&self, path: std::path::PathBuf, content: Vec<u8>) {
+        if self.cx.apply && !self.entry.owner.secret {
+            self.cx.outbox.replaced(Replaced::new(path, content));
+        }
+    }
+
+    /// Does blocking work on another thread.
+    pub(super) async fn blocking(
+        &self,
+        work: fn(&Job) -> Result<Effect, String>,
+    ) -> Result<Effect, String> {
+        let job = self.clone();
+        super::atomic_write::blocking(move || work(&job)).await
+    }
+}
+
+/// The undo of a kind whose results always stay. The text is the reason.
+#[derive(Debug)]
+pub(super) struct Stays(pub(super) &'static str);
+
+#[async_trait]
+impl Undo for Stays {
+    fn claims(&self, id: &ResourceId, _: &Fields) -> Vec<Claim> {
+        vec![Claim::new(id.to_string(), Part::Result)]
+    }
+
+    fn acts(&self, _: &Fields) -> bool {
+        false
+    }
+
+    async fn undo(&self, _: &Job) -> Result<Effect, String> {
+        Ok(Effect::kept(self.0))
+    }
+}
+
+/// The undo of the kind with this name.
+pub(crate) fn of(kind: &str) -> Option<&'static dyn Undo> {
+    super::find(kind)?.undo
+}
+
+/// The profile of an entry. That of an unknown kind is the default.
+pub(crate) fn profile(entry: &Entry) -> Profile {
+    of(&entry.kind).map(|undo| undo.profile(entry)).unwrap_or_default()
+}
+
+/// The profile for the undo of a line or a setting, which may end an access.
+pub(super) fn profile_of_edit(entry: &Entry) -> Profile {
+    let concerns_access = entry.claim.path().is_some_and(access::depends_on);
+    Profile { concerns_access, ..Profile::waiting_for(Patience::Successor) }
+}
+
+/// Whether a resource removes its object. Such a resource brings nothing back when it leaves.
+pub(crate) fn removes(fields: &Fields) -> bool {
+    matches!(str_field(fields, "state"), Some("absent" | "uninstalled"))
+}
+
+/// The SHA-256 in hexadecimal digits. The ledger has only digests of what the agent writes into
+/// files, because that may be secret.
+pub(crate) fn digest(bytes: impl AsRef<[u8]>) -> String {
+    hex::encode(Sha256::digest(bytes))
+}
+
+/// Bytes that are base64 in JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(super) struct Bytes(pub(super) Vec<u8>);
+
+impl From<Bytes> for String {
+    fn from(bytes: Bytes) -> String {
+        base64::Engine::encode(&base64::prelude::BASE64_STANDARD, bytes.0)
+    }
+}
+
+impl TryFrom<String> for Bytes {
+    type Error = base64::DecodeError;
+
+    fn try_from(text: String) -> Result<Bytes, Self::Error> {
+        base64::Engine::decode(&base64::prelude::BASE64_STANDARD, text).map(Bytes)
+    }
+}
