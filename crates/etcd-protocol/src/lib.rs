@@ -6,7 +6,7 @@
 //! copies the files from `generated/`.
 //!
 //! The build fails if the protocol files of `etcd-client` have changed since `generated/` was made.
-//! In that case, run `etcd-protocol/generate`.
+//! In that case, run `crates/etcd-protocol/generate`.
 
 use std::io::{Error, Result};
 use std::path::{Path, PathBuf};
@@ -59,7 +59,7 @@ impl Builder {
         if found != PROTOCOL.trim() {
             let text = format!(
                 "the protocol files of this version of etcd-client have the digest {found}, and \
-                 etcd-protocol/generated was made from {}; run etcd-protocol/generate, or build \
+                 crates/etcd-protocol/generated was made from {}; run crates/etcd-protocol/generate, or build \
                  with --locked",
                 PROTOCOL.trim()
             );
@@ -94,6 +94,6 @@ mod tests {
         let refusal = configure().build_server(false).compile_protos(&[&file], &["."]);
         std::fs::remove_file(&file).unwrap();
         let refusal = refusal.unwrap_err().to_string();
-        assert!(refusal.contains("run etcd-protocol/generate"), "{refusal}");
+        assert!(refusal.contains("run crates/etcd-protocol/generate"), "{refusal}");
     }
 }
