@@ -44,50 +44,79 @@ pub mod agent;
 #[doc(hidden)]
 pub mod cli;
 #[doc(hidden)]
+#[path = "../crates/cluster/src/lib.rs"]
 pub mod cluster;
+#[path = "../crates/base/src/deadline.rs"]
 mod deadline;
 #[doc(hidden)]
+#[path = "../crates/exchange/src/deploy/mod.rs"]
 pub mod deploy;
+#[path = "../crates/exchange/src/desired/mod.rs"]
 mod desired;
+#[path = "../crates/base/src/diag/mod.rs"]
 pub mod diag;
+#[path = "../crates/base/src/disk/mod.rs"]
 mod disk;
 #[doc(hidden)]
+#[path = "../crates/resources/src/engine/mod.rs"]
 pub mod engine;
 #[doc(hidden)]
+#[path = "../crates/base/src/events/mod.rs"]
 pub mod events;
 #[doc(hidden)]
+#[path = "../crates/exchange/src/exchange/mod.rs"]
 pub mod exchange;
+#[path = "../crates/site/src/expand/mod.rs"]
 pub mod expand;
 #[doc(hidden)]
+#[path = "../crates/base/src/facts/mod.rs"]
 pub mod facts;
 mod fleet;
+#[path = "../crates/resources/src/graph/mod.rs"]
 pub mod graph;
 #[cfg(test)]
+#[path = "../crates/site/src/graph_tests/mod.rs"]
 mod graph_tests;
+#[path = "../crates/base/src/ident.rs"]
 pub mod ident;
 mod installation;
 #[doc(hidden)]
+#[path = "../crates/exchange/src/jobs/mod.rs"]
 pub mod jobs;
 #[doc(hidden)]
+#[path = "../crates/resources/src/kind/mod.rs"]
 pub mod kind;
 #[doc(hidden)]
+#[path = "../crates/template/src/matching/mod.rs"]
 pub mod matching;
+#[path = "../crates/site/src/mcl/mod.rs"]
 mod mcl;
 #[doc(hidden)]
+#[path = "../crates/base/src/metrics.rs"]
 pub mod metrics;
+#[path = "../crates/resources/src/picture/mod.rs"]
 pub mod picture;
 #[doc(hidden)]
 pub mod protocol;
 #[doc(hidden)]
+#[path = "../crates/exchange/src/questions.rs"]
 pub mod questions;
 #[doc(hidden)]
+#[path = "../crates/base/src/seal.rs"]
 pub mod seal;
+#[path = "../crates/base/src/secrets/mod.rs"]
 mod secrets;
+#[path = "../crates/base/src/spec/mod.rs"]
 pub mod spec;
+#[path = "../crates/base/src/state_file/mod.rs"]
 mod state_file;
 mod stderr;
 #[doc(hidden)]
+#[path = "../crates/base/src/store/mod.rs"]
 pub mod store;
+#[path = "../crates/template/src/lib.rs"]
 mod template;
+#[path = "../crates/resources/src/undo/mod.rs"]
 mod undo;
+#[path = "../crates/site/src/yaml/mod.rs"]
 pub mod yaml;

@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn stored_sample_opens_only_for_its_readers() {
-        let sample = include_str!("../../tests/compat/sealed-1.json");
+        let sample = include_str!("../../../../tests/compat/sealed-1.json");
         let stored = Sealed::of(&directory(&[(SEALED_FILE, sample)]));
         assert_eq!(stored, sealed(), "{}", serde_json::to_string(&sealed()).unwrap());
         assert_eq!(stored.open(&host(2), &key(2))["pw.age"], "a: b\n");

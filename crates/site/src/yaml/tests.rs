@@ -35,9 +35,9 @@ fn example(letter: char) -> String {
     lines.map(|line| format!("{line}\n")).concat()
 }
 
-const RICH: &str = include_str!("../../tests/yaml/anchors.yaml");
-const EDGES: &str = include_str!("../../tests/yaml/edges-accepted.yaml");
-const TYPES: &str = include_str!("../../tests/yaml/coercions.yaml");
+const RICH: &str = include_str!("../../../../tests/yaml/anchors.yaml");
+const EDGES: &str = include_str!("../../../../tests/yaml/edges-accepted.yaml");
+const TYPES: &str = include_str!("../../../../tests/yaml/coercions.yaml");
 
 #[test]
 fn cluster_examples_export_one_file_and_collect_all() {

@@ -407,9 +407,9 @@ mod tests {
     #[test]
     fn stored_files_of_both_versions_are_read() {
         let state = tempfile::tempdir().unwrap();
-        let first = include_str!("../../tests/compat/refreshes-1.json");
+        let first = include_str!("../../../../tests/compat/refreshes-1.json");
         fs::write(state.path().join(FILE_1), first).unwrap();
-        let second = include_str!("../../tests/compat/refreshes-2.jsonl");
+        let second = include_str!("../../../../tests/compat/refreshes-2.jsonl");
         fs::write(state.path().join(FILE), format!("{second}\0\0\0\"]}}\n{{\"v\":2,")).unwrap();
 
         let (owed, interrupted) = next(state.path());

@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn stored_record_of_version_1_opens() {
-        let stored = include_bytes!("../../tests/compat/accepted-keys-1.json");
+        let stored = include_bytes!("../../../../tests/compat/accepted-keys-1.json");
         let record = AcceptedKeys::decode(stored).unwrap();
         assert!(record.of(&HostName::parse("h2").unwrap()).is_some());
         assert_eq!(record.encode(), stored.trim_ascii());
